@@ -1,6 +1,5 @@
 //! The HTTP API of a Consul, for whoever asks it for real servers and whoever tells it of services.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use http::Method;
@@ -62,29 +61,5 @@ impl Consul {
         let answer = timeout(patience, question.answer(MOST.into())).await;
         let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {patience:?}")));
         answer.map_err(|reason| self.failed(&reason))
-    }
-}
-
-/// Text as part of a URL (RFC 3986 §2).
-#[must_use]
-pub fn encoded(text: &str) -> String {
-    text.bytes().fold(String::new(), |mut encoded, byte| {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(byte.into());
-        } else {
-            // Writing to a String cannot fail.
-            let _ = write!(encoded, "%{byte:02X}");
-        }
-        encoded
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn text_in_a_url_means_nothing_there() {
-        assert_eq!(encoded("a/b&c=ü ~"), "a%2Fb%26c%3D%C3%BC%20~");
     }
 }

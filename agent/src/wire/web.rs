@@ -1,7 +1,7 @@
 //! Asks a web server one thing. Whatever comes is read up to a limit and no further.
 
 use std::convert::Infallible;
-use std::fmt;
+use std::fmt::{self, Write as _};
 use std::future::pending;
 use std::pin::Pin;
 
@@ -295,4 +295,28 @@ async fn read(mut body: Incoming, extent: Extent) -> Result<(Vec<u8>, bool), hyp
         }
     }
     Ok((bytes, true))
+}
+
+/// Text as part of a URL (RFC 3986 §2).
+#[must_use]
+pub fn encoded(text: &str) -> String {
+    text.bytes().fold(String::new(), |mut encoded, byte| {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            encoded.push(byte.into());
+        } else {
+            // Writing to a String cannot fail.
+            let _ = write!(encoded, "%{byte:02X}");
+        }
+        encoded
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_in_a_url_means_nothing_there() {
+        assert_eq!(encoded("a/b&c=ü ~"), "a%2Fb%26c%3D%C3%BC%20~");
+    }
 }

@@ -12,8 +12,9 @@ use serde::Deserialize;
 use tokio::time::sleep;
 
 use super::source::Source;
-use crate::wire::consul::{self as wire, encoded};
+use crate::wire::consul as wire;
 use crate::wire::secrets::Secrets;
+use crate::wire::web::encoded;
 
 /// An answer that is not there by then is taken for a failure.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -9,9 +9,8 @@ use lvsmesh_proto::text;
 use tokio::time::timeout;
 
 use super::slices::{GONE, Slices, Status, read};
-use crate::wire::consul::encoded;
 use crate::wire::secrets::Secrets;
-use crate::wire::web::{Answer, Asked, Lines};
+use crate::wire::web::{Answer, Asked, Lines, encoded};
 
 /// An answer that is not there by then is taken for a failure.
 const PATIENCE: Duration = Duration::from_secs(10);
