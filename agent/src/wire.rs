@@ -16,6 +16,7 @@ pub mod seal;
 pub mod secrets;
 pub mod shown;
 pub mod stranger;
+pub mod tasks;
 pub mod tls;
 pub mod token;
 pub mod trailer;

@@ -19,11 +19,15 @@ endless = ["/bin/sh", "-c", "yes"]
 "#;
 
 /// Port, what is asked of one machine there, and what its status says then; nothing where all is well. `FILES`: a directory with files.
-const CHECKS: [(u16, &str, &str); 37] = [
+const CHECKS: [(u16, &str, &str); 41] = [
     (80, "{ kind: http, path: /up, body: ^all is }", ""),
     (80, "{ kind: http, path: /up, body: ^none is }", "does not have what `check.body` asks for"),
     (80, "{ kind: http, path: /down }", "/down answered 503 Service Unavailable"),
     (80, "{ kind: http, path: /down, status: [500-599] }", ""),
+    (88, "{ kind: http, http2: true, path: /up, body: ^all is }", ""),
+    (88, "{ kind: http, http2: true, path: /down }", "/down answered 503"),
+    (80, "{ kind: http, http2: true, path: /up }", "no answer in HTTP/2"),
+    (443, "{ kind: https, http2: true, path: /down, host: lvsmesh }", "/down answered 503"),
     (443, "{ kind: https, path: /up, verify: false }", ""),
     (443, "{ kind: https, path: /up, host: lvsmesh }", ""),
     (443, "{ kind: https, path: /up }", "its certificate is for another name"),

@@ -6,16 +6,17 @@ use std::future::pending;
 use std::pin::Pin;
 
 use http::header::{ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, USER_AGENT};
-use http::{HeaderMap, Method, Request, StatusCode, Uri};
+use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body, Bytes, Incoming};
-use hyper::client::conn::http1;
+use hyper::client::conn::{http1, http2};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use super::public::Encryption;
 use super::secrets::Secrets;
+use super::tasks::Tasks;
 
 const JSON: &str = "application/json";
 
@@ -259,13 +260,41 @@ where
 {
     let extent = extent.into();
     let (mut sender, connection) = http1::handshake(TokioIo::new(connection)).await?;
+    answered(sender.send_request(request), connection, extent).await
+}
+
+/// The same over HTTP/2. The request has a whole URL.
+///
+/// # Errors
+///
+/// If the other end does not speak HTTP/2, or closes too early.
+pub async fn exchange_http2<B>(
+    connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    request: Request<B>,
+    extent: Extent,
+) -> Result<Answer, hyper::Error>
+where
+    B: Body<Data = Bytes, Error = Infallible> + Send + Unpin + 'static,
+{
+    let tasks = Tasks::default();
+    let (mut sender, connection) =
+        http2::handshake(tasks.executor(), TokioIo::new(connection)).await?;
+    answered(sender.send_request(request), connection, extent).await
+}
+
+/// Drives the connection until so much of the answer is read.
+async fn answered(
+    answer: impl Future<Output = Result<Response<Incoming>, hyper::Error>>,
+    connection: impl Future<Output = Result<(), hyper::Error>>,
+    extent: Extent,
+) -> Result<Answer, hyper::Error> {
     // The connection's end reaches the exchange as the end of its answer.
     let driven = async {
         let _ended = connection.await;
         pending::<Infallible>().await
     };
     let exchanged = async {
-        let answer = sender.send_request(request).await?;
+        let answer = answer.await?;
         let (status, headers) = (answer.status(), answer.headers().clone());
         let (body, whole) = match extent.bytes {
             0 => (Vec::new(), false),

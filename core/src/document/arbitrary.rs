@@ -460,7 +460,7 @@ fn page() -> impl Strategy<Value = Page> {
             };
             let headers = vec![Header { name: "X-Probe".into(), value }];
             let headers = headers.into_iter().filter(|_| path.len() % 2 == 0).collect();
-            Page { path, method, headers, status, body, digest }
+            Page { http2: path.len() % 3 == 0, path, method, headers, status, body, digest }
         },
     )
 }

@@ -39,6 +39,7 @@ const CHECK: Object = Object {
         "verify",
         "path",
         "method",
+        "http2",
         "headers",
         "status",
         "body",
@@ -67,7 +68,7 @@ static BY: Words<By> = Words { noun: "prober", all: &By::ALL, name: By::name, pl
 type Uses = fn(CheckKind) -> bool;
 
 /// Keys that not every kind makes use of, and which kinds do.
-const OWN: [(&str, Uses); 21] = [
+const OWN: [(&str, Uses); 22] = [
     ("port", CheckKind::has_port),
     ("through", CheckKind::connects),
     ("by", |kind| !matches!(kind, CheckKind::Ping)),
@@ -77,6 +78,7 @@ const OWN: [(&str, Uses); 21] = [
     ("verify", CheckKind::is_encrypted),
     ("path", CheckKind::asks_for_a_page),
     ("method", CheckKind::asks_for_a_page),
+    ("http2", CheckKind::asks_for_a_page),
     ("headers", CheckKind::asks_for_a_page),
     ("status", CheckKind::asks_for_a_page),
     ("body", CheckKind::asks_for_a_page),
@@ -191,6 +193,7 @@ pub(super) fn write(check: &Check) -> Value {
             check.kind.is_encrypted().then_some(Value::Bool(check.verify)),
             page.map(|page| page.path.as_str().into()),
             page.map(|page| page.method.name().into()),
+            page.filter(|page| page.http2).map(|_| Value::Bool(true)),
             page.and_then(headers::write),
             page.map(page::write_status),
             page.and_then(|page| page.body.as_deref()).map(Into::into),

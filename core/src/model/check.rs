@@ -249,6 +249,8 @@ pub struct Page {
     pub path: String,
     /// Default GET.
     pub method: Method,
+    /// HTTP/2 in place of HTTP/1.1.
+    pub http2: bool,
     /// Beside those of every request.
     pub headers: Vec<Header>,
     /// The answer's status is in one of these. Default 200 to 299.
@@ -264,6 +266,7 @@ impl Default for Page {
         Self {
             path: "/".to_owned(),
             method: Method::Get,
+            http2: false,
             headers: Vec::new(),
             status: vec![Statuses { first: 200, last: 299 }],
             body: None,

@@ -7,7 +7,7 @@ use crate::lab::{Lab, Node};
 use crate::pki::Files;
 use crate::process::Process;
 
-/// A real nginx. `/up` says that all is well, `/down` answers 503, and everything else is a file below `pages` in its node's directory; port 80, and 443 with TLS.
+/// A real nginx. `/up` says that all is well, `/down` answers 503, and everything else is a file below `pages` in its node's directory; port 80, 88 with HTTP/2 alone, and 443 with TLS.
 #[derive(Debug)]
 pub struct Nginx {
     _process: Process,
@@ -51,7 +51,7 @@ impl Nginx {
         let others: String = others.iter().map(encrypted).collect();
         let config = format!(
             "daemon off;\nmaster_process off;\npid {path}/nginx.pid;\nerror_log stderr;\nevents {{ }}\nhttp {{\n  access_log off;\n{temporary}  \
-             server {{\n    listen 80;\n    listen 443 ssl;\n    ssl_certificate {cert};\n    ssl_certificate_key {key};\n    \
+             server {{\n    listen 80;\n    listen 88 http2;\n    listen 443 ssl http2;\n    ssl_certificate {cert};\n    ssl_certificate_key {key};\n    \
              location = /up {{ return 200 \"all is well\\n\"; }}\n    location = /down {{ return 503; }}\n    \
              location / {{ root {path}/pages; }}\n  }}\n{others}}}\n"
         );

@@ -2,13 +2,9 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use http::Uri;
-use hyper::rt::Executor;
 use hyper_util::rt::TokioIo;
-use tokio::task::JoinSet;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 use tonic_health::ServingStatus;
@@ -18,6 +14,7 @@ use tonic_health::pb::health_client::HealthClient;
 use super::command::first_line;
 use super::connect::{Connection, Found, Target, authority, open};
 use crate::wire::public::Encryption;
+use crate::wire::tasks::Tasks;
 
 /// Bytes of an answer, which has one number in it.
 const ANSWER: usize = 1 << 10;
@@ -57,7 +54,7 @@ impl Question {
             Err(error) => return failed(&error.to_string()),
         };
         // They end with this call, whatever the other end does.
-        let tasks = Arc::default();
+        let tasks = Tasks::default();
         let channel = match channel(connection, origin, &tasks).await {
             Ok(channel) => channel,
             Err(error) => return failed(&lvsmesh_kernel::chain(&error)),
@@ -85,7 +82,7 @@ fn reason(status: &Status) -> String {
 async fn channel(
     connection: Box<dyn Connection>,
     origin: Uri,
-    tasks: &Arc<Mutex<JoinSet<()>>>,
+    tasks: &Tasks,
 ) -> Result<Channel, tonic::transport::Error> {
     let mut connection = Some(connection);
     let connector = tower::service_fn(move |_: Uri| {
@@ -96,24 +93,14 @@ async fn channel(
     Endpoint::from_static("http://real-server")
         .origin(origin)
         .http2_max_header_list_size(HEADERS)
-        .executor(Tasks(Arc::downgrade(tasks)))
+        .executor(tasks.executor())
         .connect_with_connector(connector)
         .await
 }
 
-/// Starts tasks that end when the set is dropped. They hold this themselves, so it must not keep the set.
-struct Tasks(Weak<Mutex<JoinSet<()>>>);
-
-impl Executor<Pin<Box<dyn Future<Output = ()> + Send>>> for Tasks {
-    fn execute(&self, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
-        if let Some(tasks) = self.0.upgrade() {
-            tasks.lock().unwrap_or_else(PoisonError::into_inner).spawn(task);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::time::Duration;
 
     use lvsmesh_core::model::{Check, CheckKind};

@@ -15,7 +15,7 @@ use regex_lite::Regex;
 use super::command::Allowed;
 use super::connect::{Found, Target, authority, open};
 use crate::wire::public::Encryption;
-use crate::wire::web::{Answer, exchange};
+use crate::wire::web::{Answer, exchange, exchange_http2};
 
 /// Of an answer's body; what comes after it is not looked at.
 const MOST: usize = 1 << 20;
@@ -61,11 +61,19 @@ impl Question {
             Err(error) => return Found::Failed(format!("{url}: {error}")),
         };
         let reads = self.expression.is_some() || self.page.digest.is_some();
-        match exchange(connection, request, if reads { MOST } else { 0 }).await {
+        let most = if reads { MOST } else { 0 };
+        let answer = match self.page.http2 {
+            true => exchange_http2(connection, request, most.into()).await,
+            false => exchange(connection, request, most).await,
+        };
+        match answer {
             Ok(answer) => match self.judge(&answer) {
                 None => Found::Well,
                 Some(fault) => Found::Failed(format!("{url} {fault}")),
             },
+            Err(error) if self.page.http2 => {
+                Found::Failed(format!("{url}: no answer in HTTP/2: {error}"))
+            }
             Err(error) => Found::Failed(format!("{url}: {error}")),
         }
     }
@@ -94,20 +102,20 @@ impl Question {
         encrypted: bool,
     ) -> Result<Request<Empty<Bytes>>, http::Error> {
         let authority = authority(self.host.as_deref(), target);
-        let usual = if encrypted { ":443" } else { ":80" };
+        let (scheme, usual) = if encrypted { ("https", ":443") } else { ("http", ":80") };
         let host = authority.strip_suffix(usual).unwrap_or(&authority);
         let method = match self.page.method {
             Method::Get => http::Method::GET,
             Method::Head => http::Method::HEAD,
         };
-        Request::builder()
-            .method(method)
-            .uri(&self.page.path)
-            .header(HOST, host)
-            .header(USER_AGENT, "lvsmesh")
-            .header(ACCEPT, "*/*")
-            .header(CONNECTION, "close")
-            .body(Empty::new())
+        let request =
+            Request::builder().method(method).header(USER_AGENT, "lvsmesh").header(ACCEPT, "*/*");
+        let path = &self.page.path;
+        let request = match self.page.http2 {
+            true => request.uri(format!("{scheme}://{host}{path}")),
+            false => request.uri(path).header(HOST, host).header(CONNECTION, "close"),
+        };
+        request.body(Empty::new())
     }
 
     /// What is wrong with the answer.
@@ -275,10 +283,12 @@ mod tests {
             ("no end of headers",           headers,                                        true),
         ];
         for (why, answer, keeps) in cases {
-            let at = answering(answer.into_bytes(), keeps).await;
-            let asked = Page { body: Some("ready".into()), ..page("/") };
-            let found = probe(at, asked, Duration::from_millis(300)).await;
-            assert!(matches!(found, Found::Failed(_)), "{why}: {found:?}");
+            for http2 in [false, true] {
+                let at = answering(answer.clone().into_bytes(), keeps).await;
+                let asked = Page { http2, body: Some("ready".into()), ..page("/") };
+                let found = probe(at, asked, Duration::from_millis(300)).await;
+                assert!(matches!(found, Found::Failed(_)), "{why}, http2 {http2}: {found:?}");
+            }
         }
         let at = answering(endless.into_bytes(), true).await;
         let asked = Page { body: Some("ready".into()), ..page("/") };

@@ -61,7 +61,8 @@ impl How {
         let encryption = check.kind.is_encrypted().then(|| Encryption {
             host: check.host.clone(),
             verify: check.verify,
-            http2: check.kind.asks_for_health(),
+            http2: check.kind.asks_for_health()
+                || check.page.as_ref().is_some_and(|page| page.http2),
         });
         match check.kind {
             CheckKind::Tcp | CheckKind::Tls => Self::Connect(encryption),

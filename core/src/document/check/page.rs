@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use super::headers;
 use crate::document::grammar::{
-    Difference, Findings, Map, Value, Words, list, range, string, values,
+    Difference, Findings, Map, Value, Words, boolean, list, range, string, values,
 };
 use crate::model::{Method, Page, Statuses};
 
@@ -34,6 +34,7 @@ pub(super) fn read(map: &mut Map<'_, '_>, default: Page) -> Page {
     Page {
         path: map.optional("path", string).unwrap_or(default.path),
         method: map.word("method", &METHOD).unwrap_or(default.method),
+        http2: map.optional("http2", boolean).unwrap_or(default.http2),
         headers: headers::read(map),
         status: status.map_or(default.status, statuses),
         body: map.optional("body", string),
@@ -92,6 +93,7 @@ pub(super) fn rules(path: &str, page: &Page, found: &mut Findings) {
 pub(super) fn differences(old: &Page, new: &Page, difference: &mut Difference) {
     difference.field("check.path", &old.path, &new.path);
     difference.field("check.method", old.method.name(), new.method.name());
+    difference.field("check.http2", old.http2, new.http2);
     difference.list("check.status", &old.status, &new.status, Statuses::to_string);
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
     difference.field("check.body", text(&old.body), text(&new.body));

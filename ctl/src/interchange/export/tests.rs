@@ -151,6 +151,7 @@ fn meanings(document: &Document) -> Vec<Meaning> {
                 (check.by, check.source) = (By::Director, None);
                 if let Some(page) = &mut check.page {
                     page.method = Method::Get;
+                    page.http2 = false;
                     page.headers.clear();
                 }
                 // It knows digits alone.

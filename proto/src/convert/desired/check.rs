@@ -25,6 +25,7 @@ pub(super) fn tree(wire: &v1::Check) -> Value {
         ("verify", wire.verify.map(Value::Bool)),
         ("path", filled(&wire.path)),
         ("method", word(wire.method, "HTTP_METHOD_", v1::HttpMethod::as_str_name)),
+        ("http2", wire.http2.then_some(Value::Bool(true))),
         ("headers", (!wire.headers.is_empty()).then(|| values(&wire.headers, header))),
         ("status", (!wire.status.is_empty()).then(|| texts(&wire.status))),
         ("body", filled(&wire.body)),
@@ -118,6 +119,7 @@ impl From<&Check> for v1::Check {
             verify: check.kind.is_encrypted().then_some(check.verify),
             path: page.map(|page| page.path.clone()).unwrap_or_default(),
             method: method.into(),
+            http2: page.is_some_and(|page| page.http2),
             headers: page
                 .map(|page| page.headers.iter().map(Into::into).collect())
                 .unwrap_or_default(),

@@ -67,6 +67,7 @@ impl Writer {
         note(check.kind == CheckKind::Https && check.verify, "keepalived looks at no certificate");
         let head = check.page.as_ref().is_some_and(|page| page.method == Method::Head);
         note(head, "keepalived asks with GET");
+        note(check.page.as_ref().is_some_and(|page| page.http2), "keepalived speaks no HTTP/2");
         let headers = check.page.as_ref().is_some_and(|page| !page.headers.is_empty());
         note(headers, "keepalived sends no headers of one's own");
         note(check.through == Through::Vip, "keepalived probes no VIP of a real server");
