@@ -3,6 +3,7 @@
 mod act;
 mod drain;
 mod overrule;
+mod rating;
 mod share;
 mod trial;
 
@@ -12,6 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 pub use act::Act;
 pub use drain::{Drain, Place};
 pub use overrule::{Override, Verdict};
+pub use rating::Rating;
 pub use share::{Share, WHOLE};
 pub use trial::Fate;
 
@@ -60,6 +62,8 @@ pub enum Command {
     Health(Vec<HealthChange>),
     /// Real servers in their slow start get more of their weight. Only documents that every member reads ask for it.
     Shares(Vec<Share>),
+    /// Checks give real servers other weights.
+    Ratings(Vec<Rating>),
     /// A discovery source answered, fell silent, or came back.
     Discovered(Discovered),
     /// Real servers get no new connection, or are taken back. Proposed only when every member reads it.

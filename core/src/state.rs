@@ -14,6 +14,7 @@ mod parts;
 mod past;
 mod perform;
 mod placed;
+mod ratings;
 mod said;
 mod shares;
 mod short;
@@ -36,6 +37,7 @@ use left::Left;
 use newcomers::{Before, waits};
 pub use parts::Parts;
 pub use past::Past;
+use ratings::Ratings;
 use said::Said;
 use shares::Shares;
 use short::Short;
@@ -44,8 +46,8 @@ pub use trial::Trial;
 
 use crate::authorities::Authorities;
 use crate::command::{
-    Amend, Apply, Candidate, Discovered, Enrol, HealthChange, Outcome, Place, Readiness, Rejection,
-    RevisionSummary, SourceStatus,
+    Amend, Apply, Candidate, Discovered, Enrol, HealthChange, Outcome, Place, Rating, Readiness,
+    Rejection, RevisionSummary, SourceStatus,
 };
 use crate::document;
 use crate::events::{Event, Kind};
@@ -79,6 +81,8 @@ pub struct State {
     health: BTreeMap<(String, SocketAddr), String>,
     /// Of real servers that are up, in pools with a slow start.
     shares: Shares,
+    /// Of real servers in pools with a `dynamic` check.
+    ratings: Ratings,
     /// Only of pools with a source.
     discovered: BTreeMap<String, Discovered>,
     /// Addresses that pools name and whose agents have left.
@@ -121,6 +125,7 @@ impl Default for State {
             readiness: BTreeMap::new(),
             health: BTreeMap::new(),
             shares: Shares::default(),
+            ratings: Ratings::default(),
             discovered: BTreeMap::new(),
             left: Left::default(),
             said: Said::default(),
@@ -444,6 +449,18 @@ impl State {
         health.retain(|key, _| probed.contains(key));
         self.health = health;
         self.forget_shares();
+        self.note_ratings(Vec::new());
+    }
+
+    /// Takes weights that checks give, and drops those of real servers that no check weighs any more.
+    fn note_ratings(&mut self, news: Vec<Rating>) {
+        let mut ratings = std::mem::take(&mut self.ratings);
+        ratings.take(news, |name| {
+            let pool = self.document().pool(name);
+            let pool = pool.filter(|pool| pool.checks.iter().any(|check| check.dynamic));
+            pool.map_or(&[][..], |pool| self.real_servers(pool))
+        });
+        self.ratings = ratings;
     }
 
     /// Drops slow starts in pools that have none any more, and of real servers that are not there.
@@ -534,7 +551,8 @@ impl State {
     fn up(&self, pool: &Pool) -> u64 {
         let is_up = |real: &&RealServer| !self.has_left(real.address) && self.is_up(pool, real);
         let weights = self.real_servers(pool).iter().filter(is_up);
-        weights.map(|real_server| u64::from(self.weight_of(real_server, None))).sum()
+        let rated = weights.map(|listed| self.ratings.on(&pool.name, listed));
+        rated.map(|real_server| u64::from(self.weight_of(&real_server, None))).sum()
     }
 
     /// Whether the pool has a check and that real server.

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
-use lvsmesh_tests::fleet::Options;
+use lvsmesh_tests::fleet::{Options, machines};
 use lvsmesh_tests::pages::{Client, Pages};
 use lvsmesh_tests::reference::{PAGE, Reference, patience};
 use lvsmesh_tests::{Fleet, Lab, eventually, link, scaled};
@@ -14,6 +14,44 @@ const BARE: (&str, Ipv4Addr) = ("bare", Ipv4Addr::new(192, 168, 3, 4));
 
 /// What the check of the reference deployment takes at most to notice that nobody answers.
 const BOUND: Duration = Duration::from_millis(2700);
+
+/// The weight of `rs-1` in a director's kernel.
+fn weight(fleet: &Fleet, director: &str) -> Option<u32> {
+    let table = fleet.ctl.run(&["ipvs", "list", "--node", director]).out;
+    let line = table.lines().find(|line| line.contains("192.168.3.3:80"))?;
+    line.split_whitespace().nth(3)?.parse().ok()
+}
+
+#[test]
+fn a_program_gives_the_weight_on_every_director() {
+    Lab::require_ipvs();
+    let lab = machines();
+    let file = lab.directory("files").join("status");
+    let exits = |status: &str| std::fs::write(&file, status).unwrap();
+    let more = format!(
+        "[checks]\nuser = 'root'\ncommands.load = ['/bin/sh', '-c', 'read n <$0; exit $n', {file:?}]\n"
+    );
+    let fleet = Fleet::start_on(lab, &Options { pure: true, more, ..Options::default() });
+    let apply = |by: &str| {
+        let document = Document::reference("0s");
+        let check = format!("kind: command, command: load, dynamic: true, by: {by}");
+        fleet.apply(&Document { rest: document.rest.replace("kind: tcp", &check), ..document });
+    };
+    for (by, status, expected) in [
+        ("director", "12", Some(10)),
+        ("director", "0", Some(3)),
+        ("director", "1", None),
+        ("agent", "7", Some(5)),
+    ] {
+        exits(status);
+        apply(by);
+        eventually(&format!("status {status} gives {expected:?}"), Duration::from_secs(20), || {
+            [LVS_1.0, LVS_2.0].iter().all(|name| weight(&fleet, name) == expected).then_some(())
+        });
+    }
+    let said = fleet.ctl.run(&["explain", "web", RS_1.0]).out;
+    assert!(said.contains("5, by the exit status of its check"), "{said}");
+}
 
 #[test]
 fn a_real_server_that_fails_has_weight_0_and_gets_its_weight_back_in_steps() {
@@ -26,13 +64,10 @@ fn a_real_server_that_fails_has_weight_0_and_gets_its_weight_back_in_steps() {
     let _served = running.all_ready();
     running.fleet.held_by(LVS_1.0);
 
-    let weight = |running: &Reference| -> Option<u32> {
-        let table = running.fleet.ctl.run(&["ipvs", "list", "--node", LVS_1.0]).out;
-        let line = table.lines().find(|line| line.contains("192.168.3.3:80"))?;
-        line.split_whitespace().nth(3)?.parse().ok()
-    };
     let until = |running: &Reference, what: &str, holds: &dyn Fn(u32) -> bool| {
-        eventually(what, Duration::from_secs(60), || weight(running).filter(|it| holds(*it)))
+        eventually(what, Duration::from_secs(60), || {
+            weight(&running.fleet, LVS_1.0).filter(|it| holds(*it))
+        })
     };
     // Ten times what the document says, so that there are tenths of it.
     until(&running, "the whole weight", &|weight| weight == 30);

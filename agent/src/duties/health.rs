@@ -1,6 +1,7 @@
 //! Checks real servers, on the leader. How each kind of check probes is in `health/probe.rs`.
 //!
-//! *In*: the pools that ask for checks, and the results of probes. *Out*: [`Command::Health`] with the real servers that went up or down.
+//! *In*: the pools that ask for checks, and the results of probes. *Out*: [`Command::Health`] with the real servers that went up or down, and
+//! [`Command::Ratings`] with weights that checks give.
 //! [`lvsmesh_core::probing`] says whom to probe when, and what a result means.
 
 pub mod agent;
@@ -25,7 +26,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::command::Command;
+use lvsmesh_core::command::{Command, Rating};
 use lvsmesh_core::model::{self, NodeId};
 use lvsmesh_core::probing::{Change, Query, Rounds};
 use lvsmesh_core::state::State;
@@ -99,7 +100,7 @@ async fn lead<P: Proposer>(
     state.mark_changed();
     loop {
         let due = checks.deadline().filter(|_| probes.len() < most);
-        let flush = checks.rounds.has_news() && proposals.is_empty();
+        let flush = checks.has_news() && proposals.is_empty();
         tokio::select! {
             biased;
             changed = state.changed() => {
@@ -120,7 +121,7 @@ async fn lead<P: Proposer>(
             },
             Some(probed) = probes.join_next() => match probed {
                 Ok((query, found)) => {
-                    if !checks.rounds.has_news() {
+                    if !checks.has_news() {
                         flush_at = flush_at.max(Instant::now() + GATHER);
                     }
                     for Change { pool, real_server, fault } in checks.record(&query, found) {
@@ -136,8 +137,16 @@ async fn lead<P: Proposer>(
             },
             () = sleep_until(flush_at), if flush => {
                 let changes = checks.rounds.take_news();
+                let ratings: Vec<Rating> = std::mem::take(&mut checks.ratings).into_values().collect();
                 let proposer = proposer.clone();
                 proposals.spawn(async move {
+                    // First, so that a real server comes back with its new weight. If this fails, the next probe says it again.
+                    if !ratings.is_empty() && let Err(error) = proposer.propose(Command::Ratings(ratings)).await {
+                        return Err((error, changes));
+                    }
+                    if changes.is_empty() {
+                        return Ok(());
+                    }
                     let sent = changes.clone();
                     proposer.propose(Command::Health(changes)).await.map_err(|error| (error, sent))
                 });
@@ -164,6 +173,8 @@ struct Checks {
     prepared: BTreeMap<Arc<model::Check>, How>,
     /// Who could not make the last probe, and why: an agent, or this machine.
     trouble: BTreeMap<Option<SocketAddr>, String>,
+    /// Weights that the fleet is yet to be told.
+    ratings: BTreeMap<(String, SocketAddr), Rating>,
 }
 
 impl Checks {
@@ -176,7 +187,12 @@ impl Checks {
             passages: Arc::default(),
             prepared: BTreeMap::new(),
             trouble: BTreeMap::new(),
+            ratings: BTreeMap::new(),
         }
+    }
+
+    fn has_news(&self) -> bool {
+        self.rounds.has_news() || !self.ratings.is_empty()
     }
 
     fn now(&self) -> Mono {
@@ -242,7 +258,8 @@ impl Checks {
         let now = self.now();
         let prober = query.agent.map(|agent| agent.at);
         let result = match found {
-            Found::Well => Ok(()),
+            Found::Well => Ok(None),
+            Found::Weighs(weight) => Ok(Some(weight)),
             Found::Failed(fault) => Err(fault),
             Found::Unasked(reason) => {
                 if self.trouble.get(&prober) != Some(&reason) {
@@ -271,6 +288,11 @@ impl Checks {
                 }
             }
         }
-        self.rounds.record(query, &result, now)
+        if let Ok(weight) = result {
+            for rating in self.rounds.ratings(query, weight) {
+                self.ratings.insert((rating.pool.clone(), rating.real_server), rating);
+            }
+        }
+        self.rounds.record(query, &result.map(drop), now)
     }
 }

@@ -427,6 +427,7 @@ fn check() -> impl Strategy<Value = Check> {
             page: kind.asks_for_a_page().then_some(own.0),
             file: (kind == CheckKind::File).then(|| format!("/run/{retries}")),
             command: (kind == CheckKind::Command).then(|| format!("c{retries}")),
+            dynamic: false,
             lookup: (kind == CheckKind::Dns).then_some(own.1),
             exchange: (kind == CheckKind::Udp).then_some(own.2),
         },

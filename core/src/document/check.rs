@@ -45,6 +45,7 @@ const CHECK: Object = Object {
         "body",
         "digest",
         "command",
+        "dynamic",
         "file",
         "name",
         "record",
@@ -68,7 +69,7 @@ static BY: Words<By> = Words { noun: "prober", all: &By::ALL, name: By::name, pl
 type Uses = fn(CheckKind) -> bool;
 
 /// Keys that not every kind makes use of, and which kinds do.
-const OWN: [(&str, Uses); 22] = [
+const OWN: [(&str, Uses); 23] = [
     ("port", CheckKind::has_port),
     ("through", CheckKind::connects),
     ("by", |kind| !matches!(kind, CheckKind::Ping)),
@@ -84,6 +85,7 @@ const OWN: [(&str, Uses); 22] = [
     ("body", CheckKind::asks_for_a_page),
     ("digest", CheckKind::asks_for_a_page),
     ("command", |kind| matches!(kind, CheckKind::Command)),
+    ("dynamic", |kind| matches!(kind, CheckKind::Command)),
     ("file", |kind| matches!(kind, CheckKind::File)),
     ("name", |kind| matches!(kind, CheckKind::Dns)),
     ("record", |kind| matches!(kind, CheckKind::Dns)),
@@ -137,6 +139,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Check {
         verify: map.optional("verify", boolean).unwrap_or(default.verify),
         page: default.page.map(|default| page::read(&mut map, default)),
         command: (kind == CheckKind::Command).then(|| map.required("command", string)).flatten(),
+        dynamic: map.optional("dynamic", boolean).unwrap_or(default.dynamic),
         file: (kind == CheckKind::File).then(|| map.required("file", string)).flatten(),
         lookup: default.lookup.map(|default| lookup::read(&mut map, default)),
         helo: map.optional("helo", string),
@@ -199,6 +202,7 @@ pub(super) fn write(check: &Check) -> Value {
             page.and_then(|page| page.body.as_deref()).map(Into::into),
             page.and_then(|page| page.digest.as_deref()).map(Into::into),
             check.command.as_deref().map(Into::into),
+            check.dynamic.then_some(Value::Bool(true)),
             check.file.as_deref().map(Into::into),
             check.lookup.as_ref().map(|lookup| lookup.name.as_str().into()),
             check.lookup.as_ref().map(|lookup| lookup.record.name().into()),
@@ -258,6 +262,11 @@ pub(super) fn rules(path: &str, check: &Check, found: &mut Findings) {
     }
     if let Some(command) = &check.command {
         found.name(&format!("{path}.command"), command);
+    }
+    if check.dynamic && check.by == By::Both {
+        found
+            .add(format!("{path}.dynamic"), "director and agent cannot both give the weight")
+            .hint("write `by: director` or `by: agent`");
     }
     if let Some(file) = &check.file {
         file_path(&format!("{path}.file"), file, found);
@@ -319,6 +328,7 @@ pub(super) fn differences(old: &Check, new: &Check, difference: &mut Difference)
         difference.field(name, text(old), text(new));
     }
     difference.field("check.verify", old.verify, new.verify);
+    difference.field("check.dynamic", old.dynamic, new.dynamic);
     let page = |check: &Check| check.page.clone().unwrap_or_default();
     page::differences(&page(old), &page(new), difference);
     headers::differences(&page(old), &page(new), difference);

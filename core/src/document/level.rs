@@ -24,6 +24,9 @@ pub const DRAINS: u32 = 3;
 /// The first level that counts the steps of a slow start.
 pub const SLOW_START: u32 = 3;
 
+/// The first level that takes weights from checks.
+pub const RATINGS: u32 = 3;
+
 /// The first level that knows overrides.
 pub const OVERRIDES: u32 = 3;
 

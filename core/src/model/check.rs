@@ -42,6 +42,8 @@ pub struct Check {
     pub page: Option<Page>,
     /// Of `command`: by which name `agent.toml` of each director has the program.
     pub command: Option<String>,
+    /// Of `command`: an exit status from 2 on is a weight, as with keepalived's `misc_dynamic`.
+    pub dynamic: bool,
     /// Of `file`: where it is.
     pub file: Option<String>,
     /// Of `dns`, and `None` with every other kind.
@@ -74,6 +76,7 @@ impl Check {
             verify: true,
             page: kind.asks_for_a_page().then(Page::default),
             command: None,
+            dynamic: false,
             file: None,
             lookup: (kind == CheckKind::Dns).then(Lookup::default),
             helo: None,

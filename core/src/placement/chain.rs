@@ -222,6 +222,10 @@ fn overridden(said: &Override, place: &str) -> Link {
 /// Where the weight comes from.
 fn weight(state: &State, pool: &Pool, weight: u32, at: SocketAddr) -> Link {
     let (by, remedy) = match &pool.source {
+        _ if state.ratings().of(&pool.name, at) == Some(weight) => (
+            "by the exit status of its check".to_owned(),
+            format!("`lvsctl override {at} --weight N` gives it another"),
+        ),
         PoolSource::Listed(_) => (
             "by the document".to_owned(),
             format!("`lvsctl realserver set {at} --weight N` gives it another"),

@@ -279,6 +279,7 @@ impl Last {
                 other.health_fault(pool, *real_server) != Some(fault)
             });
             touched.extend(faults.map(|(pool, ..)| pool));
+            touched.extend(one.ratings().differing(other.ratings()));
         }
         let shares = |state: &State| state.shares().collect::<Vec<_>>();
         let (had, has) = (shares(before), shares(state));

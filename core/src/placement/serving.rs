@@ -103,7 +103,8 @@ pub(super) fn assess<'a>(
     let state = lookup.state;
     let all = state.real_servers(pool);
     let mixed = mixed(state.document(), all, vip);
-    for &listed in all {
+    for listed in all {
+        let listed = state.ratings().on(&pool.name, listed);
         let name = Some(service.name.as_str());
         let drained = state.drained(&listed, name);
         let said = state.overridden(&listed);

@@ -15,7 +15,7 @@ use std::time::Duration;
 use super::*;
 use crate::command::{
     Apply, Candidate, Command, Discovered, Drain, HealthChange, Outcome, Override, Place,
-    Readiness, Share, SourceStatus, Verdict, WHOLE,
+    Rating, Readiness, Share, SourceStatus, Verdict, WHOLE,
 };
 use crate::model::*;
 use crate::plan::*;

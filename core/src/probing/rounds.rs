@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::command::HealthChange;
+use crate::command::{HealthChange, Rating};
 use crate::health::{self, Check, Health, ITS_AGENT, UNPROBED};
 use crate::model::{self, Through};
 use crate::state::State;
@@ -379,6 +379,15 @@ impl Rounds {
         }
         self.resume(query);
         changes
+    }
+
+    /// A probe has passed and gives that weight, or none. Returns the real servers for which the fleet has another.
+    #[must_use]
+    pub fn ratings(&self, query: &Query, weight: Option<u32>) -> Vec<Rating> {
+        let (true, Some(state)) = (query.settings.dynamic, &self.state) else { return Vec::new() };
+        let askers = self.askers.get(query).into_iter().flatten();
+        let news = askers.filter(|(pool, at)| state.ratings().of(pool, *at) != weight);
+        news.map(|(pool, at)| Rating { pool: pool.to_string(), real_server: *at, weight }).collect()
     }
 
     /// Takes back a probe that could not be made.

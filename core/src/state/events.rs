@@ -120,16 +120,18 @@ pub(super) enum Weighed {
 }
 
 impl Weighed {
+    fn only<'a>(pools: impl Iterator<Item = &'a String>) -> Self {
+        let mut pools: Vec<String> = pools.cloned().collect();
+        pools.sort_unstable();
+        pools.dedup();
+        Self::Only(pools)
+    }
+
     /// After that command.
     pub(super) fn after(command: &Command) -> Self {
         match command {
-            Command::Health(changes) => {
-                let mut pools: Vec<String> =
-                    changes.iter().map(|change| change.pool.clone()).collect();
-                pools.sort_unstable();
-                pools.dedup();
-                Self::Only(pools)
-            }
+            Command::Health(changes) => Self::only(changes.iter().map(|change| &change.pool)),
+            Command::Ratings(ratings) => Self::only(ratings.iter().map(|rating| &rating.pool)),
             Command::Discovered(discovered) => Self::Only(vec![discovered.pool.clone()]),
             Command::Asked { command, .. } => command.as_deref().map_or(Self::None, Self::after),
             Command::Apply(_)

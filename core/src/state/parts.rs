@@ -8,7 +8,7 @@ use super::events::Events;
 use super::history::History;
 use super::trial::Trial;
 use crate::authorities::Authorities;
-use crate::command::{Discovered, Drain, HealthChange, Override, Place, Readiness, Share};
+use crate::command::{Discovered, Drain, HealthChange, Override, Place, Rating, Readiness, Share};
 use crate::lease_keys::LeaseKeys;
 use crate::model::Member;
 use crate::operators::Operators;
@@ -37,6 +37,8 @@ pub struct Parts {
     pub health: Vec<HealthChange>,
     /// Real servers in their slow start.
     pub shares: Vec<Share>,
+    /// Weights that checks have given.
+    pub ratings: Vec<Rating>,
     /// By pool.
     pub discovered: Vec<Discovered>,
     /// Addresses that pools name and whose agents have left the fleet.

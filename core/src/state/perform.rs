@@ -90,6 +90,10 @@ impl State {
                 Outcome::Noted
             }
             Command::Health(changes) => self.note_health(changes),
+            Command::Ratings(ratings) => {
+                self.note_ratings(ratings);
+                Outcome::Noted
+            }
             Command::Shares(shares) => {
                 self.shares.take(shares);
                 Outcome::Noted

@@ -7,6 +7,7 @@ use super::acts::Acts;
 use super::answered::Answered;
 use super::events::Events;
 use super::history::Revision;
+use super::ratings::Ratings;
 use super::step::Step;
 use super::trial::Trial;
 use crate::authorities::Authorities;
@@ -112,6 +113,11 @@ impl State {
     /// Every real server that has not got its whole weight yet.
     pub fn shares(&self) -> impl Iterator<Item = Share> {
         self.shares.all()
+    }
+
+    /// The weights that checks have given.
+    pub(crate) const fn ratings(&self) -> &Ratings {
+        &self.ratings
     }
 
     /// How the document in force differs from the one before it.

@@ -27,6 +27,7 @@ impl State {
                 })
                 .collect(),
             shares: self.shares().collect(),
+            ratings: self.ratings.all().collect(),
             discovered: self.discovered.values().cloned().collect(),
             left: self.left.0.iter().copied().collect(),
             drains: self.said.drains.0.clone().into_iter().collect(),
@@ -123,6 +124,11 @@ impl State {
         state.forget_shares();
         if state.shares.0.len() != shares {
             return Err(Inconsistent::Stray { what: "a slow start".to_owned() });
+        }
+        let ratings = parts.ratings.len();
+        state.note_ratings(parts.ratings);
+        if state.ratings.all().count() != ratings {
+            return Err(Inconsistent::Stray { what: "a weight by a check".to_owned() });
         }
         state.short = Short(parts.short.iter().cloned().collect());
         state.short = state.weighed();

@@ -45,8 +45,11 @@ const PLACES: &[(&str, &str)] = &[
 ];
 
 /// Keys of checks that `https` has no use for, and a kind that has.
-const OTHER_CHECKS: [(&str, &str); 2] =
-    [("pools[].check.name", "dns"), ("pools[].check.record", "dns")];
+const OTHER_CHECKS: [(&str, &str); 3] = [
+    ("pools[].check.name", "dns"),
+    ("pools[].check.record", "dns"),
+    ("pools[].check.dynamic", "command"),
+];
 
 /// Has every map, so that each key can be changed or taken out.
 fn whole() -> Json {
@@ -127,6 +130,9 @@ fn with(path: &str, put: Option<Json>) -> Result<lvsmesh_core::model::Document, 
     let map = holder(&mut document, way).unwrap_or_else(|| panic!("no map for {path}"));
     if let Some((_, kind)) = OTHER_CHECKS.iter().find(|(own, _)| *own == path) {
         map.insert("kind".to_owned(), json!(kind));
+        if *kind == "command" {
+            map.insert("command".to_owned(), json!("load"));
+        }
     }
     match put {
         Some(json) => map.insert((*key).to_owned(), json),

@@ -34,6 +34,7 @@ pub async fn answer(
     };
     Ok(match made(probe).await {
         Found::Well => ProbeResponse::default(),
+        Found::Weighs(weight) => ProbeResponse { weight: Some(weight), ..ProbeResponse::default() },
         Found::Failed(fault) => ProbeResponse { fault, ..ProbeResponse::default() },
         Found::Unasked(unasked) => ProbeResponse { unasked, ..ProbeResponse::default() },
     })

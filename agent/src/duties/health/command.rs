@@ -56,8 +56,8 @@ impl Allowed {
         read.map_err(Found::Unasked)
     }
 
-    /// Runs the program of that name for a real server.
-    pub(super) async fn ask(&self, name: &str, target: SocketAddr) -> Found {
+    /// Runs the program of that name for a real server. `dynamic`: an exit status from 2 on is a weight of 2 less.
+    pub(super) async fn ask(&self, name: &str, target: SocketAddr, dynamic: bool) -> Found {
         let Some(program) = self.programs.get(name) else {
             return Found::Unasked(format!("`checks.commands` in agent.toml has no `{name}`"));
         };
@@ -94,6 +94,9 @@ impl Allowed {
         let said = first_line(&said);
         match ended {
             Ok(status) if status.success() => Found::Well,
+            Ok(status) if let (true, Some(code @ 2..)) = (dynamic, status.code()) => {
+                Found::Weighs(code.unsigned_abs() - 2)
+            }
             Ok(status) if said.is_empty() => Found::Failed(format!("`{name}`: {status}")),
             Ok(status) => Found::Failed(format!("`{name}`: {status}: {said}")),
             Err(error) => Found::Unasked(format!("check command `{name}`: {error}")),
@@ -177,10 +180,10 @@ mod tests {
     #[tokio::test]
     async fn what_this_machine_does_not_allow_is_no_fault_of_the_real_server() {
         let target = SocketAddr::from(([192, 0, 2, 3], 80));
-        let found = Allowed::default().ask("own", target).await;
+        let found = Allowed::default().ask("own", target, false).await;
         assert_eq!(found, Found::Unasked("`checks.commands` in agent.toml has no `own`".into()));
         let commands = BTreeMap::from([("own".to_owned(), vec!["/no/such/program".to_owned()])]);
         let allowed = Allowed::new(&Checks { commands, ..Checks::default() }, Path::new("/none"));
-        assert!(matches!(allowed.ask("own", target).await, Found::Unasked(_)));
+        assert!(matches!(allowed.ask("own", target, false).await, Found::Unasked(_)));
     }
 }

@@ -21,6 +21,8 @@ use crate::wire::public::{Encryption, Unencrypted};
 pub(super) enum Found {
     /// The real server answers as it should.
     Well,
+    /// The same, and it is to have this weight.
+    Weighs(u32),
     /// It does not.
     Failed(String),
     /// This machine could not ask: it has no descriptor, port or memory left.

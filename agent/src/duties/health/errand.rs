@@ -70,6 +70,6 @@ fn found(answer: ProbeResponse) -> Found {
         ProbeResponse { fault, .. } if !fault.is_empty() => {
             Found::Failed(format!("{ITS_AGENT}: {fault}"))
         }
-        ProbeResponse { .. } => Found::Well,
+        ProbeResponse { weight, .. } => weight.map_or(Found::Well, Found::Weighs),
     }
 }

@@ -36,8 +36,8 @@ pub(super) enum How {
     Connect(Option<Encryption>),
     /// Asks for a page.
     Page(Arc<Question>, Option<Encryption>),
-    /// Runs the program of that name.
-    Command(Arc<Allowed>, String),
+    /// Runs the program of that name; `dynamic`: its exit status may be a weight.
+    Command { allowed: Arc<Allowed>, name: String, dynamic: bool },
     /// Reads that file.
     File(Arc<Path>),
     /// Asks for a DNS record.
@@ -73,9 +73,11 @@ impl How {
                     encryption,
                 )
             }
-            CheckKind::Command => {
-                Self::Command(Arc::clone(allowed), check.command.clone().unwrap_or_default())
-            }
+            CheckKind::Command => Self::Command {
+                allowed: Arc::clone(allowed),
+                name: check.command.clone().unwrap_or_default(),
+                dynamic: check.dynamic,
+            },
             CheckKind::File => {
                 Self::File(Path::new(check.file.as_deref().unwrap_or_default()).into())
             }
@@ -102,7 +104,7 @@ impl How {
         match self {
             Self::Connect(_) => format!("connecting to {target}"),
             Self::Page(question, encryption) => question.url(target, encryption.is_some()),
-            Self::Command(_, name) => format!("`{name}`"),
+            Self::Command { name, .. } => format!("`{name}`"),
             Self::File(file) => format!("reading {}", file.display()),
             Self::Lookup(question) => question.what(target),
             Self::Mail(_) => mail::what(target),
@@ -128,7 +130,9 @@ impl How {
                 Err(found) => found,
             },
             Self::Page(question, encryption) => question.ask(target, encryption.as_ref()).await,
-            Self::Command(allowed, name) => allowed.ask(name, target.at).await,
+            Self::Command { allowed, name, dynamic } => {
+                allowed.ask(name, target.at, *dynamic).await
+            }
             Self::File(file) => file::ask(file).await,
             Self::Lookup(question) => question.ask(target).await,
             Self::Mail(name) => mail::ask(target, name.as_deref()).await,
@@ -159,7 +163,9 @@ impl Probe {
             Found::Failed(fault) if target.through.is_some() => {
                 Found::Failed(format!("through the VIP: {fault}"))
             }
-            found @ (Found::Well | Found::Failed(_) | Found::Unasked(_)) => found,
+            found @ (Found::Well | Found::Weighs(_) | Found::Failed(_) | Found::Unasked(_)) => {
+                found
+            }
         }
     }
 }

@@ -44,6 +44,13 @@ pub(super) fn rules(pool_path: &str, pool: &Pool, found: &mut Findings) {
             found.add(path, format!("the same as check[{other}]")).hint("leave it out");
             continue;
         }
+        if check.dynamic
+            && let Some(other) = checks[..index].iter().position(|other| other.dynamic)
+        {
+            found
+                .add(format!("{path}.dynamic"), format!("check[{other}] gives the weight already"))
+                .hint("leave it out");
+        }
         let portless = |server: &RealServer| server.port == 0;
         if let (PoolSource::Listed(listed), None) = (&pool.source, check.port)
             && check.kind.has_port()

@@ -227,3 +227,37 @@ fn a_pool_that_serves_below_its_quorum_says_how_much_is_up() {
     assert_eq!(seen(&fleet), (Some(short), vec![false]));
     assert_eq!(fleet.table()[0].1, [(9, 1)], "it serves with whatever is up");
 }
+
+#[test]
+fn a_dynamic_check_gives_the_weight_for_as_long_as_the_pool_has_it() {
+    let document = |dynamic: bool, weight: u32| {
+        let mut document = reference();
+        let check =
+            Check { command: Some("load".into()), dynamic, ..Check::new(CheckKind::Command) };
+        document.pools[0] =
+            Pool { checks: vec![check], ..pool("web", &[rs(9, 1), rs(10, weight)]) };
+        document.pools[0].sorry = Some(Sorry { quorum: 2, ..Sorry::new("spare") });
+        document.pools.push(pool("spare", &[rs(20, 1)]));
+        document
+    };
+    let rate = |weight| {
+        let (pool, real_server) = ("web".to_owned(), rs(10, 1).socket_addr());
+        Command::Ratings(vec![Rating { pool, real_server, weight }])
+    };
+    let mut fleet = Fleet3::new(document(true, 2));
+    let sorry = vec![(9, 0), (10, 0), (20, 1)];
+    for (weight, table) in
+        [(Some(0), sorry.clone()), (None, vec![(9, 1), (10, 2)]), (Some(7), vec![(9, 1), (10, 7)])]
+    {
+        fleet.run(rate(weight));
+        assert_eq!(fleet.table()[0].1, table, "{weight:?}");
+        let again = State::from_parts(fleet.state.parts()).unwrap();
+        assert_eq!(place(&again, LVS_1, false), place(&fleet.state, LVS_1, false), "{weight:?}");
+    }
+    fleet.apply(document(true, 0));
+    assert_eq!(fleet.table()[0].1, sorry, "the document takes it out");
+    fleet.apply(document(false, 2));
+    assert_eq!(fleet.table()[0].1, [(9, 1), (10, 2)], "its weight is forgotten");
+    fleet.run(rate(Some(7)));
+    assert_eq!(fleet.table()[0].1, [(9, 1), (10, 2)], "a late one counts nothing");
+}

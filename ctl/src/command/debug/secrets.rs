@@ -239,7 +239,7 @@ mod tests {
             IpvsSysctl: name value
             Tunnel: kind port checksum
             Header: name value_file
-            Check: kind port through by source fwmark interval timeout retries delay_before_retry rise host verify method http2 headers status command file name record helo service
+            Check: kind port through by source fwmark interval timeout retries delay_before_retry rise host verify method http2 headers status command dynamic file name record helo service
             Document: fleet vips pools services
             Service: name vip addresses port protocol fwmark ports scheduler flags one_packet forwarding tunnel gateway persistence persistence_netmask persistence_prefix persistence_engine pool
         ";

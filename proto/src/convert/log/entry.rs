@@ -2,7 +2,7 @@
 
 use lvsmesh_core::command::{Apply, Command};
 use lvsmesh_core::document::level::{
-    ACTS, AMENDMENTS, DRAINS, EVENTS, KEYS, OVERRIDES, SLOW_START, TOKENS, TRIALS, level,
+    ACTS, AMENDMENTS, DRAINS, EVENTS, KEYS, OVERRIDES, RATINGS, SLOW_START, TOKENS, TRIALS, level,
 };
 use prost::Message as _;
 
@@ -68,6 +68,7 @@ fn needs(command: &Command) -> u32 {
         Command::Trial { .. } => said(TRIALS),
         Command::Drain { .. } | Command::Rebooted { .. } => said(DRAINS),
         Command::Shares(_) => said(SLOW_START),
+        Command::Ratings(_) => said(RATINGS),
         Command::Override { .. } | Command::EndOverrides { .. } => said(OVERRIDES),
         Command::Reports(_) => said(AMENDMENTS),
         Command::Authority(_) | Command::LeaseKey(_) => said(KEYS),
@@ -99,6 +100,9 @@ fn wire(command: &Command) -> Option<internal::log_entry::Command> {
         Command::Health(changes) => Wire::Health(internal::HealthChanges {
             changes: changes.iter().map(Into::into).collect(),
         }),
+        Command::Ratings(ratings) => {
+            Wire::Ratings(internal::Ratings { ratings: ratings.iter().map(Into::into).collect() })
+        }
         Command::Shares(shares) => {
             Wire::Shares(internal::Shares { shares: shares.iter().map(Into::into).collect() })
         }
@@ -171,6 +175,9 @@ fn read(wire: internal::log_entry::Command, vacates: bool) -> Result<Command, De
         Wire::Ready(wire) => Command::Ready(wire.into()),
         Wire::Health(wire) => Command::Health(
             wire.changes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+        ),
+        Wire::Ratings(wire) => Command::Ratings(
+            wire.ratings.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
         ),
         Wire::Shares(wire) => Command::Shares(
             wire.shares.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,

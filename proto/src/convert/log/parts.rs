@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::command::{Candidate, Discovered, HealthChange, Readiness, Share, SourceStatus};
+use lvsmesh_core::command::{
+    Candidate, Discovered, HealthChange, Rating, Readiness, Share, SourceStatus,
+};
 use lvsmesh_core::model::{Member, NodeId, RealServer, Role, text};
 
 use super::error::DecodeError;
@@ -101,6 +103,25 @@ impl TryFrom<internal::HealthChange> for HealthChange {
     fn try_from(wire: internal::HealthChange) -> Result<Self, DecodeError> {
         let real_server = parse("health.real_server", &wire.real_server, SOCKET)?;
         Ok(Self { pool: wire.pool, real_server, fault: wire.fault })
+    }
+}
+
+impl From<&Rating> for internal::Rating {
+    fn from(rating: &Rating) -> Self {
+        Self {
+            pool: rating.pool.clone(),
+            real_server: rating.real_server.to_string(),
+            weight: rating.weight,
+        }
+    }
+}
+
+impl TryFrom<internal::Rating> for Rating {
+    type Error = DecodeError;
+
+    fn try_from(wire: internal::Rating) -> Result<Self, DecodeError> {
+        let real_server = parse("rating.real_server", &wire.real_server, SOCKET)?;
+        Ok(Self { pool: wire.pool, real_server, weight: wire.weight })
     }
 }
 

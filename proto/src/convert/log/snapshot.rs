@@ -62,6 +62,7 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
         overrides: parts.overrides.iter().map(overrule::standing).collect(),
         short: parts.short,
         shares: parts.shares.iter().map(Into::into).collect(),
+        ratings: parts.ratings.iter().map(Into::into).collect(),
         tokens: parts.doors.tokens().map(Into::into).collect(),
         keys: parts.doors.keys().map(tokens::key).collect(),
         authorities,
@@ -168,6 +169,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
         overrides: collect(snapshot.overrides, overrule::read_standing)?,
         short: snapshot.short,
         shares: collect(snapshot.shares, TryInto::try_into)?,
+        ratings: collect(snapshot.ratings, TryInto::try_into)?,
         left: collect(snapshot.left, |text: String| parse("snapshot.left", &text, ADDRESS))?,
         doors: Doors::restored(
             collect(snapshot.tokens, Token::try_from)?,

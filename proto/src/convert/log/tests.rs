@@ -4,7 +4,7 @@ use std::sync::Arc;
 use lvsmesh_core::authorities::{Authority, Turn};
 use lvsmesh_core::command::{
     Act, Amend, Apply, Candidate, Command, Discovered, Drain, Enrol, Fate, HealthChange, Outcome,
-    Override, Place, Readiness, RevisionSummary, Share, SourceStatus, Try, Verdict,
+    Override, Place, Rating, Readiness, RevisionSummary, Share, SourceStatus, Try, Verdict,
 };
 use lvsmesh_core::document::level::LEVEL;
 use lvsmesh_core::events::Fact;
@@ -228,6 +228,9 @@ fn command() -> impl Strategy<Value = Command> {
             Command::Ready(Readiness { node: NodeId(node), digest, fault })
         }),
         proptest::collection::vec(change, 0..4).prop_map(Command::Health),
+        (text(), socket(), any::<Option<u32>>()).prop_map(|(pool, real_server, weight)| {
+            Command::Ratings(vec![Rating { pool, real_server, weight }])
+        }),
         (text(), socket(), any::<u8>()).prop_map(|(pool, real_server, tenths)| {
             Command::Shares(vec![Share { pool, real_server, tenths }])
         }),

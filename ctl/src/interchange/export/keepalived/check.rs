@@ -60,6 +60,7 @@ impl Writer {
                 format!("write a MISC_CHECK with the program that `agent.toml` has as `{command}`");
             note(true, &what);
         }
+        note(check.dynamic, "give that MISC_CHECK `misc_dynamic`");
         if let Some(file) = &check.file {
             note(true, &format!("write a FILE_CHECK with weight 0 for {file}"));
         }

@@ -128,7 +128,7 @@ pub(super) fn checks(
             origin,
         };
         let asked = match block.keyword() {
-            "MISC_CHECK" => command(block, real_server, fates).into_iter().collect(),
+            "MISC_CHECK" => command(block, real_server, &found, fates).into_iter().collect(),
             _ => asked(block, host, fates),
         };
         found.extend(asked.into_iter().map(settled));
@@ -160,7 +160,12 @@ fn asked(block: &Node, host: Option<&str>, fates: &mut Fates) -> Vec<(model::Che
 }
 
 /// A program. What it is told of the real server comes last, as with lvsmesh, or it is another one for each.
-fn command(block: &Node, real_server: &Node, fates: &mut Fates) -> Option<(model::Check, usize)> {
+fn command(
+    block: &Node,
+    real_server: &Node,
+    earlier: &[Check],
+    fates: &mut Fates,
+) -> Option<(model::Check, usize)> {
     let named = block.children.iter().find(|node| node.keyword() == "misc_path");
     let Some(named) = named else {
         fates.wrong(block.id, "no misc_path");
@@ -180,7 +185,18 @@ fn command(block: &Node, real_server: &Node, fates: &mut Fates) -> Option<(model
         named.id,
         format!("each director's `agent.toml` has to have `checks.commands.{name} = {words:?}`, which gets the real server's address and port as well"),
     );
-    let check = model::Check { command: Some(name), ..model::Check::new(CheckKind::Command) };
+    let mut dynamic = block.children.iter().find(|node| node.keyword() == "misc_dynamic");
+    if let Some(second) = dynamic.take_if(|_| earlier.iter().any(|check| check.settings.dynamic)) {
+        fates.unsupported(
+            second.id,
+            "only one check gives the weight: this one fails with any exit status but 0",
+        );
+    }
+    let check = model::Check {
+        command: Some(name),
+        dynamic: dynamic.is_some(),
+        ..model::Check::new(CheckKind::Command)
+    };
     Some((check, block.id))
 }
 

@@ -126,6 +126,7 @@ fn a_program_that_checks_becomes_a_name_that_machines_have_to_know() {
         let (check, report) = imported(&text);
         let check = check.expect("it is carried");
         assert_eq!((check.kind, check.command.as_deref()), (CheckKind::Command, Some(name)));
+        assert_eq!(check.dynamic, text.contains("misc_dynamic"));
         let timeout = if text.contains("misc_timeout") { 4 } else { 5 };
         assert_eq!((check.timeout, check.retries), (Duration::from_secs(timeout), 0), "{text}");
         assert!(report.contains(said), "{report}");

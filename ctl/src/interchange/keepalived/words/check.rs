@@ -94,7 +94,7 @@ pub(super) const DNS: &[Word] =
 pub(super) const MISC: &[Word] = &[
     changed("misc_path", PROGRAM),
     taken("misc_timeout", "`pools[].check.timeout`"),
-    not("misc_dynamic", "an exit status says whether a real server is well, and not its weight"),
+    taken("misc_dynamic", "`pools[].check.dynamic`"),
     changed("user", "`checks.user` in `agent.toml` is whom all such programs run as"),
 ];
 
