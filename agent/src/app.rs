@@ -56,6 +56,7 @@ use crate::node::keys::Keys;
 use crate::node::lease_ring::LeaseRing;
 use crate::node::listeners::Listeners;
 use crate::node::owned::OwnerRecord;
+use crate::node::tracked::Tracked;
 use crate::raft::transport::{Origin, Transport};
 use crate::raft::{self, Applied, RaftConfig, RaftError};
 use crate::reconcile::seen::{self, Seen};
@@ -220,6 +221,7 @@ impl Parts {
             failback: FailbackHandle::default(),
             remarks: Remarks::default(),
             opinion: Arc::default(),
+            tracked: watch::Sender::new(Tracked::new(config.track.programs.commands.keys())),
             listeners: Listeners::default(),
             pushed: Pushed::default(),
             pace,
@@ -363,6 +365,7 @@ impl Parts {
         spawn.part("the notifications", notifications::run(context.clone(), stop()));
         spawn.part("the publishing", publishing::run(context.clone(), stop()));
         spawn.part("the failback", failback::run(context.clone(), stop()));
+        spawn.part("the tracked programs", health::track::run(context.clone(), stop()));
         spawn.part("the order of real servers", order::run(context.clone(), unordered, stop()));
         spawn.part("the certificate", certificate::run(context.clone(), stop()));
         spawn.part("the lease keys", lease_key::run(context.clone(), stop()));

@@ -8,6 +8,7 @@ mod log;
 mod page;
 mod section;
 mod telemetry;
+mod track;
 mod value;
 
 use std::collections::BTreeSet;
@@ -24,6 +25,7 @@ pub use page::PageNames;
 pub use section::Fault;
 use section::{Section, boolean, text};
 pub use telemetry::{LogFormat, Telemetry};
+pub use track::Track;
 use value::{absolute, command, list, name};
 
 /// The commented file that `--print-default-config` prints.
@@ -84,6 +86,8 @@ pub struct Config {
     pub notify_fifo: Option<PathBuf>,
     /// Programs that may say whether a real server is well.
     pub checks: Checks,
+    /// Programs that say whether this director should hold the VIPs.
+    pub track: Track,
     /// Logs, traces, metrics.
     pub telemetry: Telemetry,
 }
@@ -261,6 +265,13 @@ impl Config {
         section.finish();
 
         let checks = checks::read(root.section("checks"));
+        let track = track::read(root.section("track"));
+        let tracks = track.as_ref().is_some_and(|track| !track.programs.commands.is_empty());
+        if tracks && roles.as_ref().is_some_and(|roles| !roles.contains(&Role::Director)) {
+            let message =
+                "only directors hold VIPs; for a real server, write a check with `by: agent`";
+            root.fault("track.commands", message.to_owned());
+        }
 
         let telemetry = telemetry::read(root.section("telemetry"));
         root.finish();
@@ -290,6 +301,7 @@ impl Config {
                 notify_real_servers,
                 notify_fifo,
                 checks,
+                track: track?,
                 telemetry: telemetry?,
             })
         };

@@ -6,3 +6,4 @@ pub mod keys;
 pub mod lease_ring;
 pub mod listeners;
 pub mod owned;
+pub mod tracked;

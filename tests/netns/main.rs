@@ -45,6 +45,7 @@ mod stored;
 mod storm;
 mod timing;
 mod trace;
+mod track;
 mod upgrade;
 mod watcher;
 mod watching;

@@ -128,6 +128,7 @@ fn waiting(running: &Config, fresh: &Config) -> Vec<&'static str> {
         ("beat",                    running.beat != fresh.beat),
         ("notify",                  running.notify != fresh.notify),
         ("checks",                  running.checks != fresh.checks),
+        ("track",                   running.track != fresh.track),
         ("telemetry.otlp_endpoint", before.otlp_endpoint != after.otlp_endpoint),
         ("telemetry.log_format",    before.log_format != after.log_format),
     ];

@@ -65,6 +65,8 @@ fn every_default_that_the_file_shows_is_the_default() {
     let program = ["/usr/lib/nagios/plugins/check_mysql_alive", "--verbose"];
     let program = program.map(ToOwned::to_owned).to_vec();
     expected.checks.commands = BTreeMap::from([("mysql".to_owned(), program)]);
+    let program = ["/usr/bin/pidof", "haproxy"].map(ToOwned::to_owned).to_vec();
+    expected.track.programs.commands = BTreeMap::from([("haproxy".to_owned(), program)]);
     expected.telemetry.otlp_endpoint = Some("http://127.0.0.1:4317".to_owned());
     expected.listen.page = Some(SocketAddr::from(([0, 0, 0, 0], 7403)));
     expected.page = PageNames {
@@ -90,7 +92,7 @@ fn the_file_shows_every_key() {
     }
     // An empty file with one unknown key in each section names every key there is.
     let Err(faults) = parse(
-        "[advertise]\nx=1\n[beat]\nx=1\n[checks]\nx=1\n[listen]\nx=1\n[notify]\nx=1\n[page]\nx=1\n[telemetry]\nx=1\n[tls]\nx=1",
+        "[advertise]\nx=1\n[beat]\nx=1\n[checks]\nx=1\n[listen]\nx=1\n[notify]\nx=1\n[page]\nx=1\n[telemetry]\nx=1\n[tls]\nx=1\n[track]\nx=1",
     ) else {
         panic!("unknown keys were taken");
     };
@@ -203,4 +205,20 @@ fn only_a_missing_file_is_to_be_written() {
     assert!(missing.hint().unwrap().contains("--print-default-config >"), "{missing}");
     let no_file = Config::load(directory.path()).unwrap_err();
     assert_eq!(no_file.hint(), None, "{no_file}");
+}
+
+#[test]
+fn what_cannot_be_tracked_is_refused_by_name() {
+    let machine = |role: &str| {
+        format!("name = 'a'\nroles = ['{role}']\naddresses = ['192.0.2.1']\n[track]\n")
+    };
+    for (role, line, key) in [
+        ("director", "fall = 0", "track.fall"),
+        ("director", "interval = '5ms'", "track.interval"),
+        ("director", "commands.a = ['true']", "track.commands"),
+        ("realserver", "commands.a = ['/bin/true']", "track.commands"),
+    ] {
+        let faults = parse(&(machine(role) + line)).unwrap_err();
+        assert_eq!(faults.iter().map(|fault| fault.key.as_str()).collect::<Vec<_>>(), [key]);
+    }
 }

@@ -187,7 +187,7 @@ impl Seen {
         Sight {
             node: self.member.id,
             run: self.answer.as_ref().map_or(0, |answer| answer.incarnation),
-            fit: self.answer.as_ref().map_err(Clone::clone).and_then(handover::reaches),
+            fit: self.answer.as_ref().map_err(Clone::clone).and_then(handover::sound),
         }
     }
 

@@ -53,6 +53,8 @@ pub enum Wish<'a> {
     Failback,
     /// The holder itself, which is cut off from real servers that the target reaches. The target does not give the VIPs back by itself either.
     Reach,
+    /// The holder itself, on which a tracked program fails; with the reason. `fleet.failback` says whether the VIPs come back.
+    Track(&'a str),
 }
 
 impl Wish<'_> {
@@ -62,6 +64,7 @@ impl Wish<'_> {
             Self::Operator(errand) => format!("{} asked for it", errand.author),
             Self::Failback => format!("{target} is back, and `fleet.failback` prefers it"),
             Self::Reach => format!("{target} reaches most real servers, and the holder did not"),
+            Self::Track(why) => why.to_owned(),
         }
     }
 }
@@ -86,7 +89,7 @@ pub async fn to(
         Tenure::None => String::new(),
     };
     let target = match name {
-        "" => best(context).await?,
+        "" => named(context, &best(context).await?.name).await?,
         name => named(context, name).await?,
     };
     if let Wish::Operator(errand) = wish {
@@ -160,7 +163,7 @@ pub(crate) async fn stand_down(context: &Context, successor: NodeId) {
 
 /// Tells the target that an operator wants it to hold. A target that does not get the message also holds, but may give the VIPs back.
 async fn announce(context: &Context, target: &Member, wish: Wish<'_>) {
-    if matches!(wish, Wish::Failback) {
+    if matches!(wish, Wish::Failback | Wish::Track(_)) {
         return;
     }
     if target.id == context.identity.id {
@@ -191,10 +194,19 @@ async fn named(context: &Context, name: &str) -> Result<Member, CallError> {
         .member_by_name(name)
         .cloned()
         .ok_or_else(|| CallError::UnknownNode { name: name.to_owned() })?;
-    fit(context, &member)
-        .await
-        .map_err(|reason| CallError::Unfit { name: name.to_owned(), reason })?;
+    let unfit = |reason| CallError::Unfit { name: name.to_owned(), reason };
+    let answer = fit(context, &member).await.map_err(unfit)?;
+    // It would give them back at once.
+    if !answer.doubt.is_empty() && context.tracked.borrow().doubt().is_none() {
+        return Err(unfit(answer.doubt));
+    }
     Ok(member)
+}
+
+/// The most preferred other director that could hold, and against which nothing speaks.
+pub(crate) async fn sound_successor(context: &Context) -> Option<Member> {
+    let member = best(context).await.ok()?;
+    sound(&fit(context, &member).await.ok()?).is_ok().then_some(member)
 }
 
 /// The most preferred other director that could hold.
@@ -206,18 +218,18 @@ async fn best(context: &Context) -> Result<Member, CallError> {
         .cloned()
         .collect::<Vec<_>>();
     others.sort_by_key(|member| placement::standing(&state, member.id).0);
-    let (mut reasons, mut cut_off) = (Vec::new(), None);
+    let (mut reasons, mut unsound) = (Vec::new(), None);
     for member in others {
         match fit(context, &member).await {
             // Better than none.
-            Ok(answer) if reaches(&answer).is_err() => {
-                cut_off.get_or_insert(member);
+            Ok(answer) if sound(&answer).is_err() => {
+                unsound.get_or_insert(member);
             }
             Ok(_) => return Ok(member),
             Err(reason) => reasons.push(format!("{}: {reason}", member.name)),
         }
     }
-    if let Some(member) = cut_off {
+    if let Some(member) = unsound {
         return Ok(member);
     }
     let reason = if reasons.is_empty() { "there is none".to_owned() } else { reasons.join("; ") };
@@ -255,12 +267,15 @@ pub(crate) async fn fit(context: &Context, member: &Member) -> Result<SelfRespon
     }
 }
 
-/// Whether a director reaches the real servers, as far as it knows.
+/// Whether a director passes its tracked programs and reaches the real servers, as far as it knows.
 ///
 /// # Errors
 ///
-/// What it says if it misses half of them or more.
-pub(crate) fn reaches(answer: &SelfResponse) -> Result<(), String> {
+/// What it says if a program does not pass, or if it misses half of the real servers or more.
+pub(crate) fn sound(answer: &SelfResponse) -> Result<(), String> {
+    if !answer.doubt.is_empty() {
+        return Err(answer.doubt.clone());
+    }
     let opinion = answer.opinion.clone().map(Opinion::from).unwrap_or_default();
     match opinion.told() {
         Some(told) if opinion.is_cut_off() => Err(format!("it {told}")),

@@ -20,6 +20,7 @@ mod page;
 mod probe;
 #[cfg(test)]
 mod tests;
+pub mod track;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

@@ -92,6 +92,7 @@ async fn follow(teller: &mut Teller, ear: &Ear, context: &Context, told: &mut To
     let (mut told_standings, mut standings) = (ToldStandings::default(), None);
     let (mut tenure, mut outlook) = (context.lease.tenure.clone(), context.lease.outlook.clone());
     let (mut state, mut report) = (context.raft.state.clone(), context.report.clone());
+    let mut tracked = context.tracked.subscribe();
     // Until the kernel was looked at, a node that could hold looks like one that could not.
     drop(timeout(START, report.wait_for(|report| report.ineligible.is_none())).await);
     loop {
@@ -101,7 +102,8 @@ async fn follow(teller: &mut Teller, ear: &Ear, context: &Context, told: &mut To
             let left = outlook.foreign.iter().filter(|foreign| foreign.yielding);
             left.map(|foreign| foreign.vip.clone()).collect()
         };
-        let fit = report.borrow_and_update().ineligible.is_none();
+        let passes = tracked.borrow_and_update().fault().is_none();
+        let fit = report.borrow_and_update().ineligible.is_none() && passes;
         let part = |vip: &Vip| match (holds && !left.contains(&vip.name), fit) {
             (true, _) => Part::Master,
             (false, true) => Part::Backup,
@@ -139,6 +141,7 @@ async fn follow(teller: &mut Teller, ear: &Ear, context: &Context, told: &mut To
             changed = outlook.changed() => changed,
             changed = state.changed() => changed,
             changed = report.changed() => changed,
+            changed = tracked.changed() => changed,
         };
         if changed.is_err() {
             return;

@@ -38,6 +38,7 @@ impl Context {
         };
         let outlook = self.lease.outlook.borrow().clone();
         let unleased = outlook.unleased.filter(|_| holding);
+        let tracked = self.tracked.borrow().clone();
         let member = applied.member(self.identity.id);
         let unheard = self.listeners.unheard(&applied, self.identity.id);
         let unheard: Vec<String> = unheard.iter().map(door).collect();
@@ -49,6 +50,7 @@ impl Context {
             warnings: [
                 failed_log(&status),
                 report.warnings,
+                tracked.fault().into_iter().collect(),
                 self.copies(&applied),
                 self.differences.to_vec(),
                 self.ending(),
@@ -95,6 +97,7 @@ impl Context {
             ending: self.ends(),
             opinion: (!status.leading).then(|| (&*self.opinion.borrow()).into()),
             unheard,
+            doubt: tracked.doubt().unwrap_or_default(),
             interfaces: member
                 .filter(|own| own.is_director())
                 .map_or_else(Vec::new, |_| interfaces()),

@@ -30,6 +30,7 @@ use crate::node::keys::Keys;
 use crate::node::lease_ring::LeaseRing;
 use crate::node::listeners::Listeners;
 use crate::node::owned::OwnerRecord;
+use crate::node::tracked::Tracked;
 use crate::raft::RaftHandle;
 use crate::reconcile::NodeReport;
 use crate::telemetry::memory::Memory;
@@ -68,6 +69,8 @@ pub struct Context {
     pub remarks: Remarks,
     /// What this node makes of the real servers while it does not lead.
     pub opinion: Arc<watch::Sender<Opinion>>,
+    /// What this director's tracked programs say.
+    pub tracked: watch::Sender<Tracked>,
     /// Whether programs listen where clients' packets arrive.
     pub listeners: Listeners,
     /// What clients say of pools that they fill.

@@ -35,18 +35,19 @@ pub struct Allowed {
 impl Allowed {
     #[must_use]
     pub fn new(checks: &Checks, secrets: &Path) -> Self {
+        Self { secrets: Some(Secrets::below(secrets)), ..Self::of("checks", checks) }
+    }
+
+    /// The programs of that section of `agent.toml`.
+    pub(super) fn of(section: &str, checks: &Checks) -> Self {
         let ids = || match User::from_name(&checks.user) {
             Ok(Some(user)) => Ok((user.uid.as_raw(), user.gid.as_raw())),
-            Ok(None) => Err(format!("`checks.user` in agent.toml: no user `{}`", checks.user)),
-            Err(error) => Err(format!("`checks.user` in agent.toml: {}", error.desc())),
+            Ok(None) => Err(format!("`{section}.user` in agent.toml: no user `{}`", checks.user)),
+            Err(error) => Err(format!("`{section}.user` in agent.toml: {}", error.desc())),
         };
         let programs = checks.commands.iter();
         let programs = programs.map(|(name, words)| (name.clone(), words.as_slice().into()));
-        Self {
-            programs: programs.collect(),
-            user: geteuid().is_root().then(ids),
-            secrets: Some(Secrets::below(secrets)),
-        }
+        Self { programs: programs.collect(), user: geteuid().is_root().then(ids), secrets: None }
     }
 
     /// The first line of a file that a document names.
@@ -58,10 +59,15 @@ impl Allowed {
 
     /// Runs the program of that name for a real server. `dynamic`: an exit status from 2 on is a weight of 2 less.
     pub(super) async fn ask(&self, name: &str, target: SocketAddr, dynamic: bool) -> Found {
+        self.run(name, &[target.ip().to_string(), target.port().to_string()], dynamic).await
+    }
+
+    /// The same with any last arguments.
+    pub(super) async fn run(&self, name: &str, arguments: &[String], dynamic: bool) -> Found {
         let Some(program) = self.programs.get(name) else {
             return Found::Unasked(format!("`checks.commands` in agent.toml has no `{name}`"));
         };
-        let mut command = prepare(program, &[target.ip().to_string(), target.port().to_string()]);
+        let mut command = prepare(program, arguments);
         command.stdout(Stdio::piped()).stderr(Stdio::null());
         match &self.user {
             Some(Ok((user, group))) => {
