@@ -24,7 +24,7 @@ pub(super) fn directors(directors: &[Director], document: &Document) -> Vec<Stri
     if !tracked.is_empty() {
         let names: Vec<&String> = tracked.into_iter().collect();
         lines.push(format!(
-            "the VIPs no longer move when a director's own check fails: {}",
+            "a director's own checks move the VIPs only once they are below `[track]` in its `agent.toml`: {}",
             some(&names)
         ));
     }

@@ -7,6 +7,7 @@ mod listen;
 mod mail;
 mod page;
 mod real;
+mod script;
 mod server;
 mod value;
 mod vrrp;
@@ -97,6 +98,9 @@ pub(crate) fn director(
             // The words' own fates say the rest.
             _ => {}
         }
+    }
+    for node in nodes.iter().filter(|node| node.keyword() == "vrrp_script") {
+        script::script(node, &director.tracked, fates);
     }
     unused_groups(nodes, fates);
     director

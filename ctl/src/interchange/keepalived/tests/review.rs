@@ -84,7 +84,30 @@ fn a_router_id_names_no_director_where_there_is_one_file() {
 fn what_moved_a_vip_and_no_longer_does_is_named() {
     let text = instance("a", 9, 100, " track_script {\n  disk_free weight -20\n }\n");
     let said = remarks(&one(&text));
-    assert_eq!(said, "the VIPs no longer move when a director's own check fails: disk_free");
+    assert_eq!(
+        said,
+        "a director's own checks move the VIPs only once they are below `[track]` in its `agent.toml`: disk_free"
+    );
+}
+
+#[test]
+fn a_tracked_script_becomes_lines_for_the_agents_configuration() {
+    let scripts =
+        "vrrp_script chk_proxy {\n script \"killall -0 haproxy\"\n interval 2\n fall 3\n}\n"
+            .to_owned()
+            + "vrrp_script disk {\n script \"/etc/k/free.sh /var\"\n}\nvrrp_script idle {\n script /bin/true\n}\n";
+    let made =
+        one(&(scripts + &instance("a", 9, 100, " track_script {\n  chk_proxy\n  disk\n }\n")));
+    let report = made.report.text();
+    for line in [
+        r#"`commands.chk-proxy = ["/bin/sh", "-c", "killall -0 haproxy"]`"#,
+        r#"`commands.disk = ["/etc/k/free.sh", "/var"]`"#,
+        r#"`interval = "2s"`"#,
+        "`fall = 3`",
+        "no instance tracks this script",
+    ] {
+        assert!(report.contains(line), "no {line} in {report}");
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::word::{Context, Word, changed, idle, not, taken};
 
 const ALERTS: &str = "whoever gets mail is told everything, once for the whole fleet";
-const SCRIPTS: &str = "lvsmesh runs no scripts";
+const SCRIPTS: &str = "only `agent.toml` names programs: see `notify`, `checks` and `track` there";
 const SNMP: &str = "no SNMP: metrics are on the agent's Prometheus page and go out over OTLP";
 const FIFO: &str = "the document names no FIFO: `notify.fifo` in `agent.toml` gets the same lines on that director, of VIPs, virtual servers and real servers alike";
 const FIFO_SCRIPT: &str =
@@ -27,7 +27,7 @@ pub(super) const TOP: &[Word] = &[
     taken("virtual_server_group", "the service is on all of its addresses").listing(),
     changed("vrrp_sync_group", "all VIP groups of a fleet move together anyway")
         .holding(Context::SyncGroup),
-    not("vrrp_script", SCRIPTS).holding(Context::VrrpScript),
+    changed("vrrp_script", "`[track]` in each director's `agent.toml`; programs run as `nobody` unless `track.user` names another").holding(Context::VrrpScript),
     not("vrrp_track_process", TRACKING).holding(Context::TrackProcess),
     not("track_process", TRACKING).holding(Context::TrackProcess).newer(),
     not("track_file", TRACKING).holding(Context::TrackFile),

@@ -5,7 +5,7 @@ use super::word::{Context, Word, changed, idle, not, taken};
 const SCRIPTS: &str = "the document names no scripts: `notify.command` in `agent.toml` runs one on that director, with the arguments of `notify`";
 const ALERTS: &str = "whoever gets mail is told everything, once for the whole fleet";
 const TRACKING: &str = "only the lease decides who holds; a node that fails loses it";
-const FAILING: &str = "the VIPs no longer move when this fails";
+const FAILING: &str = "let a program in `track.commands` of `agent.toml` look at it";
 const ROUTES: &str =
     "lvsmesh sets no routes or rules: keep them in the system's network configuration";
 const GARP: &str = "the holder's gratuitous ARP has a schedule of its own";
@@ -118,7 +118,7 @@ pub(super) const NOTIFY: &[Word] = &[
 /// In instances and in sync groups.
 pub(super) const TRACK: &[Word] = &[
     not("track_interface", TRACKING).listing(),
-    not("track_script", FAILING).listing(),
+    changed("track_script", "`track.commands` in `agent.toml`: a failure moves all VIP groups, whatever its weight, unless it fails on every director").listing(),
     not("track_file", FAILING).listing(),
     not("track_process", FAILING).listing(),
     not("track_bfd", TRACKING).listing(),
@@ -138,14 +138,14 @@ pub(super) const GARP_GROUP: &[Word] = &[
 ];
 
 pub(super) const SCRIPT: &[Word] = &[
-    not("script", TRACKING),
-    not("interval", TRACKING),
-    not("timeout", TRACKING),
-    not("weight", TRACKING),
-    not("rise", TRACKING),
-    not("fall", TRACKING),
-    not("user", TRACKING),
-    not("init_fail", TRACKING),
+    changed("script", "`track.commands` in `agent.toml`"),
+    changed("interval", "`track.interval`, for all programs"),
+    changed("timeout", "`track.timeout`, for all programs"),
+    changed("weight", "a failure moves the VIPs, whatever its weight"),
+    changed("rise", "`track.rise`, for all programs"),
+    changed("fall", "`track.fall`, for all programs"),
+    changed("user", "`track.user`, for all programs"),
+    idle("init_fail", "nobody hands the VIPs to a director before its programs have passed"),
 ];
 
 pub(super) const TRACK_PROCESS: &[Word] = &[
