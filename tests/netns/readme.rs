@@ -51,6 +51,22 @@ fn a_fleet_is_installed_and_run_as_the_readme_says() {
         }
     }
     an_operator_comes_and_goes(&site);
+    a_program_that_hangs_is_killed(&site);
+}
+
+/// It runs as another user, so the unit has to let the agent do that.
+fn a_program_that_hangs_is_killed(site: &Site) {
+    let director = site.machine(LVS_1.0);
+    director.succeed(
+        r#"sed -i '/^.track.$/a commands.hangs = ["/bin/sleep", "600"]\ntimeout = "1s"\ninterval = "1h"' /etc/lvsmesh/agent.toml
+        systemctl restart lvs-agent"#,
+    );
+    eventually("its time is over", Duration::from_secs(30), || {
+        director.succeed("journalctl -u lvs-agent").contains("`hangs`: no answer").then_some(())
+    });
+    eventually("it is gone", Duration::from_secs(10), || {
+        (!director.run("pidof sleep").status.success()).then_some(())
+    });
 }
 
 /// As the manual says. Her machine is one of the fleet's, where without her login she is root alone.
