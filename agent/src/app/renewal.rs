@@ -121,16 +121,22 @@ fn waiting(running: &Config, fresh: &Config) -> Vec<&'static str> {
         ("addresses",               running.addresses != fresh.addresses),
         ("data_dir",                running.data_dir != fresh.data_dir),
         ("run_dir",                 running.run_dir != fresh.run_dir),
+        ("secrets",                 running.secrets != fresh.secrets),
+        ("page",                    running.page != fresh.page),
         ("listen",                  running.listen != fresh.listen),
         ("advertise",               running.advertise != fresh.advertise),
         ("tls",                     running.tls != fresh.tls),
         ("certificate_lifetime",    running.certificate_lifetime != fresh.certificate_lifetime),
         ("beat",                    running.beat != fresh.beat),
         ("notify",                  running.notify != fresh.notify),
+        ("notify.pools",            running.notify_pools != fresh.notify_pools),
+        ("notify.real_servers",     running.notify_real_servers != fresh.notify_real_servers),
+        ("notify.fifo",             running.notify_fifo != fresh.notify_fifo),
         ("checks",                  running.checks != fresh.checks),
         ("track",                   running.track != fresh.track),
         ("telemetry.otlp_endpoint", before.otlp_endpoint != after.otlp_endpoint),
         ("telemetry.log_format",    before.log_format != after.log_format),
+        ("telemetry.real_servers",  before.real_servers != after.real_servers),
     ];
     keys.into_iter().filter_map(|(key, differs)| differs.then_some(key)).collect()
 }
