@@ -78,7 +78,16 @@ impl Asked<'_> {
     ///
     /// If there is no answer, in one line.
     pub async fn answer(self, extent: Extent) -> Result<Answer, String> {
-        let (connection, request) = self.connected().await?;
+        self.answer_to(JSON, extent).await
+    }
+
+    /// The same, where what is sent has that media type.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::answer`].
+    pub async fn answer_to(self, media_type: &str, extent: Extent) -> Result<Answer, String> {
+        let (connection, request) = self.connected(media_type).await?;
         exchange(connection, request, extent).await.map_err(|error| error.to_string())
     }
 
@@ -88,7 +97,7 @@ impl Asked<'_> {
     ///
     /// If none begins, in one line.
     pub async fn lines(self, longest: usize) -> Result<Lines, String> {
-        let (connection, request) = self.connected().await?;
+        let (connection, request) = self.connected(JSON).await?;
         let wrong = |error: hyper::Error| error.to_string();
         let (mut sender, connection) =
             http1::handshake(TokioIo::new(connection)).await.map_err(wrong)?;
@@ -106,7 +115,10 @@ impl Asked<'_> {
         Ok(Lines { status, body: answer.into_body(), connection, bytes: Vec::new(), longest })
     }
 
-    async fn connected(self) -> Result<(Box<dyn Connection>, Request<Full<Bytes>>), String> {
+    async fn connected(
+        self,
+        media_type: &str,
+    ) -> Result<(Box<dyn Connection>, Request<Full<Bytes>>), String> {
         let uri: Uri = self.url.parse().map_err(|error| format!("{error}"))?;
         let encrypted = uri.scheme_str() == Some("https");
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
@@ -119,7 +131,7 @@ impl Asked<'_> {
             .header(CONNECTION, "close");
         let mut body = String::new();
         if let Some((method, sent)) = self.sent {
-            request = request.method(method).header(CONTENT_TYPE, JSON);
+            request = request.method(method).header(CONTENT_TYPE, media_type);
             body = sent;
         }
         if let Some(authorization) = self.authorization {

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 
-use super::usual::{address, asked_for, file_path};
+use super::usual::{address, asked_for, login};
 use crate::document::grammar::{
     At, Faults, Findings, Map, Object, Value, boolean, names, object, string, values,
 };
@@ -58,20 +58,7 @@ pub(in crate::document) fn rules(path: &str, etcd: &EtcdSource, found: &mut Find
             found.add(path, format!("{url} is there twice"));
         }
     }
-    let (user, password) = (format!("{path}.user"), format!("{path}.password_file"));
-    match (&etcd.user, &etcd.password_file) {
-        (None, None) => {}
-        (Some(name), Some(file)) => {
-            asked_for(&user, name, found);
-            file_path(&password, file, found);
-        }
-        (Some(_), None) => {
-            found.add(password, "is missing").hint("a user has a password").about([user]);
-        }
-        (None, Some(_)) => {
-            found.add(user, "is missing").hint("a password is a user's").about([password]);
-        }
-    }
+    login(path, etcd.user.as_deref(), etcd.password_file.as_deref(), found);
     if !etcd.verify && !is_encrypted(etcd) {
         found.add(format!("{path}.verify"), "only `https` has certificates").about([endpoints]);
     }

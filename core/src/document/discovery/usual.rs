@@ -43,6 +43,24 @@ pub(in super::super) fn page(
     }
 }
 
+/// `user` and `password_file`: both or none.
+pub(super) fn login(path: &str, name: Option<&str>, file: Option<&str>, found: &mut Findings) {
+    let (user, password) = (format!("{path}.user"), format!("{path}.password_file"));
+    match (name, file) {
+        (None, None) => {}
+        (Some(name), Some(file)) => {
+            asked_for(&user, name, found);
+            file_path(&password, file, found);
+        }
+        (Some(_), None) => {
+            found.add(password, "is missing").hint("a user has a password").about([user]);
+        }
+        (None, Some(_)) => {
+            found.add(user, "is missing").hint("a password is a user's").about([password]);
+        }
+    }
+}
+
 /// A URL. `secrets`: the key that names a file for what does not belong into it.
 pub(super) fn address(path: &str, asked: &str, secrets: &str, found: &mut Findings) {
     if !URL.contains(&asked.len()) {
