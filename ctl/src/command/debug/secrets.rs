@@ -19,7 +19,7 @@ of mail accounts, what stands in a URL behind its host, join tokens, keys, words
 `password=` and the like, and the reasons that people gave for changes, drains and overrides.
 No file of any machine was read: neither agent.toml nor keys nor what the document names as a file.";
 
-/// Keys of the document that may have a secret, below the key that their object stands at.
+/// Keys of the document that may have a secret, below the key that their object stands at; beside each `user`.
 const HIDDEN: &[(&str, &str)] = &[
     ("auth", "pass"),
     ("headers", "value"),
@@ -29,9 +29,11 @@ const HIDDEN: &[(&str, &str)] = &[
     ("check", "digest"),
     ("mail", "to"),
     ("mail", "from"),
-    ("mail", "user"),
-    ("etcd", "user"),
 ];
+
+fn is_hidden(at: &str, key: &str) -> bool {
+    key == "user" || HIDDEN.contains(&(at, key))
+}
 
 /// Keys that have a URL, or what stands behind its host; beside each `url`.
 const URLS: &[(&str, &str)] = &[("check", "path"), ("etcd", "endpoints")];
@@ -102,7 +104,7 @@ fn hide(value: &mut Value, at: &str, known: &mut BTreeSet<String>) {
     match value {
         Value::Map(entries) => {
             for (key, value) in entries {
-                if HIDDEN.contains(&(at, key)) {
+                if is_hidden(at, key) {
                     take(value, known);
                 } else if has_url(at, key) {
                     cut(value, known);
@@ -260,7 +262,7 @@ mod tests {
             let place = places.iter().find(|(name, _)| *name == object.name);
             let place = place.map_or("", |(_, at)| *at);
             for key in object.keys {
-                let hidden = HIDDEN.contains(&(place, *key)) || has_url(place, key);
+                let hidden = is_hidden(place, key) || has_url(place, key);
                 assert!(
                     hidden != shown.contains(key),
                     "{}.{key}: may it have a secret?",
