@@ -9,7 +9,7 @@ use lvsmesh_tests::document::{CLIENT, Document};
 use lvsmesh_tests::peers::NameServer;
 use lvsmesh_tests::{Fleet, eventually, pace};
 
-use registries::{Catalogue, Dns, File, Http, Keys, Push, Registry, Slices};
+use registries::{Catalogue, Dns, File, Http, Instances, Keys, Push, Registry, Slices};
 
 /// A document whose only pool comes from `source`, YAML of one line.
 fn found_by(source: &str) -> Document {
@@ -111,20 +111,24 @@ fn a_pool_follows_kubernetes() {
 }
 
 #[test]
+fn a_pool_follows_nacos() {
+    follows::<Instances>();
+}
+
+#[test]
 fn a_pool_follows_a_client() {
     follows::<Push>();
 }
 
-/// Five thousand real servers, of which one comes and one goes ten times a second.
-fn keeps_up<R: Registry>() {
-    const ALL: u32 = 5000;
+/// So many real servers, of which one comes and one goes ten times a second.
+fn keeps_up<R: Registry>(all: u32) {
     const CHANGES: u32 = 100;
     let fleet = Fleet::start();
     let mut registry = R::start(&fleet);
     let names: Vec<String> =
-        (0..ALL + CHANGES).map(|n| format!("10.0.{}.{}:80", n / 250, n % 250 + 1)).collect();
+        (0..all + CHANGES).map(|n| format!("10.0.{}.{}:80", n / 250, n % 250 + 1)).collect();
     let set = |from: u32| -> Vec<(&str, u32)> {
-        let (from, to) = (from as usize, (from + ALL) as usize);
+        let (from, to) = (from as usize, (from + all) as usize);
         names[from..to].iter().map(|name| (name.as_str(), 1)).collect()
     };
     registry.publish(&set(0));
@@ -139,27 +143,43 @@ fn keeps_up<R: Registry>() {
 
 #[test]
 fn many_that_change_all_the_time_in_a_file() {
-    keeps_up::<File>();
+    keeps_up::<File>(5000);
 }
 
 #[test]
 fn many_that_change_all_the_time_in_consul() {
-    keeps_up::<Catalogue>();
+    keeps_up::<Catalogue>(5000);
 }
 
 #[test]
 fn many_that_change_all_the_time_in_etcd() {
-    keeps_up::<Keys>();
+    keeps_up::<Keys>(5000);
 }
 
 #[test]
 fn many_that_change_all_the_time_in_kubernetes() {
-    keeps_up::<Slices>();
+    keeps_up::<Slices>(5000);
+}
+
+#[test]
+fn many_that_change_all_the_time_in_nacos() {
+    keeps_up::<Instances>(5000);
+}
+
+#[test]
+fn many_that_change_all_the_time_on_a_web_page() {
+    keeps_up::<Http>(5000);
+}
+
+/// BIND takes no more than a hundred records of one name and type, and 5000 fit into no DNS message.
+#[test]
+fn many_that_change_all_the_time_in_dns() {
+    keeps_up::<Dns>(100);
 }
 
 #[test]
 fn many_that_change_all_the_time_from_a_client() {
-    keeps_up::<Push>();
+    keeps_up::<Push>(5000);
 }
 
 #[test]

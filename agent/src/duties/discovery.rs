@@ -9,6 +9,7 @@ mod etcd;
 mod file;
 mod http;
 mod kubernetes;
+mod nacos;
 mod push;
 mod source;
 #[cfg(test)]
@@ -34,6 +35,7 @@ use self::etcd::Etcd;
 use self::file::File;
 use self::http::Http;
 use self::kubernetes::Kubernetes;
+use self::nacos::Nacos;
 use self::push::Push;
 use self::source::Source;
 use self::usage::Usage;
@@ -132,6 +134,7 @@ async fn ask<P: Proposer, U: Usage>(source: &Discovery, follower: Follower<P, U>
         Discovery::Consul(source) => follower.follow(Consul::new(source, &secrets)).await,
         Discovery::Etcd(source) => follower.follow(Etcd::new(source, &secrets)).await,
         Discovery::Kubernetes(source) => follower.follow(Kubernetes::new(source, &secrets)).await,
+        Discovery::Nacos(source) => follower.follow(Nacos::new(source, &secrets)).await,
         Discovery::Push => {
             let source = Push::new(&follower.means.pushed, &follower.pool);
             follower.follow(source).await;

@@ -11,10 +11,10 @@ use super::model::{
     Attach, Auth, By, Check, CheckKind, Checksum, Coexist, ConsulAgent, ConsulSource, Discovery,
     DnsRecord, DnsSource, DnsZone, Document, Engine, EtcdSource, Exchange, Failback, FileSource,
     Fleet, Forwarding, Garp, Guard, Header, HeaderValue, HttpSource, Ipvs, KubernetesSource,
-    Listen, Lookup, Mail, MailTls, Marking, Method, NewServers, NoQuorum, Notifications, OnFailure,
-    Page, Peers, Persistence, Pool, PoolSource, PortRange, Protocol, Publication, RealServer,
-    RecordType, Registry, Scheduler, SchedulerFlag, Service, Sorry, Statuses, Through, Vip, Vrrp,
-    VrrpVersion, Webhook,
+    Listen, Lookup, Mail, MailTls, Marking, Method, NacosSource, NewServers, NoQuorum,
+    Notifications, OnFailure, Page, Peers, Persistence, Pool, PoolSource, PortRange, Protocol,
+    Publication, RealServer, RecordType, Registry, Scheduler, SchedulerFlag, Service, Sorry,
+    Statuses, Through, Vip, Vrrp, VrrpVersion, Webhook,
 };
 
 /// Any document that keeps every rule.
@@ -352,6 +352,7 @@ fn source(port: u16) -> impl Strategy<Value = PoolSource> {
         consul(),
         etcd().prop_map(Discovery::Etcd),
         kubernetes().prop_map(Discovery::Kubernetes),
+        nacos().prop_map(Discovery::Nacos),
         Just(Discovery::Push)
     ]
     .prop_map(PoolSource::Discovery);
@@ -377,6 +378,28 @@ fn etcd() -> impl Strategy<Value = EtcdSource> {
             let (user, password_file) = login.unzip();
             let endpoints = endpoints.into_iter().collect();
             EtcdSource { prefix, endpoints, user, password_file, verify }
+        },
+    )
+}
+
+fn nacos() -> impl Strategy<Value = NacosSource> {
+    let clusters = proptest::collection::vec("[A-Z]{1,9}", 0..3);
+    (etcd(), "[A-Z_]{1,9}", option::of("[a-z]{1,9}"), clusters, interval()).prop_map(
+        |(like, group, namespace, clusters, interval)| {
+            let EtcdSource { prefix: service, mut endpoints, user, password_file, verify } = like;
+            let url = endpoints.remove(0);
+            let verify = verify || !url.starts_with("https:");
+            NacosSource {
+                service,
+                url,
+                group,
+                namespace,
+                clusters,
+                user,
+                password_file,
+                verify,
+                interval,
+            }
         },
     )
 }

@@ -4,6 +4,7 @@ mod consul;
 mod dns;
 pub(super) mod etcd;
 mod kubernetes;
+mod nacos;
 mod usual;
 
 use std::fmt::Write as _;
@@ -27,13 +28,25 @@ pub(super) const OBJECTS: &[&Object] = &[
     &consul::CONSUL_SOURCE,
     &etcd::ETCD_SOURCE,
     &kubernetes::KUBERNETES_SOURCE,
+    &nacos::NACOS_SOURCE,
     &PUSH_SOURCE,
 ];
 
 const DISCOVERY: Object = Object {
     name: "Discovery",
-    keys: &["file", "dns", "http", "consul", "etcd", "push", "kubernetes", "hold_back", "drain"],
-    planned: &["nacos"],
+    keys: &[
+        "file",
+        "dns",
+        "http",
+        "consul",
+        "etcd",
+        "push",
+        "kubernetes",
+        "nacos",
+        "hold_back",
+        "drain",
+    ],
+    planned: &[],
 };
 
 /// `discovery.file`.
@@ -63,6 +76,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Option<(Discovery, Guard)
     let consul = map.optional("consul", consul::read).map(Discovery::Consul);
     let etcd = map.optional("etcd", etcd::read).map(Discovery::Etcd);
     let kubernetes = map.optional("kubernetes", kubernetes::read).map(Discovery::Kubernetes);
+    let nacos = map.optional("nacos", nacos::read).map(Discovery::Nacos);
     let push = map.optional("push", |at, faults| drop(Map::open(at, &PUSH_SOURCE, faults)));
     let push = push.map(|()| Discovery::Push);
     let default = Guard::default();
@@ -70,13 +84,14 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Option<(Discovery, Guard)
         hold_back: map.optional("hold_back", duration).unwrap_or(default.hold_back),
         drain: map.optional("drain", duration).unwrap_or(default.drain),
     };
-    let mut sources = [file, dns, http, consul, etcd, push, kubernetes].into_iter().flatten();
+    let mut sources =
+        [file, dns, http, consul, etcd, push, kubernetes, nacos].into_iter().flatten();
     let source = sources.next();
     if is_map && (source.is_none() || sources.next().is_some()) {
         faults.hint(
             &path,
             "a pool has exactly one source",
-            "name `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes` or `push`",
+            "name `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes`, `nacos` or `push`",
         );
     }
     source.map(|source| (source, guard))
@@ -108,6 +123,7 @@ pub(super) fn write(discovery: &Discovery, guard: Guard) -> Value {
         Discovery::Consul(consul) => consul::write(consul),
         Discovery::Etcd(etcd) => etcd::write(etcd),
         Discovery::Kubernetes(kubernetes) => kubernetes::write(kubernetes),
+        Discovery::Nacos(nacos) => nacos::write(nacos),
         Discovery::Push => object(&PUSH_SOURCE, []),
     };
     // Earlier versions know no such keys.
@@ -155,6 +171,7 @@ pub(super) fn rules(path: &str, discovery: &Discovery, guard: Guard, found: &mut
         Discovery::Kubernetes(kubernetes) => {
             kubernetes::rules(&format!("{path}.kubernetes"), kubernetes, found);
         }
+        Discovery::Nacos(nacos) => nacos::rules(&format!("{path}.nacos"), nacos, found),
         Discovery::Push => {}
     }
 }
@@ -169,6 +186,7 @@ pub(super) const fn only_port(discovery: &Discovery) -> Option<(&'static str, u1
         | Discovery::Consul(_)
         | Discovery::Etcd(_)
         | Discovery::Kubernetes(_)
+        | Discovery::Nacos(_)
         | Discovery::Push => None,
     }
 }
@@ -199,6 +217,7 @@ pub(super) fn told(source: &Discovery) -> String {
         Discovery::Consul(source) => consul::told(source),
         Discovery::Etcd(source) => etcd::told(source),
         Discovery::Kubernetes(source) => kubernetes::told(source),
+        Discovery::Nacos(source) => nacos::told(source),
         Discovery::Push => "a client of SyncPool".to_owned(),
     }
 }

@@ -397,8 +397,8 @@ fn sources_ask_for_what_they_need() {
         text.push('\n');
     }
     assert_snapshot!(text, @r#"
-    pools[0].discovery: a pool has exactly one source; name `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes` or `push`
-    pools[0].discovery: a pool has exactly one source; name `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes` or `push`
+    pools[0].discovery: a pool has exactly one source; name `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes`, `nacos` or `push`
+    pools[0].discovery: a pool has exactly one source; name `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes`, `nacos` or `push`
     pools[0].discovery.file.path: is missing
     pools[0].discovery.file.path: "web.json" is not an absolute path
     pools[0].discovery.file.interval: 2h is outside 100ms to 1h
@@ -428,8 +428,7 @@ fn sources_ask_for_what_they_need() {
     pools[0].discovery.kubernetes.ca_file: only `https` has certificates
     pools[0].discovery.kubernetes.ca_file: "c" is not an absolute path
     pools[0].discovery.kubernetes.ca_file: no certificate is looked at
-    pools[0].discovery.nacos: `nacos` is not supported yet; leave it out
-    pools[0].discovery: a pool has exactly one source; name `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes` or `push`
+    pools[0].discovery.nacos.service: is missing
     pools[0].discovery.hold_back: 2h is outside 0s to 1h
     "#);
 }

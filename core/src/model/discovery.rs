@@ -18,6 +18,8 @@ pub enum Discovery {
     Etcd(EtcdSource),
     /// The endpoints of a service in a Kubernetes.
     Kubernetes(KubernetesSource),
+    /// A service that is registered in a Nacos.
+    Nacos(NacosSource),
     /// A client that calls `SyncPool`.
     Push,
 }
@@ -48,6 +50,7 @@ impl Discovery {
             Self::Consul(_) => "consul",
             Self::Etcd(_) => "etcd",
             Self::Kubernetes(_) => "kubernetes",
+            Self::Nacos(_) => "nacos",
             Self::Push => "push",
         }
     }
@@ -61,6 +64,7 @@ impl Discovery {
             Self::Consul(consul) => (3, &consul.service),
             Self::Etcd(etcd) => (3, &etcd.prefix),
             Self::Kubernetes(kubernetes) => (3, &kubernetes.service),
+            Self::Nacos(nacos) => (3, &nacos.service),
             Self::Push => (3, self.name()),
         }
     }
@@ -84,6 +88,10 @@ impl Discovery {
                 (&one.service, &one.namespace, &one.port)
                     == (&other.service, &other.namespace, &other.port)
             }
+            (Self::Nacos(one), Self::Nacos(other)) => {
+                (&one.service, &one.group, &one.namespace, &one.clusters)
+                    == (&other.service, &other.group, &other.namespace, &other.clusters)
+            }
             (Self::Push, Self::Push) => true,
             (
                 Self::File(_)
@@ -92,6 +100,7 @@ impl Discovery {
                 | Self::Consul(_)
                 | Self::Etcd(_)
                 | Self::Kubernetes(_)
+                | Self::Nacos(_)
                 | Self::Push,
                 _,
             ) => false,
@@ -180,6 +189,29 @@ pub struct KubernetesSource {
     pub ca_file: Option<String>,
     /// As of an [`HttpSource`].
     pub verify: bool,
+}
+
+/// The instances of a service in a Nacos that are healthy and enabled there.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NacosSource {
+    /// Name of the service.
+    pub service: String,
+    /// Of its HTTP API, with the context path.
+    pub url: String,
+    /// Of the service.
+    pub group: String,
+    /// Its id; `None`: the public one.
+    pub namespace: Option<String>,
+    /// An instance must be in one of them; empty: in any.
+    pub clusters: Vec<String>,
+    /// As of an [`EtcdSource`].
+    pub user: Option<String>,
+    /// As of an [`EtcdSource`].
+    pub password_file: Option<String>,
+    /// As of an [`HttpSource`].
+    pub verify: bool,
+    /// As of an [`HttpSource`].
+    pub interval: Duration,
 }
 
 /// A DNS name.

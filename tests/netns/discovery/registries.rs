@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use lvsmesh_tests::Fleet;
 use lvsmesh_tests::document::{CLIENT, RS_1, VIP};
-use lvsmesh_tests::peers::{Consul, Etcd, Kubernetes, NameServer, Nginx, PoolClient};
+use lvsmesh_tests::peers::{Consul, Etcd, Kubernetes, Nacos, NameServer, Nginx, PoolClient};
 
 /// Something that names real servers, on the client's machine.
 pub(super) trait Registry {
@@ -268,6 +268,43 @@ impl Registry for Slices {
 
     fn resume(&mut self, _: &Fleet) {
         self.kubernetes.resume();
+    }
+}
+
+/// With a password.
+pub(super) struct Instances {
+    nacos: Nacos,
+    password: PathBuf,
+}
+
+impl Registry for Instances {
+    fn start(fleet: &Fleet) -> Self {
+        let password = fleet.lab.directory("secrets").join("nacos");
+        replace(&password, Nacos::PASSWORD);
+        Self { nacos: Nacos::start(&fleet.lab, fleet.client()), password }
+    }
+
+    fn source(&self) -> String {
+        let (at, password) = (CLIENT.1, self.password.display());
+        format!(
+            "nacos: {{ service: web, group: shop, url: 'http://{at}:8848/nacos', user: lvs, password_file: {password}, interval: 500ms }}"
+        )
+    }
+
+    fn publish(&mut self, servers: &[(&str, u32)]) {
+        self.nacos.publish(servers);
+    }
+
+    fn babble(&mut self) {
+        self.nacos.publish(&[("web.lab.test:80", 3)]);
+    }
+
+    fn crash(&mut self) {
+        self.nacos.crash();
+    }
+
+    fn resume(&mut self, _: &Fleet) {
+        self.nacos.resume();
     }
 }
 

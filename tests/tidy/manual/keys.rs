@@ -37,6 +37,7 @@ const PLACES: &[(&str, &str)] = &[
     ("pools[].discovery.consul", "ConsulSource"),
     ("pools[].discovery.etcd", "EtcdSource"),
     ("pools[].discovery.kubernetes", "KubernetesSource"),
+    ("pools[].discovery.nacos", "NacosSource"),
     ("pools[].discovery.push", "PushSource"),
     ("pools[].check", "Check"),
     ("pools[].check.headers[]", "Header"),
@@ -85,6 +86,9 @@ fn whole() -> Json {
             { "name": "consul", "discovery": { "consul": { "service": "web", "url": "https://web.example/" } } },
             { "name": "kubernetes", "discovery": { "kubernetes": { "service": "web" } } },
             { "name": "push", "discovery": { "push": {} } },
+            { "name": "nacos", "discovery": {
+                "nacos": { "service": "web", "url": "https://web.example/", "user": "web", "password_file": "/srv/web" },
+            } },
             { "name": "etcd", "discovery": {
                 "etcd": { "prefix": "/web/", "endpoints": ["https://web.example/"], "user": "web", "password_file": "/srv/web" },
             } },

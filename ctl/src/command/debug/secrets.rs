@@ -219,6 +219,7 @@ mod tests {
             ConsulSource: service datacenter tags token_file verify
             EtcdSource: prefix password_file verify
             KubernetesSource: service namespace port token_file ca_file verify
+            NacosSource: service group namespace clusters password_file verify interval
             Pool: name real_servers discovery check min_healthy sorry quorum hysteresis on_failure new_servers slow_start
             Vip: name addresses excluded interface attach preference garp vrrp arbiters
             Garp: repeat refresh interval
@@ -231,7 +232,7 @@ mod tests {
             Publication: consul dns etcd services ttl
             ConsulAgent: tags token_file verify
             DnsZone: zone server key_file
-            Discovery: file dns http consul etcd kubernetes push hold_back drain
+            Discovery: file dns http consul etcd kubernetes nacos push hold_back drain
             FileSource: path interval
             HttpSource: token_file verify interval
             Ipvs: timeouts sync sysctls connections

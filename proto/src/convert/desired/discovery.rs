@@ -5,7 +5,7 @@ use std::time::Duration;
 use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{
     ConsulSource, Discovery, DnsRecord, DnsSource, EtcdSource, FileSource, Guard, HttpSource,
-    KubernetesSource, text,
+    KubernetesSource, NacosSource, text,
 };
 
 use super::fields::{filled, map, millis, number, span, texts, word};
@@ -20,6 +20,7 @@ pub(super) fn tree(wire: &v1::Discovery) -> Value {
         Some(Source::Consul(consul)) => ("consul", Some(consul_source(consul))),
         Some(Source::Etcd(etcd)) => ("etcd", Some(etcd_source(etcd))),
         Some(Source::Kubernetes(kubernetes)) => ("kubernetes", Some(kubernetes_source(kubernetes))),
+        Some(Source::Nacos(nacos)) => ("nacos", Some(nacos_source(nacos))),
         Some(Source::Push(v1::PushSource {})) => ("push", Some(map([]))),
         None => ("file", None),
     };
@@ -77,6 +78,20 @@ fn kubernetes_source(wire: &v1::KubernetesSource) -> Value {
     ])
 }
 
+fn nacos_source(wire: &v1::NacosSource) -> Value {
+    map([
+        ("service", filled(&wire.service)),
+        ("url", filled(&wire.url)),
+        ("group", filled(&wire.group)),
+        ("namespace", filled(&wire.namespace)),
+        ("clusters", Some(texts(&wire.clusters))),
+        ("user", filled(&wire.user)),
+        ("password_file", filled(&wire.password_file)),
+        ("verify", wire.verify.map(Value::Bool)),
+        ("interval", span(wire.interval_ms)),
+    ])
+}
+
 fn dns_source(wire: &v1::DnsSource) -> Value {
     map([
         ("name", filled(&wire.name)),
@@ -98,6 +113,7 @@ impl From<(&Discovery, Guard)> for v1::Discovery {
             Discovery::Consul(consul) => Source::Consul(consul.into()),
             Discovery::Etcd(etcd) => Source::Etcd(etcd.into()),
             Discovery::Kubernetes(kubernetes) => Source::Kubernetes(kubernetes.into()),
+            Discovery::Nacos(nacos) => Source::Nacos(nacos.into()),
             Discovery::Push => Source::Push(v1::PushSource {}),
         };
         // Earlier versions know no such fields.
@@ -164,6 +180,22 @@ impl From<&KubernetesSource> for v1::KubernetesSource {
             token_file: text(&kubernetes.token_file),
             ca_file: text(&kubernetes.ca_file),
             verify: (!kubernetes.verify).then_some(false),
+        }
+    }
+}
+
+impl From<&NacosSource> for v1::NacosSource {
+    fn from(nacos: &NacosSource) -> Self {
+        Self {
+            service: nacos.service.clone(),
+            url: nacos.url.clone(),
+            group: nacos.group.clone(),
+            namespace: nacos.namespace.clone().unwrap_or_default(),
+            clusters: nacos.clusters.clone(),
+            user: nacos.user.clone().unwrap_or_default(),
+            password_file: nacos.password_file.clone().unwrap_or_default(),
+            verify: (!nacos.verify).then_some(false),
+            interval_ms: millis(nacos.interval),
         }
     }
 }
