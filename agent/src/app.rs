@@ -34,7 +34,8 @@ use crate::api::{self, Api};
 use crate::config::Config;
 use crate::duties::{
     certificate, discovery, failback, handover, health, lease_key, lookout, membership, notices,
-    notifications, order, overrides, publishing, report, rotation, slow_start, standing, trial,
+    notifications, order, overrides, publishing, report, rotation, slow_start, standing, takeover,
+    trial,
 };
 use crate::fleet::belonging::{self, Belonging, Inquiry};
 use crate::fleet::context::{Context, FailbackHandle};
@@ -205,6 +206,7 @@ impl Parts {
             belonging: belonging.clone(),
             credentials: credentials.clone(),
             traffic: Traffic::new(config.telemetry.real_servers),
+            exemplars: telemetry.exemplars(),
             node: config.name.clone(),
         };
         let told = sources.clone();
@@ -288,6 +290,7 @@ impl Parts {
             let ear = notices::Ear { way, pools: true, real_servers: true };
             notices::run(ear, parts.context.clone(), stop())
         });
+        let takeovers = takeover::run(parts.context.clone(), telemetry.tracer(), stop());
         let mut spawn = Spawner(&mut parts.tasks);
         if let Some(fifo) = fifo {
             spawn.part("the notify FIFO", fifo);
@@ -295,6 +298,7 @@ impl Parts {
         spawn.apart("the probes", async { ((), ()) = tokio::join!(probes, opinions) });
         spawn.part("the slow starts", slow_starts);
         spawn.part("the notices", notices);
+        spawn.part("the traces of failovers", takeovers);
         Ok(parts)
     }
 

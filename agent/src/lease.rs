@@ -9,6 +9,7 @@
 //! | `group.rs`, `group/` | one VIP group: claimed or not, beside foreign masters, without a quorum |
 //! | `segment.rs`, `interface.rs`, `responder.rs` | a group's sockets, and its packets |
 //! | `gate.rs` | the deadline in the packet path |
+//! | `takeover.rs` | the moments of a failover, for its trace |
 //! | `schedule.rs`, `clock.rs`, `promise.rs`, `realtime.rs` | when to emit; time; promises on record; priority |
 
 mod clock;
@@ -26,6 +27,7 @@ mod realtime;
 mod responder;
 mod schedule;
 mod segment;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod thread;
@@ -38,4 +40,5 @@ pub use heard::Reason;
 pub use orders::{LeaseInputs, LeaseReceiver, Order, WithoutQuorum, queue};
 pub use outlook::{Foreign, Outlook, Tenure, Unleased};
 pub use realtime::{Demotion, Favoured};
+pub use takeover::Takeover;
 pub use thread::spawn;

@@ -19,7 +19,7 @@ use crate::fleet::belonging::Belonging;
 use crate::lease::{LeaseHandle, Reason, Tenure, Unleased};
 use crate::raft::{RaftHandle, RaftStatus};
 use crate::reconcile::NodeReport;
-use crate::telemetry::MOST_SERIES;
+use crate::telemetry::{Exemplars, MOST_SERIES};
 use crate::wire::tls::Credentials;
 
 pub use sample::Sample;
@@ -42,6 +42,8 @@ pub struct Sources {
     pub credentials: Option<Credentials>,
     /// What IPVS counted when it was last asked.
     pub traffic: Traffic,
+    /// Traces of what was counted last.
+    pub exemplars: Exemplars,
     /// This node's name.
     pub node: String,
 }

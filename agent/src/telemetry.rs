@@ -3,6 +3,7 @@
 //! *In*: `[telemetry]` of `agent.toml`, and OpenTelemetry's environment variables. *Out*: log lines on standard error; traces, metrics and the same lines to an
 //! OTLP receiver, if there is one; traces of the last changes also into this agent's [memory]. Which metrics there are is in [`crate::metrics`].
 
+mod exemplars;
 pub mod memory;
 pub mod propagate;
 mod recent;
@@ -21,7 +22,7 @@ use opentelemetry_appender_tracing::layer::OpenTelemetryTracingBridge;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::logs::SdkLoggerProvider;
 use opentelemetry_sdk::metrics::{Instrument, SdkMeterProvider, Stream};
-use opentelemetry_sdk::trace::SdkTracerProvider;
+use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider};
 use tracing::{Level, Metadata, Subscriber};
 use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::layer::{Layer, SubscriberExt};
@@ -33,6 +34,7 @@ use memory::Memory;
 use sampler::Remembering;
 
 use crate::config::{LogFormat, Telemetry as Config};
+pub use exemplars::Exemplars;
 pub use recent::Recent;
 
 /// A receiver that takes longer over a batch loses it.
@@ -74,6 +76,7 @@ pub struct Telemetry {
     logs: Option<SdkLoggerProvider>,
     log: LogFilter,
     memory: Memory,
+    exemplars: Exemplars,
     recent: Recent,
 }
 
@@ -102,7 +105,7 @@ impl Telemetry {
     pub fn start(config: &Config, node: &str) -> Result<Self, TelemetryError> {
         let (filter, handle) = reload::Layer::new(EnvFilter::try_new(&config.log)?);
         let telemetry = Self::exporters(config, node, LogFilter(handle))?;
-        let tracer = telemetry.traces.tracer("lvs-agent");
+        let tracer = telemetry.tracer();
         let traces =
             tracing_opentelemetry::layer().with_tracer(tracer).with_filter(filter_fn(ours));
         let recent = fmt::layer().with_writer(telemetry.recent.clone()).with_ansi(false);
@@ -123,13 +126,14 @@ impl Telemetry {
             Way::find(signal, config.otlp_endpoint.as_deref(), |name| std::env::var(name).ok())
         };
         let memory = Memory::default();
+        let exemplars = Exemplars::default();
         let mut traces = SdkTracerProvider::builder()
             .with_resource(resource.clone())
             .with_sampler(Remembering::of(|name| std::env::var(name).ok()))
             .with_span_processor(memory.clone());
         if let Some(way) = way(Signal::Traces)? {
             let exporter = way.spans(EXPORT_TIMEOUT).map_err(|error| failed(&way, error))?;
-            traces = traces.with_batch_exporter(exporter);
+            traces = traces.with_batch_exporter(exporter).with_span_processor(exemplars.clone());
         }
         let metrics = way(Signal::Metrics)?.map(|way| {
             let exporter = way.metrics(EXPORT_TIMEOUT).map_err(|error| failed(&way, error))?;
@@ -150,6 +154,7 @@ impl Telemetry {
             logs: logs.transpose()?,
             log,
             memory,
+            exemplars,
             recent: Recent::default(),
         })
     }
@@ -158,6 +163,18 @@ impl Telemetry {
     #[must_use]
     pub fn log(&self) -> LogFilter {
         self.log.clone()
+    }
+
+    /// Makes spans, also of what is over already.
+    #[must_use]
+    pub fn tracer(&self) -> SdkTracer {
+        self.traces.tracer("lvs-agent")
+    }
+
+    /// Traces that a receiver has, for metrics to point at.
+    #[must_use]
+    pub fn exemplars(&self) -> Exemplars {
+        self.exemplars.clone()
     }
 
     /// The last changes.

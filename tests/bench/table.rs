@@ -409,6 +409,7 @@ fn run_lvsmesh(options: &Options, times: &mut Times) -> BTreeSet<u64> {
                 links,
                 news,
                 lease: LeaseHandle {
+                    takeover: watch::channel(None).1,
                     inputs,
                     tenure,
                     outlook,

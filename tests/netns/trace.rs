@@ -1,9 +1,9 @@
-//! One apply, one trace: at a receiver that this project did not write, and as the agents remember it.
+//! One apply or one failover, one trace: at a receiver that this project did not write, and as the agents remember it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use lvsmesh_tests::document::{CLIENT, Document, RS_1, VIP};
+use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options, machines};
 use lvsmesh_tests::peers::{Receiver, Span};
 use lvsmesh_tests::{eventually, pace};
@@ -89,6 +89,63 @@ fn over_http_metrics_and_log_lines_come_too_and_a_line_names_its_trace() {
     eventually("metrics", Duration::from_secs(30), || {
         receiver.metrics().contains("lvsmesh.raft.term").then_some(())
     });
+}
+
+#[test]
+fn a_failover_is_one_trace_from_the_last_beat_to_the_last_announcement() {
+    let lab = machines();
+    let receiver = Receiver::start(&lab, lab.node(CLIENT.0));
+    let options = Options {
+        otlp: Some(receiver.endpoint.clone()),
+        profile: "wan".into(),
+        ..Options::default()
+    };
+    let fleet = Fleet::start_on(lab, &options);
+    fleet.apply(&Document::vip_alone());
+    fleet.held_by(LVS_1.0);
+    fleet.converged();
+    let time = |text: &str| Duration::from_nanos(text.parse().expect("nanoseconds"));
+    let traced = |from: &str, cause: &str| {
+        let root = eventually("the failover is traced", Duration::from_secs(30), || {
+            let mut spans = receiver.spans().into_iter();
+            spans.find(|span| {
+                span.name == "failover" && span.attributes.get("from").is_some_and(|it| it == from)
+            })
+        });
+        assert_eq!(
+            (root.attributes["cause"].as_str(), node(&root).as_ref()),
+            (cause, root.attributes.get("to"))
+        );
+        let spans = receiver.spans();
+        let mut reached = time(&root.start);
+        let steps = ["detect", "elect", "prepare", "announce"].map(|name| {
+            let is_it =
+                |span: &&Span| span.parent == root.id && span.name == format!("failover.{name}");
+            let step = spans.iter().find(is_it).unwrap_or_else(|| panic!("no step {name}"));
+            assert_eq!((time(&step.start), &step.trace), (reached, &root.trace), "{name}");
+            reached = time(&step.end);
+            reached - time(&step.start)
+        });
+        assert_eq!(reached, time(&root.end));
+        assert!(steps[3] >= Duration::from_secs(5), "the last one is due after 5 s: {steps:?}");
+        (root, steps[0])
+    };
+
+    let _moved = fleet.ctl.run(&["failover", "--to", LVS_2.0]).succeeded();
+    let (_, released) = traced(LVS_1.0, "released");
+    fleet.lab.cut(LVS_2.0);
+    let cut = UNIX_EPOCH.elapsed().expect("it is after 1970");
+    let (root, silent) = traced(LVS_2.0, "silent");
+    assert!(silent > released, "the promise had to run out: {silent:?}, {released:?}");
+    assert!(time(&root.start) < cut + silent / 2, "it begins with the last beat");
+
+    let page = fleet.metrics_as(LVS_1.0, "application/openmetrics-text");
+    let claims = page.lines().find(|line| line.starts_with("lvsmesh_lease_claims_total "));
+    assert!(
+        claims.is_some_and(|line| line.contains(&format!("# {{trace_id=\"{}\"}}", root.trace))),
+        "{claims:?}"
+    );
+    assert!(!fleet.metrics(LVS_1.0).contains("trace_id"), "scripts read what they always did");
 }
 
 /// `lvsctl trace REVISION -o json`.

@@ -262,9 +262,21 @@ impl Fleet {
     /// If it does not answer.
     #[must_use]
     pub fn metrics(&self, name: &str) -> String {
+        self.metrics_as(name, "*/*")
+    }
+
+    /// The same in that media type.
+    ///
+    /// # Panics
+    ///
+    /// If it does not answer.
+    #[must_use]
+    pub fn metrics_as(&self, name: &str, accept: &str) -> String {
+        let request =
+            format!("GET /metrics HTTP/1.0\r\nHost: localhost\r\nAccept: {accept}\r\n\r\n");
         let read = || -> std::io::Result<String> {
             let mut stream = TcpStream::connect("127.0.0.1:7402")?;
-            stream.write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n")?;
+            stream.write_all(request.as_bytes())?;
             let mut text = String::new();
             stream.read_to_string(&mut text)?;
             Ok(text)

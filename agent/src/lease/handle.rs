@@ -10,6 +10,7 @@ use super::counters::Counters;
 use super::orders::LeaseInputs;
 use super::outlook::{Outlook, Tenure};
 use super::realtime::Favoured;
+use super::takeover::Takeover;
 
 /// What the rest of the agent sees of the lease thread.
 #[derive(Clone, Debug)]
@@ -20,6 +21,8 @@ pub struct LeaseHandle {
     pub tenure: watch::Receiver<Tenure>,
     /// Faults, and foreign masters.
     pub outlook: watch::Receiver<Outlook>,
+    /// The last failover to this node.
+    pub takeover: watch::Receiver<Option<Takeover>>,
     /// Counters since the agent started.
     pub counters: Arc<Counters>,
     /// The thread, once it has real-time priority.

@@ -79,7 +79,7 @@ impl Schedule {
     }
 
     /// When the next announcement of those after a claim is due, if there is one.
-    fn announcement(&self) -> Option<Mono> {
+    pub(super) fn announcement(&self) -> Option<Mono> {
         if self.announced >= self.garp.repeat {
             return None;
         }

@@ -73,6 +73,7 @@ pub(super) fn start(
         favoured: favoured.clone(),
         tenure: tenure_seen,
         outlook: outlook_seen,
+        takeover: thread.shown.takeover.subscribe(),
         counters: Arc::clone(&thread.shown.counters),
     };
     let joined = std::thread::Builder::new()
@@ -158,6 +159,11 @@ impl Thread {
                     self.shown.counters.datagrams_received.add();
                     let promised = self.promised_to(from);
                     self.step(Input::Datagram { from, message });
+                    if let (Message::Hold { .. }, Some(promise)) = (message, self.lease.promise())
+                        && promise.to == from
+                    {
+                        self.shown.stopwatch.beat(from, self.clock.now(), promise.until);
+                    }
                     if promised && let Message::Relinquish { term, by, .. } = message {
                         self.freed(from, term, by);
                     }
@@ -175,6 +181,7 @@ impl Thread {
             self.publish();
         }
         self.say_holding();
+        self.say_takeover();
     }
 
     fn listen(&mut self) {

@@ -1,16 +1,20 @@
 //! The page that Prometheus reads: `http://LISTEN.METRICS/metrics`, in OpenMetrics' text form, or in Prometheus' older one for who prefers that.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::time::SystemTime;
 
 use axum::extract::State;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Router, routing};
+use opentelemetry::trace::TraceId;
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
+use prometheus_client::encoding::{
+    DescriptorEncoder, EncodeMetric as _, MetricEncoder, NoLabelSet,
+};
 use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::exemplar::CounterWithExemplar;
 use prometheus_client::registry::{Registry, Unit};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -57,8 +61,7 @@ impl Page {
 
     /// Serves the page until `shutdown` turns true.
     pub async fn serve(self, sources: Sources, mut shutdown: watch::Receiver<bool>) {
-        let served = Arc::new((sources.clone(), registry(sources)));
-        let router = Router::new().route("/metrics", routing::get(render)).with_state(served);
+        let router = Router::new().route("/metrics", routing::get(render)).with_state(sources);
         let stop = async move {
             // An error means that the sender is gone, which also asks us to stop.
             drop(shutdown.wait_for(|stop| *stop).await);
@@ -69,15 +72,19 @@ impl Page {
     }
 }
 
-async fn render(State(served): State<Arc<(Sources, Registry)>>, headers: HeaderMap) -> Response {
-    let text = match encoded(&served.0, &served.1).await {
+async fn render(State(sources): State<Sources>, headers: HeaderMap) -> Response {
+    let accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let accepted = accepted.collect::<Vec<_>>().join(",");
+    let older = prefers_prometheus(&accepted);
+    // Scripts that ask for no form take the last word of a line for its value.
+    let exemplars = !older && accepted.contains("application/openmetrics-text");
+    let text = match encoded(Measures { sources, exemplars }).await {
         Ok(text) => text,
         Err(error) => {
             return (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response();
         }
     };
-    let accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
-    if prefers_prometheus(&accepted.collect::<Vec<_>>().join(",")) {
+    if older {
         ([(CONTENT_TYPE, PROMETHEUS)], prometheus(&text)).into_response()
     } else {
         ([(CONTENT_TYPE, OPEN_METRICS)], text).into_response()
@@ -86,13 +93,15 @@ async fn render(State(served): State<Arc<(Sources, Registry)>>, headers: HeaderM
 
 /// The page in OpenMetrics' text form; empty if it cannot be written.
 pub async fn text(sources: &Sources) -> String {
-    encoded(sources, &registry(sources.clone())).await.unwrap_or_default()
+    encoded(Measures { sources: sources.clone(), exemplars: false }).await.unwrap_or_default()
 }
 
-async fn encoded(sources: &Sources, registry: &Registry) -> Result<String, std::fmt::Error> {
-    sources.count().await;
+async fn encoded(measures: Measures) -> Result<String, std::fmt::Error> {
+    measures.sources.count().await;
+    let mut registry = Registry::with_prefix("lvsmesh");
+    registry.register_collector(Box::new(measures));
     let mut text = String::new();
-    prometheus_client::encoding::text::encode(&mut text, registry)?;
+    prometheus_client::encoding::text::encode(&mut text, &registry)?;
     Ok(text)
 }
 
@@ -141,14 +150,12 @@ fn prometheus(page: &str) -> String {
     text
 }
 
-fn registry(sources: Sources) -> Registry {
-    let mut registry = Registry::with_prefix("lvsmesh");
-    registry.register_collector(Box::new(Measures(sources)));
-    registry
-}
-
 #[derive(Debug)]
-struct Measures(Sources);
+struct Measures {
+    sources: Sources,
+    /// Whether counters name the trace of what they counted last.
+    exemplars: bool,
+}
 
 impl Collector for Measures {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
@@ -165,7 +172,13 @@ impl Collector for Measures {
             };
             let mut family =
                 encoder.encode_descriptor(&name, measure.help, unit.as_ref(), metric_type)?;
-            for Sample { labels, value } in (measure.read)(&self.0) {
+            let exemplar = self.sources.exemplars.of(measure.name).filter(|_| self.exemplars);
+            let samples = (measure.read)(&self.sources);
+            if let (Some(exemplar), [Sample { value, .. }]) = (exemplar, samples.as_slice()) {
+                write_traced(family, *value, exemplar)?;
+                continue;
+            }
+            for Sample { labels, value } in samples {
                 if labels.is_empty() {
                     // A family would print an empty pair of braces.
                     write(&mut family, kind, value)?;
@@ -183,6 +196,18 @@ fn write(metric: &mut MetricEncoder<'_>, kind: Kind, value: f64) -> Result<(), s
         Kind::Gauge => metric.encode_gauge(&value),
         Kind::Counter => metric.encode_counter::<NoLabelSet, f64, u64>(&value, None),
     }
+}
+
+/// A counter whose last step is in that trace.
+fn write_traced(
+    metric: MetricEncoder<'_>,
+    value: f64,
+    (trace, at): (TraceId, SystemTime),
+) -> Result<(), std::fmt::Error> {
+    let counter = CounterWithExemplar::<Vec<(&str, String)>, f64>::default();
+    counter.inc_by(value - 1.0, None, None);
+    counter.inc_by(1.0, Some(vec![("trace_id", trace.to_string())]), Some(at));
+    counter.encode(metric)
 }
 
 #[cfg(test)]

@@ -418,6 +418,7 @@ impl Loop {
             news: news_seen,
             out_of_order: mpsc::channel(1).1,
             lease: LeaseHandle {
+                takeover: watch::channel(None).1,
                 inputs,
                 tenure: tenure_seen,
                 outlook: outlook_seen,

@@ -76,6 +76,10 @@ pub struct Span {
     pub parent: String,
     /// What was done.
     pub name: String,
+    /// When it began, in nanoseconds since 1970.
+    pub start: String,
+    /// When it ended.
+    pub end: String,
     /// What it was done to.
     pub attributes: BTreeMap<String, String>,
     /// Who did it: `service.name`, `service.instance.id` and so on.
@@ -149,6 +153,8 @@ fn spans(text: &str) -> Vec<Span> {
                 "Parent ID" => &mut span.parent,
                 "ID" => &mut span.id,
                 "Name" => &mut span.name,
+                "Start time" => &mut span.start,
+                "End time" => &mut span.end,
                 _ => continue,
             };
             value.trim().clone_into(field);

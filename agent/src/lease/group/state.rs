@@ -143,6 +143,12 @@ impl Group {
         self.coexist.state() == State::Checking
     }
 
+    /// Whether announcements of a claim are still to come.
+    pub(crate) fn is_claiming(&self) -> bool {
+        let due = self.schedule.as_ref().is_some_and(|schedule| schedule.announcement().is_some());
+        due || self.announcing.is_some() || self.is_checking()
+    }
+
     pub(crate) fn is_attached(&self) -> bool {
         self.schedule.is_some()
     }

@@ -66,6 +66,7 @@ impl Thread {
             Effect::StepDown { term } => (self.shown.tell)(Directive::StepDown { term }),
             Effect::HandOver { term, to } => (self.shown.tell)(Directive::HandOver { term, to }),
             Effect::Prepare { epoch } => {
+                self.shown.stopwatch.won(self.clock.now());
                 tracing::info!(epoch, "the lease is won; putting the forwarding table in place");
                 self.shown.tenure.send_replace(Tenure::Preparing { epoch });
             }
@@ -114,6 +115,7 @@ impl Thread {
         self.set_holding(true);
         self.hold.leased = true;
         self.shown.counters.claims.add();
+        self.shown.stopwatch.claimed(self.clock.now());
         let alone = self.is_alone();
         self.with_groups(|group, tools| group.acquired(alone, tools));
         self.hold.unsaid = Some(epoch);
@@ -147,6 +149,14 @@ impl Thread {
         }
     }
 
+    /// Publishes the moments of a failover to this node, once its last announcement has left.
+    pub(super) fn say_takeover(&mut self) {
+        if self.shown.stopwatch.is_announcing() && !self.groups.iter().any(Group::is_claiming) {
+            let last = self.kernel.announced.values().max().copied();
+            self.shown.takeover.send_replace(self.shown.stopwatch.finish(last));
+        }
+    }
+
     /// Releases the VIPs, because the lease is over. `orphaned`: it was not renewed, and nobody else can have one yet, so that a policy may let this node hold on.
     pub(super) fn let_go(&mut self, goodbye: bool, orphaned: bool) {
         self.hold.unsaid = None;
@@ -166,10 +176,11 @@ impl Thread {
     }
 
     /// Counts a promise that ended early, because its holder or the holder's guard has said so.
-    pub(super) fn freed(&self, from: NodeId, term: u64, by: Speaker) {
+    pub(super) fn freed(&mut self, from: NodeId, term: u64, by: Speaker) {
         if self.promised_to(from) {
             return;
         }
+        self.shown.stopwatch.released(self.clock.now());
         let guards = by == Speaker::Guard;
         tracing::info!(holder = %from, term, by_its_guard = guards, "a promise is void: its holder has stopped");
         self.shown.counters.promises_voided.add();

@@ -23,6 +23,7 @@ use crate::lease::group::{Group, NodeTerms, Tools};
 use crate::lease::orders::LeaseReceiver;
 use crate::lease::outlook::{Outlook, Tenure};
 use crate::lease::promise::{Bound, FILE, PromiseRecord};
+use crate::lease::takeover::{Stopwatch, Takeover};
 use crate::raft::Directive;
 use crate::wire::seal::{LeaseKey, Seal};
 
@@ -115,6 +116,8 @@ pub(super) struct Shown {
     pub(super) tenure: watch::Sender<Tenure>,
     pub(super) outlook: watch::Sender<Outlook>,
     pub(super) counters: Arc<Counters>,
+    pub(super) stopwatch: Stopwatch,
+    pub(super) takeover: watch::Sender<Option<Takeover>>,
     /// Where the guard sees that this thread is alive, and what there is to relinquish if it is not.
     pub(super) page: Option<Page>,
 }
@@ -203,6 +206,8 @@ impl Thread {
                 tenure,
                 outlook,
                 counters: Arc::new(Counters::default()),
+                stopwatch: Stopwatch::default(),
+                takeover: watch::Sender::new(None),
                 page: config.guard.as_ref().map(Guard::page),
             },
             kernel: Kernel {

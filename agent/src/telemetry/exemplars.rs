@@ -1,0 +1,47 @@
+//! For counters of things that are traced: the last such trace that went to the receiver.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use opentelemetry::Context;
+use opentelemetry::trace::TraceId;
+use opentelemetry_sdk::error::OTelSdkResult;
+use opentelemetry_sdk::trace::{Span, SpanData, SpanProcessor};
+
+/// A span, and the counter that counts what it shows.
+const COUNTED: [(&str, &str); 2] =
+    [("failover", "lease.claims"), ("kernel.perform", "kernel.operations")];
+
+/// By the counter's name. Shared by all threads.
+#[derive(Clone, Debug, Default)]
+pub struct Exemplars(Arc<Mutex<BTreeMap<&'static str, (TraceId, SystemTime)>>>);
+
+impl Exemplars {
+    /// The trace of what that counter has counted last, and when it began.
+    #[must_use]
+    pub fn of(&self, counter: &str) -> Option<(TraceId, SystemTime)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(counter).copied()
+    }
+}
+
+impl SpanProcessor for Exemplars {
+    fn on_start(&self, _: &mut Span, _: &Context) {}
+
+    fn on_end(&self, span: SpanData) {
+        if span.span_context.is_sampled()
+            && let Some((_, counter)) = COUNTED.iter().find(|(name, _)| span.name == *name)
+        {
+            let exemplar = (span.span_context.trace_id(), span.start_time);
+            self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(counter, exemplar);
+        }
+    }
+
+    fn force_flush(&self) -> OTelSdkResult {
+        Ok(())
+    }
+
+    fn shutdown_with_timeout(&self, _: Duration) -> OTelSdkResult {
+        Ok(())
+    }
+}
