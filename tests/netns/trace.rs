@@ -1,12 +1,13 @@
 //! One apply or one failover, one trace: at a receiver that this project did not write, and as the agents remember it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::time::{Duration, UNIX_EPOCH};
 
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options, machines};
-use lvsmesh_tests::peers::{Receiver, Span};
-use lvsmesh_tests::{eventually, pace};
+use lvsmesh_tests::peers::{Nginx, Receiver, Span};
+use lvsmesh_tests::{Lab, eventually, link, pace};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -18,11 +19,20 @@ fn node(span: &Span) -> Option<String> {
 
 #[test]
 fn one_apply_is_one_trace_with_spans_from_every_node() {
-    let lab = machines();
+    let more = [("rs-2", Ipv4Addr::new(192, 168, 3, 4)), ("rs-3", Ipv4Addr::new(192, 168, 3, 5))];
+    let lab = Lab::new(&[LVS_1, LVS_2, RS_1, more[0], more[1], CLIENT]);
     let receiver = Receiver::start(&lab, lab.node(CLIENT.0));
-    let options = Options { otlp: Some(receiver.endpoint.clone()), ..Options::default() };
+    let options = Options {
+        otlp: Some(receiver.endpoint.clone()),
+        real_servers: &["rs-2", "rs-3"],
+        ..Options::default()
+    };
     let fleet = Fleet::start_on(lab, &options);
-    fleet.apply(&Document::reference("50s"));
+    fleet.converged();
+    let document = Document::reference("50s");
+    let listed = more.map(|(_, address)| format!("      - {{ address: {address}, port: 80 }}\n"));
+    let rest = document.rest.replace("    check:", &(listed.concat() + "    check:"));
+    fleet.apply(&Document { rest, ..document });
     let names: BTreeSet<String> = fleet.names().into_iter().collect();
 
     let traced = |name: &str| -> BTreeMap<String, BTreeSet<String>> {
@@ -33,7 +43,7 @@ fn one_apply_is_one_trace_with_spans_from_every_node() {
         nodes
     };
     let trace = eventually(
-        "one trace has an apply and spans of all three nodes",
+        "one trace has an apply and spans of all five nodes",
         Duration::from_secs(30),
         || {
             let applied = traced("raft.apply");
@@ -65,15 +75,64 @@ fn one_apply_is_one_trace_with_spans_from_every_node() {
     {
         assert!(spans.iter().any(|span| span.name == expected), "no span {expected} in {spans:#?}");
     }
-    assert!(spans.iter().any(|span| span.name == "api.apply"));
+    for name in [RS_1.0, "rs-2", "rs-3"] {
+        fleet.until(
+            &format!("the trace has all that {name} did to its kernel"),
+            Duration::from_secs(30),
+            |status| {
+                let own = |span: &Span| {
+                    span.name == "kernel.perform" && node(span).as_deref() == Some(name)
+                };
+                let traced = of_this().into_iter().filter(own).count() as u64;
+                traced > 0 && status.node(name).is_some_and(|node| node.operations == traced)
+            },
+        );
+    }
 }
 
 #[test]
-fn over_http_metrics_and_log_lines_come_too_and_a_line_names_its_trace() {
+fn all_signals_arrive_over_http() {
+    all_signals_arrive(format!("http://{}:4318", CLIENT.1));
+}
+
+#[test]
+fn all_signals_arrive_over_grpc() {
+    all_signals_arrive(format!("http://{}:4317", CLIENT.1));
+}
+
+#[test]
+fn all_signals_arrive_with_tls_over_http() {
+    all_signals_arrive(format!("https://{FRONT}:4318"));
+}
+
+#[test]
+fn all_signals_arrive_with_tls_over_grpc() {
+    all_signals_arrive(format!("https://{FRONT}:4317"));
+}
+
+/// Where an nginx speaks TLS for the receiver, which cannot.
+const FRONT: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 11);
+
+fn front(fleet: &Fleet) -> Nginx {
+    link::add_address(&fleet.client().namespace, "eth0", FRONT);
+    let files = fleet.authority.node(&fleet.lab.directory(CLIENT.0), &FRONT.to_string());
+    let (cert, key, behind) = (files.cert.display(), files.key.display(), CLIENT.1);
+    let servers = [(4317, "grpc_pass grpc"), (4318, "proxy_pass http")].map(|(port, pass)| {
+        format!("server {{ listen {FRONT}:{port} ssl http2; ssl_certificate {cert}; ssl_certificate_key {key}; location / {{ {pass}://{behind}:{port}; }} }}\n")
+    });
+    Nginx::with_servers(&fleet.lab, fleet.client(), &files, &servers.concat())
+}
+
+/// Traces, metrics, and log lines that name their trace.
+fn all_signals_arrive(endpoint: String) {
     let lab = machines();
     let receiver = Receiver::start(&lab, lab.node(CLIENT.0));
-    let options = Options { otlp: Some(receiver.http.clone()), ..Options::default() };
+    let options = Options { otlp: Some(endpoint), trusting: true, ..Options::default() };
     let mut fleet = Fleet::start_on(lab, &options);
+    let _front = front(&fleet);
+    eventually("nginx listens", Duration::from_secs(20), || {
+        fleet.client().namespace.inside(|| std::net::TcpStream::connect((FRONT, 4318))).ok()
+    });
     fleet.apply(&Document::reference("50s"));
     for (line, span) in [("desired state replaced", "api.apply"), ("performed", "kernel.perform")] {
         eventually(&format!("the line `{line}` of a span {span}"), Duration::from_secs(60), || {

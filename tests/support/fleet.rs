@@ -43,6 +43,8 @@ pub struct Options {
     pub pure: bool,
     /// There is no third node.
     pub two: bool,
+    /// More machines of the lab that are real servers.
+    pub real_servers: &'static [&'static str],
     /// Where the agents' programs are; `None`: those of this build.
     pub release: Option<PathBuf>,
     /// The agents believe servers with certificates of the fleet's authority.
@@ -60,6 +62,7 @@ impl Default for Options {
             gate: true,
             pure: false,
             two: false,
+            real_servers: &[],
             release: None,
             trusting: false,
             more: String::new(),
@@ -89,7 +92,9 @@ impl Fleet {
         let authority = Authority::new(FLEET);
         let mut agents = BTreeMap::new();
         let nodes = if options.two { &ROLES[..2] } else { &ROLES[..] };
-        for (name, roles) in nodes {
+        let more = options.real_servers.iter().map(|name| (*name, &["realserver"][..]));
+        let all: Vec<(&str, &[&str])> = nodes.iter().copied().chain(more).collect();
+        for (name, roles) in &all {
             let roles = if options.pure { &roles[..1] } else { roles };
             let files = authority.node(&lab.directory(name), name);
             let trusted = options.trusting.then(|| files.ca.clone());
@@ -128,7 +133,7 @@ impl Fleet {
         let mut fleet = Self { agents, ctl, authority, lab };
         fleet.agent(LVS_1.0).init(FLEET);
         fleet.agent_mut(LVS_1.0).start();
-        for (name, _) in &nodes[1..] {
+        for (name, _) in &all[1..] {
             fleet.agent(name).join(&format!("{}:7400", LVS_1.1));
             fleet.agent_mut(name).start();
         }

@@ -73,6 +73,8 @@ impl Authority {
         params
             .subject_alt_names
             .push(SanType::URI(Ia5String::try_from(identity).expect("names are ASCII")));
+        // A server that is asked by its address.
+        params.subject_alt_names.extend(name.parse().map(SanType::IpAddress));
         params.distinguished_name.push(DnType::CommonName, name);
         if let Some(lifetime) = lifetime {
             params.not_after = (SystemTime::now() + lifetime).into();

@@ -36,12 +36,6 @@ impl Nginx {
         certificate: &Files,
         others: &[(u16, &Files)],
     ) -> Self {
-        let directory = lab.directory(&node.name);
-        let path = directory.display();
-        let (cert, key) = (certificate.cert.display(), certificate.key.display());
-        let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
-            .map(|kind| format!("  {kind}_temp_path {path}/{kind};\n"))
-            .concat();
         let encrypted = |(port, files): &(u16, &Files)| {
             let (cert, key) = (files.cert.display(), files.key.display());
             format!(
@@ -49,6 +43,22 @@ impl Nginx {
             )
         };
         let others: String = others.iter().map(encrypted).collect();
+        Self::with_servers(lab, node, certificate, &others)
+    }
+
+    /// The same, with more `server` blocks.
+    ///
+    /// # Panics
+    ///
+    /// As [`Self::start`].
+    #[must_use]
+    pub fn with_servers(lab: &Lab, node: &Node, certificate: &Files, others: &str) -> Self {
+        let directory = lab.directory(&node.name);
+        let path = directory.display();
+        let (cert, key) = (certificate.cert.display(), certificate.key.display());
+        let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+            .map(|kind| format!("  {kind}_temp_path {path}/{kind};\n"))
+            .concat();
         let config = format!(
             "daemon off;\nmaster_process off;\npid {path}/nginx.pid;\nerror_log stderr;\nevents {{ }}\nhttp {{\n  access_log off;\n{temporary}  \
              server {{\n    listen 80;\n    listen 88 http2;\n    listen 443 ssl http2;\n    ssl_certificate {cert};\n    ssl_certificate_key {key};\n    \
