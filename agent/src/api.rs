@@ -42,6 +42,7 @@ use std::time::Duration;
 use lvsmesh_proto::internal::v1::peer_server::PeerServer;
 use lvsmesh_proto::v1::control_server::ControlServer;
 use tokio::net::TcpListener;
+use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic_health::pb::health_server::HealthServer;
 
@@ -116,7 +117,7 @@ impl Api {
         Self { local, ..self }
     }
 
-    /// Serves until the context's `shutdown` turns true, and then until the calls under way are answered.
+    /// Serves until the context's `shutdown` turns true, and then until the calls under way are answered. `pages`: those for Prometheus.
     ///
     /// # Errors
     ///
@@ -125,6 +126,7 @@ impl Api {
         self,
         context: Context,
         credentials: Option<&Credentials>,
+        pages: axum::Router,
     ) -> Result<(), ServerError> {
         let authority = match credentials {
             Some(_) => Authority::Certificates {
@@ -145,6 +147,7 @@ impl Api {
                 .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
                 .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
                 .layer(authority)
+                .add_routes(Routes::default().into_axum_router().merge(pages.clone()).into())
                 .add_service(control.clone())
                 .add_service(health.clone())
                 .add_service(current.clone())

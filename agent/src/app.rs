@@ -374,13 +374,14 @@ impl Parts {
         spawn.part("the certificate", certificate::run(context.clone(), stop()));
         spawn.part("the lease keys", lease_key::run(context.clone(), stop()));
         spawn.part("the replacement of keys", rotation::run(context.clone(), stop()));
+        let pages = metrics::page::router(sources.clone()).merge(metrics::targets::router(raft));
         spawn.part("the metrics page", page.serve(sources, stop()));
         let turns = Arc::clone(&context.lease.counters);
         spawn.part("the watchdog", watchdog(move || turns.turns.get(), stop()));
         if let Some(guard) = self.guard.clone() {
             spawn.part("the guard's supervisor", tend(guard, stop()));
         }
-        let api = async move { api.serve(context, credentials.as_ref()).await };
+        let api = async move { api.serve(context, credentials.as_ref(), pages).await };
         spawn.fallible("the gRPC server", api);
     }
 

@@ -5,6 +5,7 @@
 pub mod page;
 mod sample;
 mod state;
+pub mod targets;
 mod traffic;
 
 use std::sync::{Arc, Once};

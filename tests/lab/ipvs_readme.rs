@@ -1,12 +1,11 @@
 //! The README's commands on three machines that have only the package give a page. `tests/netns/readme.rs` has more about them.
 
-#[path = "../tidy/manual/markdown.rs"]
-mod markdown;
-
 use std::path::Path;
 
 use lvsmesh_tests::Lab;
 use lvsmesh_tests::site::Site;
+
+use crate::markdown;
 
 #[test]
 fn a_fleet_that_is_installed_as_the_readme_says_serves_a_page() {

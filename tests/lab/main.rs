@@ -17,3 +17,6 @@ mod ipvs_reboot;
 mod ipvs_repair;
 mod ipvs_table;
 mod ipvs_views;
+mod ipvs_walkthrough;
+#[path = "../tidy/manual/markdown.rs"]
+mod markdown;

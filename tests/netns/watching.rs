@@ -1,39 +1,22 @@
 //! What `deploy/` has for whoever watches a fleet: each query in it finds data in a Prometheus that scrapes one.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use lvsmesh_tests::document::{Document, LVS_1};
 use lvsmesh_tests::peers::Prometheus;
+use lvsmesh_tests::pki::Files;
 use lvsmesh_tests::{Fleet, eventually};
 
-fn read(file: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(file);
-    std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
-}
-
-/// What the alerts compare, whether it is as bad as that or not.
-fn alerts() -> BTreeSet<String> {
-    let text = read("prometheus/alerts.yml");
-    let expressions = text.lines().filter_map(|line| line.trim().strip_prefix("expr: "));
-    let compared = expressions.map(|expression| {
-        let at = [" == ", " > ", " < "].iter().filter_map(|sign| expression.rfind(sign)).max();
-        expression[..at.unwrap_or_else(|| panic!("{expression} compares nothing"))].to_owned()
-    });
-    compared.collect()
-}
-
-fn panels() -> BTreeSet<String> {
-    let board: serde_json::Value =
-        serde_json::from_str(&read("grafana/lvsmesh.json")).expect("the dashboard is JSON");
-    let panels = board["panels"].as_array().expect("it has panels");
-    let targets = panels.iter().filter_map(|panel| panel["targets"].as_array()).flatten();
-    let query = |target: &serde_json::Value| {
-        target["expr"].as_str().expect("a query").replace("$__rate_interval", "1m")
-    };
-    targets.map(query).collect()
+/// The HTTP status that the owner of a certificate gets for a page.
+fn status(fleet: &Fleet, who: &Files, path: &str) -> String {
+    let mut command = Command::new("curl");
+    command.args(["-s", "--noproxy", "*", "-o", "/dev/null", "-w", "%{http_code}", "--resolve"]);
+    command.arg(format!("lvsmesh:7400:{}", LVS_1.1)).arg(format!("https://lvsmesh:7400/{path}"));
+    command.arg("--cacert").arg(&who.ca).arg("--cert").arg(&who.cert).arg("--key").arg(&who.key);
+    let output = fleet.client().namespace.inside(|| command.output()).expect("curl is installed");
+    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 #[test]
@@ -48,8 +31,22 @@ fn every_query_of_the_alerts_and_the_dashboard_finds_data() {
     let rest = "pools: [{ name: web, real_servers: [{ address: 192.168.3.10, port: 81 }], check: { kind: tcp, interval: 500ms, retries: 0 } }]\n";
     fleet.apply(&Document { rest: rest.to_owned(), ..Document::vip_alone() });
     fleet.held_by(LVS_1.0);
-    let prometheus = Prometheus::start(&fleet.lab, fleet.lab.node(LVS_1.0), &rules);
-    let queries: Vec<String> = alerts().into_iter().chain(panels()).collect();
+    let viewer = fleet.authority.operator(&fleet.lab.directory("viewer"), "prometheus");
+    let prometheus = Prometheus::start(&fleet.lab, fleet.client(), &viewer);
+    eventually("it finds and scrapes all agents", Duration::from_secs(60), || {
+        prometheus
+            .series(r#"up{fleet="lab", instance=~"lvs-1|lvs-2|rs-1"} == 1"#)
+            .filter(|up| *up == 3)
+    });
+    let stranger = fleet.authority.node(&fleet.lab.directory("viewer"), "no-member");
+    for path in ["metrics", "targets"] {
+        assert_eq!([&viewer, &stranger].map(|who| status(&fleet, who, path)), ["200", "403"]);
+    }
+    // Those of traffic need IPVS: `tests/lab/ipvs_walkthrough.rs` asks them.
+    let mut queries = Prometheus::queries();
+    queries.retain(|query| {
+        !["_connections_", "_traffic_", "_active"].iter().any(|of| query.contains(of))
+    });
     assert!(queries.len() > 20, "{queries:?}");
     let (of_services, others): (Vec<_>, Vec<_>) =
         queries.iter().partition(|query| query.contains("lvsmesh_service_sorry"));

@@ -74,13 +74,23 @@ impl Site {
         &found.unwrap_or_else(|| panic!("no machine {name}")).1
     }
 
-    /// Runs each line where its comment says, with the tokens that `lvs-agent init` prints, and the last one until it shows a fleet that is up.
+    /// As [`Self::run`], and the last line until it shows a fleet that is up.
     ///
     /// # Panics
     ///
     /// If a line fails, or does not say where to run it.
     pub fn follow(&self, lines: &str) {
         let (lines, status) = lines.trim_end().rsplit_once('\n').expect("several lines");
+        self.run(lines);
+        self.until_up(status);
+    }
+
+    /// Runs each line where its comment says, with the tokens that `lvs-agent init` prints.
+    ///
+    /// # Panics
+    ///
+    /// As [`Self::follow`].
+    pub fn run(&self, lines: &str) {
         let mut tokens: Vec<String> = Vec::new();
         for line in lines.lines() {
             let comment = line.split_once(" # ").map_or("", |(_, comment)| comment);
@@ -104,7 +114,6 @@ impl Site {
             let printed = words.windows(2).filter(|pair| pair[0] == "--token");
             tokens.extend(printed.map(|pair| pair[1].to_owned()));
         }
-        self.until_up(status);
     }
 
     /// Waits until `lvsctl status` has no complaint, or none but that the kernel has no IPVS. Where it has, the VIP then serves a page.

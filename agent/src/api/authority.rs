@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use http::{Request, Response};
+use http::{Request, Response, StatusCode};
 use lvsmesh_core::model::{self, NodeId};
 use lvsmesh_core::operators::OperatorRole;
 use lvsmesh_core::state::State;
@@ -118,6 +118,12 @@ pub const RPCS: [Rpc; 56] = [
     Rpc { path: "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", access: Role(Viewer), span: None },
 ];
 
+/// What Prometheus gets on the same port, by plain HTTP/2.
+const PAGES: [Rpc; 2] = [
+    Rpc { path: "/metrics", access: Role(Viewer), span: None },
+    Rpc { path: "/targets", access: Role(Viewer), span: None },
+];
+
 /// Whose calls are accepted.
 #[derive(Clone, Debug)]
 pub enum Authority {
@@ -149,6 +155,7 @@ impl Authority {
     ) -> Result<(Caller, Grant, Rpc), CallError> {
         let rpc = RPCS
             .into_iter()
+            .chain(PAGES)
             .find(|rpc| rpc.path == path)
             .ok_or_else(|| CallError::NoSuchCall { path: path.to_owned() })?;
         let looks = Grant { role: Viewer, only: None };
@@ -338,7 +345,11 @@ where
             Ok(decision) => decision,
             Err(refusal) => {
                 tracing::warn!(path = request.uri().path(), %refusal, "call refused");
-                let response = Status::from(refusal).into_http();
+                let mut response = Status::from(refusal).into_http();
+                // gRPC refuses with 200, which Prometheus would take for an empty page.
+                if PAGES.iter().any(|page| page.path == request.uri().path()) {
+                    *response.status_mut() = StatusCode::FORBIDDEN;
+                }
                 return Box::pin(async { Ok(response) });
             }
         };

@@ -61,7 +61,7 @@ impl Page {
 
     /// Serves the page until `shutdown` turns true.
     pub async fn serve(self, sources: Sources, mut shutdown: watch::Receiver<bool>) {
-        let router = Router::new().route("/metrics", routing::get(render)).with_state(sources);
+        let router = router(sources);
         let stop = async move {
             // An error means that the sender is gone, which also asks us to stop.
             drop(shutdown.wait_for(|stop| *stop).await);
@@ -70,6 +70,11 @@ impl Page {
             tracing::error!(%error, "the metrics page is gone");
         }
     }
+}
+
+/// `/metrics`.
+pub fn router(sources: Sources) -> Router {
+    Router::new().route("/metrics", routing::get(render)).with_state(sources)
 }
 
 async fn render(State(sources): State<Sources>, headers: HeaderMap) -> Response {

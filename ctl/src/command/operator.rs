@@ -52,6 +52,10 @@ pub(crate) struct Create {
     /// The file to write, which only you can read; NAME.login unless given, - for standard output.
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
+
+    /// Make this directory with ca.pem, cert.pem and key.pem instead, for programs such as Prometheus.
+    #[arg(long, value_name = "DIRECTORY", conflicts_with = "file")]
+    pem: Option<PathBuf>,
 }
 
 /// Days beside the units of other durations.
@@ -77,13 +81,14 @@ impl Operator {
 }
 
 async fn create(client: &Client, format: Format, wish: Create) -> Result<Done, Failure> {
-    let Create { name, role, lifetime, file } = wish;
-    let file = file.unwrap_or_else(|| PathBuf::from(format!("{name}.login")));
-    let printed = file == Path::new("-");
+    let Create { name, role, lifetime, file, pem } = wish;
+    let as_pem = pem.is_some();
+    let file = pem.or(file).unwrap_or_else(|| PathBuf::from(format!("{name}.login")));
+    let printed = !as_pem && file == Path::new("-");
     let shown = file.display().to_string();
     if !printed && file.exists() {
         return Err(Failure::new(Exit::Failed, format!("{shown} is there already"))
-            .hint("-f names another file"));
+            .hint(if as_pem { "name a new directory" } else { "-f names another file" }));
     }
     let failed = |error: rcgen::Error| Failure::new(Exit::Failed, format!("no key: {error}"));
     let key = KeyPair::generate().map_err(failed)?;
@@ -101,6 +106,11 @@ async fn create(client: &Client, format: Format, wish: Create) -> Result<Done, F
         })
         .await?;
     let operator = answer.operator.unwrap_or_default();
+    let parts = [
+        ("ca.pem", answer.authority.clone()),
+        ("cert.pem", answer.certificate.clone()),
+        ("key.pem", key.serialize_pem()),
+    ];
     let login = File {
         endpoints: answer.endpoints,
         ca: Some(Pem::Text(answer.authority)),
@@ -115,7 +125,15 @@ async fn create(client: &Client, format: Format, wish: Create) -> Result<Done, F
     if printed {
         return Ok(Done::printed(login.text()));
     }
-    write_private(&file, login.text().as_bytes()).map_err(|error| {
+    let written = match as_pem {
+        true => std::fs::create_dir(&file).and_then(|()| {
+            parts
+                .iter()
+                .try_for_each(|(name, text)| write_private(&file.join(name), text.as_bytes()))
+        }),
+        false => write_private(&file, login.text().as_bytes()),
+    };
+    written.map_err(|error| {
         Failure::new(Exit::Failed, format!("cannot write {shown}: {error}"))
             .hint(format!("`lvsctl operator revoke {}` withdraws the certificate", operator.id))
     })?;
@@ -124,12 +142,16 @@ async fn create(client: &Client, format: Format, wish: Create) -> Result<Done, F
         ("file", Value::Text(shown.clone())),
     ]);
     present(format, &tree, || {
+        let next = match as_pem {
+            true => "It has ca.pem, cert.pem and key.pem, which only you can read.".to_owned(),
+            false => format!(
+                "Take it there by a safe way, and run\n\n  lvsctl login {}",
+                file.file_name().unwrap_or_default().display()
+            ),
+        };
         format!(
-            "{shown} is for {} ({}) until {}. Take it there by a safe way, and run\n\n  lvsctl login {}\n",
-            operator.name,
-            operator.role,
-            login.until,
-            file.file_name().unwrap_or_default().display()
+            "{shown} is for {} ({}) until {}. {next}\n",
+            operator.name, operator.role, login.until
         )
     })
     .map(Done::printed)

@@ -1,0 +1,15 @@
+# Finds all agents of a fleet and scrapes them over TLS. Paths are relative to this file.
+# `lvsctl operator create prometheus --role viewer --for 366d --pem lvsmesh` makes the certificate.
+rule_files: [alerts.yml]
+scrape_configs:
+  - job_name: lvsmesh
+    scrape_interval: 15s
+    scheme: https
+    tls_config: &fleet
+      ca_file: lvsmesh/ca.pem
+      cert_file: lvsmesh/cert.pem
+      key_file: lvsmesh/key.pem
+      server_name: lvsmesh
+    http_sd_configs:                                    # any agent lists all; name two, for when one is down
+      - { url: "https://192.168.3.101:7400/targets", tls_config: *fleet }
+      - { url: "https://192.168.3.102:7400/targets", tls_config: *fleet }

@@ -1,0 +1,107 @@
+//! `docs/walkthrough.md` as it stands there: from a keepalived pair and a Consul to a fleet with discovery and dashboards.
+
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::time::Duration;
+
+use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
+use lvsmesh_tests::pages::{Client, fetch};
+use lvsmesh_tests::peers::{Consul, Prometheus};
+use lvsmesh_tests::pki::{Authority, Files};
+use lvsmesh_tests::reference::{PAGE, patience};
+use lvsmesh_tests::site::Site;
+use lvsmesh_tests::{Lab, eventually, link, pace};
+
+use crate::markdown::blocks;
+
+const TEXT: &str = include_str!("../../docs/walkthrough.md");
+const SPAN: Duration = Duration::from_secs(20);
+
+fn write(site: &Site, machine: &str, file: &str, text: &str) {
+    std::fs::write(site.machine(machine).file(file), text).expect("the machine has room");
+}
+
+/// What the page begins with.
+fn start_keepalived(site: &Site) {
+    let master = blocks(TEXT, Some("text")).remove(0);
+    let backup = master.replace("priority 100", "priority 99");
+    let all = "/proc/sys/net/ipv4/conf/all";
+    site.machine(RS_1.0).succeed(&format!(
+        "echo 1 >{all}/arp_ignore; echo 2 >{all}/arp_announce; ip address add {VIP}/32 dev lo"
+    ));
+    for (name, text, copy) in
+        [(LVS_1.0, master, "/root/master.conf"), (LVS_2.0, backup, "/root/backup.conf")]
+    {
+        write(site, name, "/etc/keepalived/keepalived.conf", &text);
+        write(site, LVS_1.0, copy, &text);
+        site.machine(name).succeed("systemctl start keepalived");
+    }
+}
+
+fn served(site: &Site, by: &str) {
+    eventually(&format!("{by} serves the page"), SPAN, || {
+        site.lab.node(CLIENT.0).namespace.inside(|| fetch(PAGE, patience())).ok()
+    });
+}
+
+/// Waits until what a command prints on the first director fits.
+fn shows(site: &Site, command: &str, fits: impl Fn(&str) -> bool) {
+    let mut last = String::new();
+    let seen = pace::within(SPAN, || {
+        last = String::from_utf8_lossy(&site.machine(LVS_1.0).run(command).stdout).into_owned();
+        fits(&last).then_some(())
+    });
+    assert!(seen.is_some(), "`{command}` says: {last}");
+}
+
+#[test]
+fn a_keepalived_pair_and_a_consul_become_a_fleet_with_dashboards() {
+    Lab::require_ipvs();
+    let [install, import, take, stop, discover, watch] = &blocks(TEXT, Some("sh"))[..] else {
+        panic!("the page has commands that nobody runs")
+    };
+    let site = Site::boot(Path::new("/"));
+    let outside = site.lab.node(CLIENT.0);
+    start_keepalived(&site);
+    served(&site, "keepalived");
+
+    site.run(install);
+    site.run(import);
+    shows(&site, "lvsctl status", |status| status.contains("yielding"));
+    served(&site, "keepalived, beside the fleet,");
+    site.run(take);
+    shows(&site, "lvsctl status -o json", |status| {
+        status.contains(r#""holder": "lvs-2""#) && !status.contains("yielding")
+    });
+    site.run(stop);
+    served(&site, "the fleet");
+
+    let certificate = Authority::new("consul").node(&site.lab.directory(CLIENT.0), "consul");
+    let mut consul = Consul::start(&site.lab, outside, &certificate);
+    consul.open();
+    consul.publish(&[("192.168.3.3:80", 1)]);
+    let client = Client::start(outside, PAGE, Duration::from_millis(50), patience() * 4);
+    write(&site, LVS_1.0, "/root/web.yaml", &blocks(TEXT, Some("yaml"))[0]);
+    site.run(discover);
+    link::add_address(&site.lab.node(RS_1.0).namespace, "eth0", Ipv4Addr::new(192, 168, 3, 4));
+    consul.publish(&[("192.168.3.3:80", 1), ("192.168.3.4:80", 2)]);
+    shows(&site, "lvsctl ipvs list", |table| table.contains("192.168.3.4:80"));
+    let lost: Vec<String> =
+        client.requests().into_iter().filter_map(|it| it.answer.err()).collect();
+    assert_eq!(lost, [""; 0], "the pool changed its source under load");
+    drop((client, consul));
+
+    site.run(watch);
+    let [ca, cert, key] = ["ca", "cert", "key"]
+        .map(|name| site.machine(LVS_1.0).file(&format!("/root/lvsmesh/{name}.pem")));
+    let prometheus = Prometheus::start(&site.lab, outside, &Files { ca, cert, key });
+    // This fleet has no sorry pool.
+    let queries = Prometheus::queries().into_iter().filter(|query| !query.contains("sorry"));
+    for query in
+        queries.chain(["sum(up) == 3", "lvsmesh_service_connections_total > 0"].map(Into::into))
+    {
+        eventually(&format!("{query} finds data"), SPAN, || {
+            prometheus.series(&query).filter(|found| *found > 0)
+        });
+    }
+}
