@@ -12,6 +12,7 @@ mod ipvs_import;
 mod ipvs_instance;
 mod ipvs_keep;
 mod ipvs_modes;
+mod ipvs_plans;
 mod ipvs_readme;
 mod ipvs_reboot;
 mod ipvs_repair;
