@@ -33,6 +33,7 @@ mod odd;
 mod others;
 mod package;
 mod page;
+mod page_traffic;
 mod plans;
 mod publishing;
 mod quiet;
