@@ -79,7 +79,7 @@ fn a_power_cut_at_any_byte_of_a_write_leaves_all_of_it_or_nothing() {
         let step = match std::env::var_os("LVSMESH_EVERY_BYTE") {
             Some(_) => 1,
             None if number == 0 => 16,
-            None => 64,
+            None => 32,
         };
         let (mut base, spans, before, after) = recorded(write);
         let (mut acknowledged, mut images) = (false, 0);
