@@ -279,6 +279,7 @@ impl State {
         let before = Arc::clone(self.document());
         self.history.push(summary, document);
         self.forget_sources(&before);
+        self.keep_lists(&before);
         self.forget_health();
         self.hold_newcomers(members);
         self.forget_left();
@@ -418,6 +419,31 @@ impl State {
             }
             same || !discovered.real_servers.is_empty()
         });
+    }
+
+    /// A pool that gets a source in place of its list keeps the listed real servers until the source answers. Earlier versions empty the pool, and all
+    /// members must do the same.
+    fn keep_lists(&mut self, before: &Document) {
+        if !self.amended {
+            return;
+        }
+        let document = Arc::clone(self.document());
+        for pool in document.pools.iter().filter(|pool| source(pool).is_some()) {
+            if !self.discovered.contains_key(&pool.name)
+                && let Some(PoolSource::Listed(listed)) =
+                    before.pool(&pool.name).map(|old| &old.source)
+                && !listed.is_empty()
+            {
+                // Entries and snapshots have no more of a real server that is found.
+                let found = listed.iter().map(|it| RealServer::new(it.address, it.port, it.weight));
+                let mut real_servers: Vec<RealServer> = found.collect();
+                real_servers.sort_unstable_by_key(RealServer::socket_addr);
+                let status =
+                    SourceStatus::Stale("the source is new and has not answered yet".to_owned());
+                let kept = Discovered { pool: pool.name.clone(), status, real_servers };
+                self.discovered.insert(pool.name.clone(), kept);
+            }
+        }
     }
 
     /// Drops real servers that left, and that no pool names any more or whose machines are back.

@@ -1,5 +1,6 @@
 mod events;
 mod past;
+mod sources;
 mod trial;
 
 use std::net::IpAddr;
