@@ -151,7 +151,7 @@ fn crash(running: &mut Reference, prober: &Prober) -> Window {
     let window = running.window(prober, from, LVS_2.0);
     settle(&client);
     report(running, &window, &client.requests(), LVS_2.0);
-    both_serve(&client);
+    both_serve(running);
     window
 }
 
@@ -174,15 +174,13 @@ fn come_back(running: &mut Reference, prober: &Prober) -> Window {
     window
 }
 
-fn both_serve(client: &Client) {
-    let requests = client.requests();
-    let by = |name: &str| {
-        requests.iter().filter(|request| request.answer.as_deref() == Ok(name)).count()
-    };
-    assert!(
-        by(LVS_2.0) > 0 && by(RS_1.0) > 0,
-        "both servers serve, the one that is a director too before and after it holds the VIP"
-    );
+/// Asks by itself: two clients that ask in step may each get one server all the time.
+fn both_serve(running: &Reference) {
+    for name in [LVS_2.0, RS_1.0] {
+        eventually(&format!("{name} serves after the failover"), Duration::from_secs(5), || {
+            running.pages(2).iter().any(|page| page == name).then_some(())
+        });
+    }
 }
 
 fn nothing_else_was_lost(client: &Client, windows: &[Window]) {

@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use super::*;
 use crate::command::{
-    Apply, Candidate, Command, Discovered, Drain, HealthChange, Outcome, Override, Place,
-    Rating, Readiness, Share, SourceStatus, Verdict, WHOLE,
+    Apply, Candidate, Command, Discovered, Drain, HealthChange, Outcome, Override, Place, Rating,
+    Readiness, Share, SourceStatus, Verdict, WHOLE,
 };
 use crate::model::*;
 use crate::plan::*;
