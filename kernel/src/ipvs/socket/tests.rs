@@ -59,8 +59,10 @@ async fn a_listing_is_read_to_its_end() {
     let families = socket.list(&all).await.unwrap();
     assert!(families.entries.len() > 1, "{}", families.entries.len());
     assert!((1..=families.entries.len()).contains(&families.parts), "{}", families.parts);
-    let one = socket.list(&family("nlctrl")).await.unwrap();
-    assert_eq!(one.parts, families.parts, "the end alone is no part");
+    // A socket's first datagram is one page. Later ones are as large as the reader's buffer, and all families fit into one.
+    let again = socket.list(&all).await.unwrap();
+    assert_eq!(again.entries.len(), families.entries.len());
+    assert_eq!(again.parts, 1, "the end alone is no part");
 }
 
 #[test]
