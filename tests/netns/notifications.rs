@@ -4,6 +4,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use lvsmesh_tests::document::{Document, LVS_1, LVS_2, RS_1};
+use lvsmesh_tests::fleet::{Options, machines};
 use lvsmesh_tests::peers::MailServer;
 use lvsmesh_tests::{Fleet, eventually};
 
@@ -37,9 +38,14 @@ fn happens(fleet: &Fleet, what: &str) {
     eventually(what, Duration::from_secs(30), || events(fleet).contains(what).then_some(()));
 }
 
+/// Its VIPs stay where they are on a busy machine, too: each move would be in a mail.
+fn steady_fleet() -> Fleet {
+    Fleet::start_on(machines(), &Options { profile: "wan".into(), ..Options::default() })
+}
+
 #[test]
 fn a_failed_rack_and_a_failed_director_are_one_mail_each() {
-    let mut fleet = Fleet::start();
+    let mut fleet = steady_fleet();
     let rack = rack(&fleet);
     happens(&fleet, "lvs-1 holds the VIPs");
     fleet.apply(&document(""));
@@ -86,7 +92,7 @@ fn a_failed_rack_and_a_failed_director_are_one_mail_each() {
 
 #[test]
 fn a_leader_that_dies_while_it_sends_has_that_mail_repeated_and_no_other() {
-    let mut fleet = Fleet::start();
+    let mut fleet = steady_fleet();
     happens(&fleet, "lvs-1 holds the VIPs");
     let tls = fleet.authority.node(&fleet.lab.directory("mail"), "mail");
     let server = MailServer::start(&fleet.lab, fleet.client(), Some(&tls));
