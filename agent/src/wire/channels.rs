@@ -64,8 +64,19 @@ pub fn reason(status: &Status) -> Option<&str> {
 pub fn one_line(status: &Status) -> String {
     let source = std::error::Error::source(status);
     let deepest = std::iter::successors(source, |error| error.source()).last();
-    match deepest {
+    match deepest.map(ToString::to_string).filter(|deepest| deepest != status.message()) {
         Some(deepest) => format!("{}: {deepest}", status.message()),
         None => status.message().to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cause_is_said_once() {
+        let late = Status::from_error(Box::new(std::io::Error::other("too late")));
+        assert_eq!(one_line(&late), "too late");
     }
 }
