@@ -64,6 +64,11 @@ fn the_page_shows_where_the_traffic_goes_through_a_drain_and_a_failover() {
     lvsctl("drain rs-1 -m <b>kernel</b>");
     browser.says("is drained by operator/ops: <b>kernel</b>");
     shows("drain", [true, false, false, true]);
+    assert!(
+        !browser.text().contains("still open"),
+        "its connections were short: {}",
+        browser.text()
+    );
 
     lvsctl("failover --to lvs-2");
     browser.says("the VIPs moved from lvs-1 to lvs-2");

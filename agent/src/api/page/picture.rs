@@ -68,7 +68,7 @@ pub(super) fn traffic(figures: &WatchTrafficResponse) -> Value {
     let all = |it: &Option<Traffic>| {
         let it = it.unwrap_or_default();
         let packets = it.packets_in_per_second + it.packets_out_per_second;
-        [it.connections_per_second, packets, bytes(&it), it.active + it.inactive]
+        [it.connections_per_second, packets, bytes(&it), it.active]
     };
     let read = figures.directors.iter().filter(|it| it.unread.is_empty());
     let directors: BTreeMap<_, _> = read.map(|it| (&it.director, all(&it.traffic))).collect();
