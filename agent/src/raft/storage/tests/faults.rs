@@ -78,8 +78,8 @@ fn a_power_cut_at_any_byte_of_a_write_leaves_all_of_it_or_nothing() {
         // More of the first, which is the commonest. All of them take minutes: LVSMESH_EVERY_BYTE=1.
         let step = match std::env::var_os("LVSMESH_EVERY_BYTE") {
             Some(_) => 1,
-            None if number == 0 => 16,
-            None => 32,
+            None if number == 0 => 2,
+            None => 4,
         };
         let (mut base, spans, before, after) = recorded(write);
         let (mut acknowledged, mut images) = (false, 0);
