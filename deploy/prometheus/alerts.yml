@@ -43,7 +43,7 @@ groups:
           summary: "The kernel of {{ $labels.instance }} is not what the document asks for"
           description: "`lvsctl status` has the operation that fails."
       - alert: LvsmeshRealServerDown
-        expr: lvsmesh_real_server_up == 0
+        expr: min by (pool, real_server) (lvsmesh_real_server_up) == 0
         for: 1m
         labels: { severity: warning }
         annotations:

@@ -56,7 +56,10 @@ fn every_query_of_the_alerts_and_the_dashboard_finds_data() {
         });
     };
     others.into_iter().for_each(find);
-    eventually("the alert for a real server is pending", Duration::from_secs(30), || {
+    eventually("each agent has said for a while that it is down", Duration::from_secs(30), || {
+        prometheus.series("lvsmesh_real_server_up offset 2s == 0").filter(|found| *found == 3)
+    });
+    eventually("one alert for the real server is pending", Duration::from_secs(30), || {
         prometheus
             .series("ALERTS{alertname=\"LvsmeshRealServerDown\", pool=\"web\"}")
             .filter(|found| *found == 1)
