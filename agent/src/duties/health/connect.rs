@@ -96,7 +96,12 @@ pub(super) async fn connect(target: &Target) -> Result<Box<dyn Connection>, Foun
         Ok(Box::new(socket.connect(at).await?) as _)
     }
     .await;
-    connected.map_err(|error| fault(&format!("connecting to {}", target.at), &error))
+    connected.map_err(|error| unconnected(target.at, &error))
+}
+
+/// What it says that there is no connection to `at`.
+pub(super) fn unconnected(at: SocketAddr, error: &io::Error) -> Found {
+    fault(&format!("connecting to {at}"), error)
 }
 
 pub(super) async fn open(
@@ -133,7 +138,7 @@ pub(super) async fn datagrams(target: &Target) -> Result<UdpSocket, Found> {
     let socket = open().map_err(|error| Found::Unasked(reason(&error)))?;
     let target = target.at;
     let connected = socket.connect(target).await;
-    connected.map_err(|error| fault(&format!("connecting to {target}"), &error))?;
+    connected.map_err(|error| unconnected(target, &error))?;
     Ok(socket)
 }
 

@@ -8,11 +8,10 @@ use std::time::Duration;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::probing::{Opinion, Opinions, Rounds};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, interval, sleep_until};
+use tokio::time::interval;
 
-use super::probe::made;
-use super::{Checks, Means};
+use super::checks::{Checks, Means};
+use super::under_way::UnderWay;
 use crate::raft::{Applied, RaftHandle};
 
 /// How often what was found is compared with what the fleet knows.
@@ -55,12 +54,11 @@ async fn follow(
     most: usize,
     shown: &watch::Sender<Opinion>,
 ) {
-    let mut probes = JoinSet::new();
+    let mut probes = UnderWay::new(most);
     let mut opinions = Opinions::default();
     let mut looks = interval(LOOK);
     state.mark_changed();
     loop {
-        let due = checks.deadline().filter(|_| probes.len() < most);
         tokio::select! {
             biased;
             changed = state.changed() => {
@@ -72,12 +70,6 @@ async fn follow(
                     checks.update(&state);
                 }
             }
-            Some(probed) = probes.join_next() => match probed {
-                Ok((query, found)) => {
-                    let _changes = checks.record(&query, found);
-                }
-                Err(error) => tracing::error!(%error, "a probe died"),
-            },
             _ = looks.tick() => {
                 let opinion = opinions.look(&checks.rounds, checks.now());
                 shown.send_if_modified(|shown| {
@@ -86,11 +78,7 @@ async fn follow(
                     news
                 });
             }
-            () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {
-                for (query, probe) in checks.start(most - probes.len()) {
-                    probes.spawn(async move { (query, made(probe).await) });
-                }
-            }
+            _changes = probes.step(&mut checks) => {}
         }
     }
 }

@@ -244,7 +244,9 @@ mod tests {
         let allowed = Arc::new(Allowed::new(&crate::config::Checks::default(), directory.path()));
         let ask = || {
             let how = How::of(&check, &allowed);
-            Probe { how, target: at.into(), patience: Duration::from_secs(20) }.run()
+            async move {
+                Probe { how, target: at.into(), patience: Duration::from_secs(20) }.run().await
+            }
         };
         // A secret that is missing here says nothing of the real server.
         assert!(matches!(ask().await, Found::Unasked(why) if why.starts_with(&file)));

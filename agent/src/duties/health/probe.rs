@@ -9,12 +9,13 @@ use lvsmesh_core::model::{Check, CheckKind};
 use tokio::time::{Instant, timeout};
 
 use super::command::Allowed;
-use super::connect::{Found, Target, connect, open};
+use super::connect::{Found, Target, open};
 use super::datagram;
 use super::echo;
 use super::errand::Errand;
 use super::file;
 use super::grpc;
+use super::knock::Knock;
 use super::lookup;
 use super::mail;
 use super::page::Question;
@@ -116,14 +117,6 @@ impl How {
     }
 
     async fn ask(&self, target: &Target) -> Found {
-        if let Self::Connect(None) = self {
-            return connect(target).await.map_or_else(|found| found, |_| Found::Well);
-        }
-        // Each probe has room for the largest of these, and thousands only connect.
-        Box::pin(self.talk(target)).await
-    }
-
-    async fn talk(&self, target: &Target) -> Found {
         match self {
             Self::Connect(encryption) => match open(target, encryption.as_ref()).await {
                 Ok(_) => Found::Well,
@@ -146,12 +139,23 @@ impl How {
 }
 
 impl Probe {
-    pub(super) async fn run(self) -> Found {
-        let Self { how, target, patience } = self;
-        let found = match timeout(patience, how.ask(&target)).await {
+    /// Whether a [`Knock`] is all there is to it.
+    pub(super) fn only_connects(&self) -> bool {
+        matches!(self.how, How::Connect(None)) && self.target.through.is_none()
+    }
+
+    pub(super) async fn run(&self) -> Found {
+        // On the heap: it is large, and each future around it would have room for it twice.
+        self.bounded(Box::pin(self.how.ask(&self.target))).await
+    }
+
+    /// What `asking` finds in the time that the probe has.
+    async fn bounded(&self, asking: impl Future<Output = Found>) -> Found {
+        let Self { ref how, ref target, patience } = *self;
+        let found = match timeout(patience, asking).await {
             Ok(found) => found,
-            Err(_) if let How::Delegate(errand) = &how => errand.unanswered(patience),
-            Err(_) if matches!(&how, How::Datagram(question) if question.needs_no_answer()) => {
+            Err(_) if let How::Delegate(errand) = how => errand.unanswered(patience),
+            Err(_) if matches!(how, How::Datagram(question) if question.needs_no_answer()) => {
                 Found::Well
             }
             Err(_) => {
@@ -170,10 +174,20 @@ impl Probe {
     }
 }
 
-/// Makes a probe. Where even its end came late by as much as it may take, this machine had no time for it, and the real server may be well.
+/// Makes a probe.
 pub(super) async fn made(probe: Probe) -> Found {
-    let (patience, started) = (probe.patience, Instant::now());
-    let found = probe.run().await;
+    timely(probe.patience, probe.run()).await
+}
+
+/// Finishes a probe that began as a knock.
+pub(super) async fn finished(probe: Probe, knock: Knock) -> Found {
+    timely(probe.patience, probe.bounded(knock.answer())).await
+}
+
+/// Where even a probe's end came late by as much as it may take, this machine had no time for it, and the real server may be well.
+async fn timely(patience: Duration, probing: impl Future<Output = Found>) -> Found {
+    let started = Instant::now();
+    let found = probing.await;
     if matches!(found, Found::Failed(_)) && started.elapsed() > patience * 2 {
         return Found::Unasked("this machine had no processor time for its probes".to_owned());
     }

@@ -2,15 +2,18 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use lvsmesh_core::command::HealthChange;
-use lvsmesh_core::model::{CheckKind, Document, Pool, PoolSource, RealServer};
+use lvsmesh_core::model::{self, CheckKind, Document, NodeId, Pool, PoolSource, RealServer};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 
 use super::super::leading::while_leading;
+use super::connect::Found;
+use super::probe::{How, Probe, made};
 use super::*;
 use crate::fixtures::{LVS_1, TestFleet, document};
 use crate::raft::RaftStatus;
+use crate::wire::channels::Channels;
 use crate::wire::dial::Connector;
 
 /// Applies what is proposed, as the log would; refuses while `refusing`.
