@@ -90,12 +90,12 @@ fn a_neighbour_cache_follows_the_vip_without_asking() {
     eventually("the client's cache has the new holder", Duration::from_secs(20), || {
         (link::neighbour(&client, VIP_V6) == Some(mac(&fleet, LVS_2.0))).then_some(())
     });
-    let frames = capture.frames();
     let announced = Frame::Neighbour { target: VIP_V6, solicited: false };
-    assert!(
-        frames.iter().any(|seen| seen.from == LVS_2.0 && seen.frame == announced),
-        "{frames:?}"
-    );
+    // The client may have it before the capture does.
+    let frames = eventually("the announcement is captured", Duration::from_secs(5), || {
+        let frames = capture.frames();
+        frames.iter().any(|seen| seen.from == LVS_2.0 && seen.frame == announced).then_some(frames)
+    });
     let asked =
         frames.iter().any(|seen| seen.from == CLIENT.0 && seen.frame.asks_for(VIP_V6.into()));
     assert!(!asked, "{frames:?}");

@@ -32,6 +32,8 @@ if [ "$new" ]; then
 rm -rf etc/systemd/system etc/rc?.d etc/fstab usr/sbin/policy-rc.d etc/dpkg/dpkg.cfg.d/docker etc/lvsmesh var/lib/lvsmesh
 # The index of all manual pages takes longer than everything else that a package brings.
 rm -f var/lib/man-db/auto-update
+# These machines reach no mirror, and apt would read its lists for seconds each time.
+rm -rf var/lib/apt/lists/* var/cache/apt/*.bin
 mkdir -p etc/systemd/system
 echo "$name" >etc/hostname
 fi

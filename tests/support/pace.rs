@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use lvsmesh_core::lease::Profile;
 use lvsmesh_kernel::raw::real_time;
 
 /// Whether those who ask, answer and watch come before everybody else.
@@ -48,10 +49,14 @@ pub fn scaled(span: Duration) -> Duration {
 }
 
 /// The timing profile for the agents' leases: an emulated machine cannot renew a lease of 170 ms, nor
-/// reliably one of 530 ms beside other work.
+/// reliably one of 530 ms beside other work. On a real one `LVSMESH_BEAT` may name a profile.
 #[must_use]
 pub fn profile() -> &'static str {
-    if slow() > 2 { "wan" } else { "default" }
+    if slow() > 2 {
+        return "wan";
+    }
+    let Ok(name) = std::env::var("LVSMESH_BEAT") else { return "default" };
+    Profile::named(&name).expect("LVSMESH_BEAT names a profile").name()
 }
 
 /// How many processes there are to share a processor with, with oneself; ten at most. In a virtual machine the processors are those of its host, who writes
@@ -91,7 +96,8 @@ pub fn within<T>(span: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<T
             return None;
         }
         let pause = began.elapsed() * 4;
-        std::thread::sleep(pause.clamp(Duration::from_millis(10), Duration::from_millis(300)));
+        let most = (start.elapsed() / 3).clamp(Duration::from_millis(300), Duration::from_secs(1));
+        std::thread::sleep(pause.clamp(Duration::from_millis(10), most));
     }
 }
 
@@ -103,10 +109,13 @@ pub fn within<T>(span: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<T
 pub fn throughout(what: &str, span: Duration, mut fault: impl FnMut() -> Option<String>) {
     let start = Instant::now();
     while start.elapsed() < span {
+        let began = Instant::now();
         if let Some(fault) = fault() {
             panic!("{what}: {fault} after {:?}", start.elapsed());
         }
-        std::thread::sleep(Duration::from_millis(20));
+        std::thread::sleep(
+            (began.elapsed() * 4).clamp(Duration::from_millis(20), Duration::from_millis(300)),
+        );
     }
 }
 

@@ -102,7 +102,7 @@ impl Site {
             let line = token.map_or_else(|| line.to_owned(), |token| line.replace("TOKEN", token));
             let said = at_once(&places, |(_, machine)| {
                 let said = machine.succeed(&line);
-                if line.starts_with("apt install") && pace::slow() > 2 {
+                if line.starts_with("apt install") && pace::profile() != "default" {
                     machine.succeed(&format!(
                         "sed -i 's/^#profile = .*/profile = {:?}/' /etc/lvsmesh/agent.toml",
                         pace::profile()

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixDatagram};
 use tokio::process::{Child, Command};
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
@@ -30,11 +30,11 @@ pub(crate) struct Fleet {
     /// It makes its own certificates, which last so long.
     lifetime: Option<&'static str>,
     /// Held while its agents run.
-    turn: Option<MutexGuard<'static, ()>>,
+    turn: Option<SemaphorePermit<'static>>,
 }
 
-/// One fleet at a time: many agents on few cores wait for each other longer than a lease lasts.
-static TURN: Mutex<()> = Mutex::const_new(());
+/// Three fleets at a time: many agents on few cores wait for each other longer than a lease lasts.
+static TURN: Semaphore = Semaphore::const_new(3);
 
 /// Whom a client is, and whom it trusts; PEM.
 #[derive(Clone)]
@@ -51,7 +51,7 @@ pub(crate) struct Authority {
 
 impl Fleet {
     pub(crate) async fn new(purpose: &str) -> Self {
-        let turn = TURN.lock().await;
+        let turn = TURN.acquire().await.unwrap();
         let mut fleet = Self::idle(purpose);
         fleet.turn = Some(turn);
         fleet
