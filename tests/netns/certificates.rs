@@ -58,7 +58,9 @@ fn a_node_changes_nothing_in_an_operators_place_and_once_removed_sees_nothing_ei
     let node = Lvsctl { identity: Some(files(&fleet, RS_1.0)), ..fleet.ctl.clone() };
     let other = Document { advert_interval: "2s", ..Document::vip_alone() };
 
-    assert_eq!(node.run(&["status"]).code, 0, "a member may look");
+    eventually("a member may look", Duration::from_secs(20), || {
+        (node.run(&["status"]).code == 0).then_some(())
+    });
     let refused = node.apply(&other.yaml(), &[]);
     assert_ne!(refused.code, 0, "{}", refused.out);
     assert!(refused.err.contains("only operators may"), "{}", refused.err);

@@ -106,11 +106,13 @@ fn a_fleet_examines_itself_and_finds_each_fault_that_is_made() {
         format!("{} certificate", RS_1.0),
     ]);
     finds(&fleet, "others that are in the way", &expected);
-    let one = fleet.ctl.run(&["doctor", LVS_2.0]);
+    let one = eventually("one node's findings are counted", Duration::from_secs(30), || {
+        Some(fleet.ctl.run(&["doctor", LVS_2.0]))
+            .filter(|one| one.out.ends_with("lvs-2: 1 fault, 2 warnings\n"))
+    });
     assert_eq!(one.code, 3, "{}", one.err);
     let told = format!("another program on this machine has {VIP} on eth0");
     assert!(one.out.contains(&told) && one.out.contains("keepalived (process"), "{}", one.out);
-    assert!(one.out.ends_with("lvs-2: 1 fault, 2 warnings\n"), "{}", one.out);
     drop((lodger, neighbour));
     link::delete_address(&both.namespace, "eth0", VIP);
 

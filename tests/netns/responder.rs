@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_tests::capture::Capture;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP, VIP_V6};
-use lvsmesh_tests::fleet::{Fleet, Options};
+use lvsmesh_tests::fleet::{Fleet, Options, machines};
 use lvsmesh_tests::netns::Namespace;
 use lvsmesh_tests::probe::{ArpProber, Echo, Prober};
 use lvsmesh_tests::{Lab, eventually, link, pace, scaled};
@@ -159,7 +159,10 @@ fn a_stopped_agent_without_a_guard_is_silent_and_stays_so_when_it_is_woken() {
 /// As a host does that takes the processors of a virtual machine away, or of all of them: no promise has been renewed when they go on, and nobody has failed.
 #[test]
 fn a_fleet_that_stands_still_as_a_whole_has_the_same_holder_afterwards() {
-    let watched = Watched::start();
+    let options = Options { profile: "default".to_owned(), ..Options::default() };
+    let fleet = Fleet::start_on(machines(), &options);
+    fleet.apply(&document());
+    let watched = Watched::watch(fleet, VIP.into());
     let epoch = || watched.fleet.ctl.status().map(|status| status.vips[0].epoch);
     let before = epoch();
     let all = |signal| {

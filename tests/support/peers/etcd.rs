@@ -120,6 +120,7 @@ impl Etcd {
     fn ctl(&self, arguments: &[&str], input: Option<&Path>) -> Result<String, String> {
         let mut command = Command::new("etcdctl");
         command.env("ETCDCTL_API", "3");
+        command.args(["--dial-timeout=20s", "--command-timeout=30s"]);
         command.arg(format!("--endpoints=http://{}:2379", self.node.address));
         if self.locked {
             command.args(["--user", &format!("root:{PASSWORD}")]);
@@ -157,6 +158,8 @@ impl Etcd {
             .arg(self.directory.join("etcd"))
             .args(["--listen-client-urls", &clients, "--advertise-client-urls", &clients])
             .args(["--listen-peer-urls", &format!("http://{address}:2380")])
+            // Each command logs in anew.
+            .args(["--bcrypt-cost", "4"])
             .arg("--cert-file")
             .arg(&self.certificate.cert)
             .arg("--key-file")

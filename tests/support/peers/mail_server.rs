@@ -67,7 +67,9 @@ impl MailServer {
     #[must_use]
     pub fn mails(&self) -> Vec<Mail> {
         let text = std::fs::read_to_string(self.directory.join("mails")).unwrap_or_default();
-        text.lines().map(|line| serde_json::from_str(line).expect("one mail a line")).collect()
+        // The last may still be being written.
+        let whole = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+        whole.map(|line| serde_json::from_str(line).expect("one mail a line")).collect()
     }
 
     /// Waits for so many mails.
