@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
+use std::sync::mpsc;
 use std::time::Duration;
 
 use lvsmesh_tests::agent::{Agent, Settings};
@@ -62,8 +63,11 @@ fn silent_real_servers_hide_none_that_dies_from_an_agent_with_few_files() {
     route(SERVERS.0, "add local 10.0.0.0/8 dev lo");
     let servers = &lab.node(SERVERS.0).namespace;
     let healthy = servers.inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, 80))).unwrap();
+    let (probe, probes) = mpsc::channel();
     // Ends with the program.
-    std::thread::spawn(move || healthy.incoming().for_each(drop));
+    std::thread::spawn(move || {
+        healthy.incoming().try_for_each(|taken| probe.send(taken.ok()?.local_addr().ok()?).ok())
+    });
     // Nobody takes its connections, and there is room for one that waits: others get no answer.
     let _silent = servers.inside(|| {
         let silent = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
@@ -85,6 +89,10 @@ fn silent_real_servers_hide_none_that_dies_from_an_agent_with_few_files() {
         let lines = log.lines().filter(|line| line.contains("real server is down"));
         lines.filter(|line| line.contains(pool)).map(str::to_owned).collect::<Vec<_>>()
     };
+    // Until then it waits among the silent ones, as the manual says.
+    pace::eventually("the one that is to die has answered", Duration::from_secs(120), || {
+        probes.try_iter().find(|at| at.ip() == VICTIM)
+    });
     pace::eventually("most silent ones are found", Duration::from_secs(120), || {
         (down("pool=silent").len() > SILENT as usize / 2).then_some(())
     });
