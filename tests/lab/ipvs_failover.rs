@@ -47,7 +47,8 @@ fn eight_of_eight_connections_are_answered_before_during_and_after_a_failover_an
     running.fleet.converged();
     eight_of_eight(&running, "while the dual-role node holds and the other is back");
     let asked = Instant::now();
-    let _moved = running.fleet.ctl.run(&["failover", "--to", LVS_1.0]).succeeded();
+    let _moved =
+        running.fleet.ctl.run(&["--timeout", "60s", "failover", "--to", LVS_1.0]).succeeded();
     let back = running.window(&prober, asked, LVS_1.0);
     pace::note(&format!(
         "moved back: {:?} dark (profile {})",
@@ -243,7 +244,8 @@ fn eight_of_eight_connections_are_answered_whichever_agent_answers_for_the_vip()
     eight_of_eight(&running, "while the dual-role node holds and the other is back");
 
     let asked = Instant::now();
-    let _moved = running.fleet.ctl.run(&["failover", "--to", LVS_1.0]).succeeded();
+    let _moved =
+        running.fleet.ctl.run(&["--timeout", "60s", "failover", "--to", LVS_1.0]).succeeded();
     let back = running.window(&prober, asked, LVS_1.0);
     named(&running, LVS_1.0);
     running.all_served();

@@ -6,6 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt::RcvBufForce;
+
 use crate::lab::Node;
 use crate::{link, pace};
 
@@ -40,6 +43,7 @@ impl Echo {
         let socket = node.namespace.inside(|| UdpSocket::bind((address, PORT)));
         let socket = socket
             .unwrap_or_else(|error| panic!("listen on UDP port {PORT} of {}: {error}", node.name));
+        make_room(&socket);
         socket.set_read_timeout(Some(Duration::from_millis(50))).expect("the timeout is not zero");
         let stop = Arc::new(AtomicBool::new(false));
         let (ended, name) = (Arc::clone(&stop), node.name.clone());
@@ -130,6 +134,7 @@ impl Prober {
         let address = address.into();
         let socket =
             node.namespace.inside(|| UdpSocket::bind(any(address))).expect("some port is free");
+        make_room(&socket);
         socket.set_read_timeout(Some(Duration::from_millis(50))).expect("the timeout is not zero");
         let answers = Arc::new(Mutex::new(Vec::new()));
         let stop = Arc::new(AtomicBool::new(false));
@@ -285,4 +290,9 @@ impl Drop for ArpProber {
             let _ended = thread.join();
         }
     }
+}
+
+/// Gives a socket room for some seconds of datagrams: those that it drops while its reader waits for a processor would count as lost by the fleet.
+fn make_room(socket: &UdpSocket) {
+    setsockopt(socket, RcvBufForce, &(4 << 20)).expect("root may have large buffers");
 }
