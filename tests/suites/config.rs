@@ -1,5 +1,7 @@
 //! Timeouts, daemons and the counters' zero, as Linux and ipvsadm have them.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use lvsmesh_core::model::Encapsulation;
 use lvsmesh_core::plan::{Destination, Method, TableAction};
 use lvsmesh_kernel::Errno;
@@ -112,6 +114,33 @@ fn ipvs_daemons_are_refused_by_name() {
         let mixed = TableAction::AddDestination(key, at("[2001:db8::1]:80"), tunnel);
         ipvs.perform(&mixed.into()).await.unwrap();
         refused("mixed families", ipvs.start_daemon(&master).await, Errno::EINVAL);
+    });
+}
+
+#[test]
+fn ipvs_a_daemon_is_stopped_before_its_thread_has_run() {
+    let done = AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        // They keep the daemon's thread waiting.
+        for _ in 0..2 * std::thread::available_parallelism().unwrap().get() {
+            scope.spawn(|| {
+                while !done.load(Ordering::Relaxed) {
+                    std::hint::spin_loop();
+                }
+            });
+        }
+        let tried = std::panic::catch_unwind(|| {
+            namespace::run(|| async {
+                let mut ipvs = open().await;
+                for _ in 0..50 {
+                    ipvs.start_daemon(&daemon(SyncRole::Master)).await.unwrap();
+                    ipvs.stop_daemon(SyncRole::Master).await.unwrap();
+                    assert_eq!(ipvs.daemons().await.unwrap(), []);
+                }
+            });
+        });
+        done.store(true, Ordering::Relaxed);
+        tried.unwrap();
     });
 }
 

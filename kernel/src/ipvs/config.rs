@@ -84,9 +84,16 @@ impl Ipvs {
     /// `ESRCH` if none runs.
     pub async fn stop_daemon(&mut self, role: SyncRole) -> Result<(), KernelError> {
         let object = format!("{role} sync daemon");
-        let request = self.request(Command::DelDaemon, layout::encode_role(role));
-        let answer = self.socket.ask(&request).await;
-        answer.map(drop).map_err(|failure| error("stop", &object, failure))
+        // If the daemon's thread has not run yet, the kernel stops it and answers nothing: `kthread_stop` gives EINTR, which netlink takes for the start of a
+        // listing. So a harmless request follows, whose answer stands for both.
+        let requests = [
+            self.request(Command::DelDaemon, layout::encode_role(role)),
+            self.request(Command::GetInfo, Attributes::new()),
+        ];
+        let outcomes = self.socket.submit(&requests).await;
+        outcomes
+            .into_iter()
+            .try_for_each(|outcome| outcome.map_err(|failure| error("stop", &object, failure)))
     }
 
     /// Sets the counters of a service and its destinations to zero; `None`: those of all services, and the totals. Connections stay.
