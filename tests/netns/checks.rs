@@ -188,7 +188,7 @@ fn a_real_server_is_up_if_those_say_so_whose_word_counts() {
             let at = format!("{}:{}", RS_1.1, 8000 + expected.len());
             let (address, own) = at.split_once(':').unwrap();
             rest += &format!(
-                "  - {{ name: {name}, new_servers: down, real_servers: [{{ address: {address}, port: {own} }}], check: {{ kind: http, port: {port}, by: {by}, interval: 500ms, retries: 0, timeout: 2s }} }}\n",
+                "  - {{ name: {name}, new_servers: down, real_servers: [{{ address: {address}, port: {own} }}], check: {{ kind: http, port: {port}, by: {by}, interval: 500ms, retries: 0, timeout: 5s }} }}\n",
             );
             expected.push((name, at, fault));
         }

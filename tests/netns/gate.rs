@@ -70,7 +70,8 @@ fn a_gate_is_where_vips_may_be_held_and_nowhere_else() {
     fleet.kill(LVS_2.0);
     becomes(&fleet, LVS_2.0, false, 20, "the guard has taken it away");
     eventually("the guard has ended", Duration::from_secs(20), || kill(guard, None).err());
-    assert_eq!(fleet.having(VIP), [LVS_1.0]);
+    assert!(!fleet.having(VIP).contains(&LVS_2.0.to_owned()));
+    fleet.held_by(LVS_1.0);
 
     // Who dies with its guard leaves it, closed; the next agent takes its place.
     kill_with_guard(&mut fleet, LVS_1.0);

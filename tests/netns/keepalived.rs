@@ -32,8 +32,9 @@ fn backs_up(version: u8, advert_interval: &'static str, keepalived_interval: &'s
     });
     assert!(fleet.attached() == [LVS_1.0]);
 
-    for name in fleet.names() {
-        fleet.agent_mut(&name).end(Signal::SIGTERM);
+    // The standby first: a hand-over to it would race with keepalived.
+    for name in [LVS_2.0, LVS_1.0, RS_1.0] {
+        fleet.agent_mut(name).end(Signal::SIGTERM);
     }
     keepalived.enters("MASTER", Duration::from_secs(20));
     let peer_node = fleet.lab.node(peer.0).namespace.clone();

@@ -131,6 +131,12 @@ impl Prober {
     /// Starts asking from a node.
     #[must_use]
     pub fn start(node: &Node, address: impl Into<IpAddr>) -> Self {
+        Self::every(Duration::from_millis(1), node, address)
+    }
+
+    /// The same, with another time between two datagrams.
+    #[must_use]
+    pub fn every(gap: Duration, node: &Node, address: impl Into<IpAddr>) -> Self {
         let address = address.into();
         let socket =
             node.namespace.inside(|| UdpSocket::bind(any(address))).expect("some port is free");
@@ -149,7 +155,7 @@ impl Prober {
                 let text = format!("? {question}");
                 // No route and no neighbour are answers too: silence.
                 let _lost = sending.send_to(text.as_bytes(), SocketAddr::from((address, PORT)));
-                next += Duration::from_millis(1);
+                next += gap;
                 std::thread::sleep(next.saturating_duration_since(Instant::now()));
             }
         });

@@ -121,10 +121,11 @@ impl Reference {
         Client::start(self.fleet.client(), PAGE, scaled(Duration::from_millis(20)), patience())
     }
 
-    /// Starts sending a datagram a millisecond to the VIP.
+    /// Starts sending datagrams to the VIP, one a millisecond on a real machine.
     #[must_use]
     pub fn prober(&self) -> Prober {
-        let prober = Prober::start(self.fleet.client(), VIP);
+        // In an emulated machine a datagram a millisecond would starve the agents.
+        let prober = Prober::every(scaled(Duration::from_millis(1)), self.fleet.client(), VIP);
         eventually("the holder answers datagrams", Duration::from_secs(10), || {
             prober.answering(Duration::from_millis(200))
         });
