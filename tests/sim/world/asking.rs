@@ -9,6 +9,9 @@ use super::{END, Event, MS, NODES, Time, World};
 /// Nobody begins anything after this, so that every trial ends.
 const LAST: Time = 7_500 * MS;
 
+/// Nor does anybody ask again after this: the entry would still be on its way when the nodes are compared.
+const SILENT: Time = END - 500 * MS;
+
 /// As often as agents look at a change on trial.
 const LOOK: Time = 500 * MS;
 
@@ -24,7 +27,7 @@ impl World {
             }
         }
         let next = self.now + self.clients.pause();
-        if next < END {
+        if next < SILENT {
             self.schedule(next, Event::Client);
         }
     }
