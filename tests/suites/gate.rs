@@ -278,7 +278,8 @@ fn linux_the_kernel_stops_answering_by_itself() {
     assert!(answers(), "open");
     // Nobody does anything from here on.
     scene.gate.open_until(&scene.slot, raw_now().after(Duration::from_millis(300)));
-    eventually("it is silent", Duration::from_secs(20), || (!answers()).then_some(()));
+    std::thread::sleep(Duration::from_millis(300));
+    assert!(!answers(), "it is silent by its deadline");
     assert!(scene.gate.stopped() > stopped);
 
     // Another process's gate takes the place of this one, which then has no say any more; and without any there is none.
