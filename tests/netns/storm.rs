@@ -106,6 +106,8 @@ fn floor_and_quorum_hold_while_real_servers_flap_and_a_stopped_director_blames_n
             let right = if sorry == 0 { own >= LEAST } else { own == 0 };
             assert!(kept >= LEAST && right, "round {round}: {kept}, {own} and {sorry} serve");
             told.insert(sorry);
+            // On a quick machine a round would otherwise end before the checks have noticed it.
+            std::thread::sleep(Duration::from_millis(100));
         }
     }
     assert_eq!(told, BTreeSet::from([0, 1]), "both were seen");
