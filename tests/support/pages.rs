@@ -1,11 +1,13 @@
 //! Pages that say who served them, and the clients that ask for them.
 
 use std::io::{self, Read as _, Write as _};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
+
+use socket2::SockRef;
 
 use crate::lab::Node;
 use crate::netns::Namespace;
@@ -35,6 +37,8 @@ impl Pages {
         let server = std::thread::spawn(move || {
             for connection in listener.incoming() {
                 if ended.load(Ordering::Relaxed) {
+                    // Closing is not enough: a child that another test has just forked shares the socket until it runs its program.
+                    let _closed = SockRef::from(&listener).shutdown(Shutdown::Both);
                     return;
                 }
                 let page = page.clone();
