@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use lvsmesh_tests::document::{Document, LVS_1, LVS_2, RS_1, VIP};
+use lvsmesh_tests::agent::{Agent, Settings};
+use lvsmesh_tests::document::{Document, FLEET, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Options, machines};
-use lvsmesh_tests::{Fleet, eventually, link, pace};
+use lvsmesh_tests::pki::Authority;
+use lvsmesh_tests::{Fleet, Lab, eventually, link, pace};
 use nix::sys::signal::Signal;
 
 fn same_revision(fleet: &Fleet, at_least: u64) -> u64 {
@@ -66,6 +68,33 @@ fn a_node_whose_disk_was_emptied_rejoins_under_its_name_with_a_new_id() {
         assert_ne!(new.node(name).map(|node| node.id), old, "an id is never used again");
     }
     fleet.holder();
+}
+
+#[test]
+fn join_waits_for_a_busy_agent() {
+    let lab = Lab::new(&[LVS_1, LVS_2]);
+    let authority = Authority::new(FLEET);
+    let [mut first, second] = [LVS_1.0, LVS_2.0].map(|name| {
+        let settings = Settings {
+            // The guard of a director would kill it when it stands still.
+            roles: vec!["realserver"],
+            tls: Some(authority.node(&lab.directory(name), name)),
+            profile: "default".to_owned(),
+            realtime: false,
+            gate: true,
+            otlp: None,
+        };
+        Agent::new(&lab, lab.node(name), &settings)
+    });
+    first.init(FLEET);
+    first.start();
+    first.process().signal(Signal::SIGSTOP);
+    std::thread::scope(|scope| {
+        scope.spawn(|| second.join(&format!("{}:7400", LVS_1.1)));
+        // Twice as long as running agents wait for each other.
+        std::thread::sleep(Duration::from_secs(4));
+        first.process().signal(Signal::SIGCONT);
+    });
 }
 
 #[test]

@@ -17,7 +17,7 @@ use tonic::Request;
 use crate::fleet::context::Context;
 use crate::node::keys::{Keys, Papers};
 use crate::wire::channels::{Channels, one_line};
-use crate::wire::dial::{Connector, is_by_another_authority, shake_hands};
+use crate::wire::dial::{Connector, HANDSHAKE_TIMEOUT, is_by_another_authority, shake_hands};
 use crate::wire::issuer::{self, Issuer, Subject};
 use crate::wire::stranger;
 use crate::wire::tls::Credentials;
@@ -142,7 +142,7 @@ fn follow(state: &State, keys: &Keys, credentials: &Credentials) -> Result<bool,
 async fn left_behind(context: &Context, keys: &Keys) -> Option<String> {
     let trust = stranger::with_authority(&std::fs::read(keys.files().ca).ok()?).ok()?;
     for director in directors(context) {
-        let met = shake_hands(Arc::clone(&trust), director.grpc).await;
+        let met = shake_hands(Arc::clone(&trust), director.grpc, HANDSHAKE_TIMEOUT).await;
         if met.is_err_and(|error| is_by_another_authority(&error)) {
             return Some(format!(
                 "director {} has a certificate by an authority that this node does not know: the fleet has replaced its own without this node; stop the agent, run `lvs-agent leave`, and join again with a token from `lvsctl token create`",

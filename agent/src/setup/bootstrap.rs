@@ -140,7 +140,7 @@ pub async fn join(
     if let Some(credentials) = &credentials {
         credentials.check_purpose()?;
     }
-    let connector = Connector::new(credentials.clone());
+    let connector = Connector::new(credentials.clone()).for_joining();
     // Before asking to be admitted: an id that is given and never used is a voter that never starts.
     let log = room_for_log(&config.data_dir)?;
     let mut agent = Channels::new(connector).peer(address);

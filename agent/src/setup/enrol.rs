@@ -18,7 +18,7 @@ use crate::node::identity::Identity;
 use crate::node::keys::{Keys, Papers};
 use crate::raft::start;
 use crate::wire::channels::Channels;
-use crate::wire::dial::{Connector, is_by_another_authority, shake_hands};
+use crate::wire::dial::{Connector, JOIN_TIMEOUT, is_by_another_authority, shake_hands};
 use crate::wire::issuer::{IssueError, Request, pins_of};
 use crate::wire::stranger;
 use crate::wire::token::Ticket;
@@ -55,7 +55,7 @@ async fn enter(
 ) -> Result<Identity, BootstrapError> {
     let trust = stranger::with_pin(ticket.pin)
         .map_err(|error| BootstrapError::Answer { address, reason: error.to_string() })?;
-    let met = shake_hands(trust.clone(), address).await;
+    let met = shake_hands(trust.clone(), address, JOIN_TIMEOUT).await;
     met.map_err(|error| unmet(address, &error))?;
 
     let key = KeyPair::generate().map_err(IssueError::Sign)?;
@@ -71,7 +71,7 @@ async fn enter(
         level: LEVEL,
         from: String::new(),
     };
-    let mut agent = Channels::new(Connector::stranger(trust)).peer(address);
+    let mut agent = Channels::new(Connector::stranger(trust).for_joining()).peer(address);
     let EnrolResponse { joined, papers } =
         answer(address, request, async |request| agent.enrol(request).await).await?;
 

@@ -129,7 +129,7 @@ mod tests {
         let mut shown = Vec::new();
         for _ in 0..2 {
             let (made, Some(Ok(accepted))) =
-                tokio::join!(shake_hands(client.client(), at), incoming.next())
+                tokio::join!(shake_hands(client.client(), at, HANDSHAKE_TIMEOUT), incoming.next())
             else {
                 panic!("nobody is accepted any more");
             };
@@ -157,10 +157,10 @@ mod tests {
         let client = load(&ours, "lvs-2");
         let attempts = async {
             assert!(
-                shake_hands(stranger.client(), at).await.is_err(),
+                shake_hands(stranger.client(), at, HANDSHAKE_TIMEOUT).await.is_err(),
                 "it does not trust the server either"
             );
-            shake_hands(client.client(), at).await.unwrap()
+            shake_hands(client.client(), at, HANDSHAKE_TIMEOUT).await.unwrap()
         };
         let (_made, accepted) = tokio::join!(attempts, incoming.next());
         assert!(accepted.is_some());
