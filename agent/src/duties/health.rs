@@ -8,17 +8,10 @@ pub mod agent;
 mod checks;
 mod command;
 mod connect;
-mod datagram;
-mod echo;
 mod errand;
-mod file;
-mod grpc;
 mod knock;
 mod leaving;
-mod lookup;
-mod mail;
 pub mod opinion;
-mod page;
 mod probe;
 #[cfg(test)]
 mod tests;

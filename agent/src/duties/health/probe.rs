@@ -1,4 +1,12 @@
-//! How a real server is probed: one line for each kind of check.
+//! How a real server is probed. Each protocol has a file in `probe/`; [`How`] chooses among them.
+
+mod datagram;
+mod echo;
+mod file;
+mod grpc;
+mod lookup;
+mod mail;
+mod page;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -8,17 +16,11 @@ use std::time::Duration;
 use lvsmesh_core::model::{Check, CheckKind};
 use tokio::time::{Instant, timeout};
 
+use self::page::Question;
 use super::command::Allowed;
 use super::connect::{Found, Target, open};
-use super::datagram;
-use super::echo;
 use super::errand::Errand;
-use super::file;
-use super::grpc;
 use super::knock::Knock;
-use super::lookup;
-use super::mail;
-use super::page::Question;
 use crate::wire::public::Encryption;
 
 /// What is to be probed, and how.

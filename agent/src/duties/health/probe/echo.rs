@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use lvsmesh_kernel::echo::EchoSocket;
 
-use super::connect::{Found, fault, reason};
+use crate::duties::health::connect::{Found, fault, reason};
 
 pub(super) fn what(target: SocketAddr) -> String {
     format!("ping of {}", target.ip())
@@ -33,7 +33,7 @@ mod tests {
 
     use lvsmesh_core::model::{Check, CheckKind};
 
-    use super::super::probe::{How, Probe};
+    use super::super::{How, Probe};
     use super::*;
 
     #[tokio::test]

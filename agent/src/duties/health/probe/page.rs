@@ -12,8 +12,8 @@ use lvsmesh_core::model::{self, Header, Method, Page, Statuses};
 use md5::{Digest as _, Md5};
 use regex_lite::Regex;
 
-use super::command::Allowed;
-use super::connect::{Found, Target, authority, open};
+use crate::duties::health::command::Allowed;
+use crate::duties::health::connect::{Found, Target, authority, open};
 use crate::wire::public::Encryption;
 use crate::wire::web::{Answer, exchange, exchange_http2};
 
@@ -22,7 +22,7 @@ const MOST: usize = 1 << 20;
 
 /// What is asked for, and what must come.
 #[derive(Clone, Debug)]
-pub(super) struct Question {
+pub(in crate::duties::health) struct Question {
     host: Option<String>,
     page: Page,
     /// Of [`Page::body`]. The document's rules have compiled it before.
@@ -156,7 +156,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::{TcpListener, TcpStream};
 
-    use super::super::probe::{How, Probe};
+    use super::super::{How, Probe};
     use super::*;
 
     async fn listen() -> (TcpListener, SocketAddr) {

@@ -6,8 +6,8 @@ use tokio::io::{
     AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader, split,
 };
 
-use super::command::first_line;
-use super::connect::{Found, Target, connect};
+use crate::duties::health::command::first_line;
+use crate::duties::health::connect::{Found, Target, connect};
 
 /// Of all that the server says. RFC 5321 §4.5.3.1.5 allows 512 bytes a line, and some greet with many.
 const MOST: u64 = 16 << 10;
@@ -104,7 +104,7 @@ mod tests {
     use tokio::net::TcpListener;
     use tokio::task::JoinHandle;
 
-    use super::super::probe::{How, Probe};
+    use super::super::{How, Probe};
     use super::*;
 
     /// Says one of these at the beginning and after each line, and then keeps the connection or closes it. Gives back what it was told.

@@ -8,7 +8,7 @@ use hickory_resolver::proto::serialize::binary::{BinDecodable as _, BinDecoder};
 use lvsmesh_core::model::{Lookup, RecordType};
 use lvsmesh_kernel::datagram::receive;
 
-use super::connect::{Found, Target, datagrams, fault};
+use crate::duties::health::connect::{Found, Target, datagrams, fault};
 
 /// RFC 1035 §4.2.1: answers to a question without EDNS have no more bytes. What comes after is cut off.
 const MOST: usize = 512;
@@ -33,7 +33,7 @@ impl From<&Lookup> for Question {
 
 /// What is asked for.
 #[derive(Clone, Debug)]
-pub(super) struct Question(Query);
+pub(in crate::duties::health) struct Question(Query);
 
 impl Question {
     /// `asking 10.0.0.3:53 for www.example.org. A`.
@@ -101,7 +101,7 @@ mod tests {
     use proptest::prelude::*;
     use tokio::net::UdpSocket;
 
-    use super::super::probe::{How, Probe};
+    use super::super::{How, Probe};
     use super::*;
 
     /// Answers each question with these datagrams.

@@ -11,8 +11,8 @@ use tonic_health::ServingStatus;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
-use super::command::first_line;
-use super::connect::{Connection, Found, Target, authority, open};
+use crate::duties::health::command::first_line;
+use crate::duties::health::connect::{Connection, Found, Target, authority, open};
 use crate::wire::public::Encryption;
 use crate::wire::tasks::Tasks;
 
@@ -24,7 +24,7 @@ const HEADERS: u32 = 16 << 10;
 
 /// Who is asked for what.
 #[derive(Clone, Debug)]
-pub(super) struct Question {
+pub(in crate::duties::health) struct Question {
     /// `None`: its address.
     pub(super) host: Option<String>,
     /// Empty: the whole server.
@@ -109,7 +109,7 @@ mod tests {
     use tokio::net::TcpListener;
     use tokio_stream::wrappers::TcpListenerStream;
 
-    use super::super::probe::{How, Probe};
+    use super::super::{How, Probe};
     use super::*;
 
     async fn probe(at: SocketAddr, service: Option<&str>, patience: Duration) -> Found {

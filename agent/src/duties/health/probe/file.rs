@@ -5,7 +5,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::connect::{Found, reason};
+use crate::duties::health::connect::{Found, reason};
 
 /// No number has more bytes.
 const MOST: u64 = 32;

@@ -8,7 +8,7 @@ use lvsmesh_kernel::datagram::receive;
 
 use tokio::time::timeout;
 
-use super::connect::{Found, Target, datagrams, fault};
+use crate::duties::health::connect::{Found, Target, datagrams, fault};
 
 /// Linux refuses one datagram a second after the first few (`icmp_ratelimit`, icmp(7)) and is silent about the others. Where silence is well, the
 /// datagram is sent again after so long, or a closed port would count as up in between.
@@ -16,7 +16,7 @@ const AGAIN: Duration = Duration::from_secs(1);
 
 /// What is sent, and how the answer begins.
 #[derive(Clone, Debug)]
-pub(super) struct Question {
+pub(in crate::duties::health) struct Question {
     payload: Vec<u8>,
     /// `None`: there need be none.
     reply: Option<Pattern>,
@@ -83,7 +83,7 @@ mod tests {
     use lvsmesh_core::model::{Check, CheckKind};
     use tokio::net::UdpSocket;
 
-    use super::super::probe::{How, Probe};
+    use super::super::{How, Probe};
     use super::*;
 
     async fn probe(at: SocketAddr, exchange: Exchange, patience: Duration) -> Found {
