@@ -6,8 +6,8 @@
 
 use super::pool::check_name;
 use crate::model::{
-    By, CheckKind, Document, Failback, Guard, NewServers, NoQuorum, Notifications, OnFailure,
-    PoolSource, Through, text,
+    By, Document, Failback, Guard, NewServers, NoQuorum, Notifications, OnFailure, PoolSource,
+    Through, text,
 };
 
 /// The feature level of this version.
@@ -123,8 +123,8 @@ pub fn needs(document: &Document) -> Vec<Need> {
         }
         for (place, check) in pool.checks.iter().enumerate() {
             let path = format!("pools[{index}].{}", check_name(&pool.checks, place));
-            if check.kind != CheckKind::Tcp {
-                need(&format!("{path}.kind"), check.kind.name(), 3);
+            if check.kind.since() > FIRST_LEVEL {
+                need(&format!("{path}.kind"), check.kind.name(), check.kind.since());
             }
             if check.through != Through::default() {
                 need(&format!("{path}.through"), check.through.name(), 3);
@@ -161,7 +161,7 @@ pub fn level(document: &Document) -> u32 {
 mod tests {
     use super::*;
     use crate::model::{
-        Check, ConsulAgent, Fleet, Pool, Publication, Registry, Service, Sorry, Webhook,
+        Check, CheckKind, ConsulAgent, Fleet, Pool, Publication, Registry, Service, Sorry, Webhook,
     };
 
     #[test]

@@ -202,6 +202,25 @@ impl CheckKind {
         }
     }
 
+    /// The first feature level that knows it. Older agents stop at a kind that they do not know, so a new one gets the level of the next release.
+    #[must_use]
+    pub const fn since(self) -> u32 {
+        match self {
+            Self::Tcp => 1,
+            Self::Tls
+            | Self::Http
+            | Self::Https
+            | Self::Command
+            | Self::File
+            | Self::Dns
+            | Self::Smtp
+            | Self::Udp
+            | Self::Grpc
+            | Self::Grpcs
+            | Self::Ping => 3,
+        }
+    }
+
     /// Whether it goes to a port.
     #[must_use]
     pub const fn has_port(self) -> bool {
