@@ -154,7 +154,7 @@ impl Kernel for FakeKernel {
             addresses: state.addresses.clone(),
             globals: state.table.as_ref().filter(|_| what.globals).map(|_| state.globals.clone()),
             sysctls: what
-                .sysctls
+                .sysctls_with(&state.addresses)
                 .iter()
                 .filter_map(|name| Some((name.clone(), *state.sysctls.get(name)?)))
                 .collect(),

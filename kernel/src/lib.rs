@@ -36,14 +36,15 @@ pub mod wait;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
+use std::net::IpAddr;
 use std::time::Duration;
 
 pub use error::{Errno, KernelError, chain, ipvs_missing, load_ipvs};
 pub use linux::Linux;
 use lvsmesh_core::plan::globals::WantedGlobals;
-use lvsmesh_core::plan::path::link_sysctls;
+use lvsmesh_core::plan::path::{link_sysctls, redirect_sysctls};
 use lvsmesh_core::plan::{
-    Action, NodePlan, Observed, Owned, ServiceKey, ServiceSpec, Sysctl, Table,
+    Action, Address, NodePlan, Observed, Owned, ServiceKey, ServiceSpec, Sysctl, Table,
 };
 
 /// lvsmesh's mark on the addresses that it adds: `IFA_PROTO` 0x4C, the letter L (Linux 5.18 and later keep and show it; older kernels
@@ -62,6 +63,8 @@ pub struct Scope {
     pub globals: bool,
     /// These sysctls; one that does not exist is absent from [`Observed::sysctls`].
     pub sysctls: BTreeSet<Sysctl>,
+    /// Also `accept_redirects` of the interfaces that lead to these: see [`redirect_sysctls`].
+    pub redirects: BTreeSet<IpAddr>,
     /// Tunnel devices, policy rules and routes.
     pub paths: bool,
     /// GUE ports.
@@ -83,10 +86,16 @@ impl Scope {
                 || !owned.timeouts.is_empty()
                 || !owned.daemons.is_empty(),
             sysctls: wanted.chain(owned.sysctls.keys()).cloned().chain(tunnels).collect(),
+            redirects: paths.ipv6_ends(),
             paths: !paths.is_empty() || !owned.paths.is_empty(),
             gue: !paths.ports.is_empty() || !owned.paths.ports.is_empty(),
             marks: !plan.director.marks.is_empty() || owned.marks,
         }
+    }
+
+    /// All sysctls to read on a machine with these addresses.
+    fn sysctls_with(&self, addresses: &BTreeSet<Address>) -> BTreeSet<Sysctl> {
+        &self.sysctls | &redirect_sysctls(&self.redirects, addresses)
     }
 }
 

@@ -93,7 +93,7 @@ impl Kernel for Linux {
         if what.marks {
             observed.marks = nft::observe().await?;
         }
-        for name in &what.sysctls {
+        for name in &what.sysctls_with(&observed.addresses) {
             if let Some(value) = sysctl::read(name)? {
                 observed.sysctls.insert(name.clone(), value);
             }

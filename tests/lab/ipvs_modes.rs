@@ -157,6 +157,21 @@ ways! {
     gre_v4_in_v6: gre 4 over 6;
 }
 
+/// Linux ignores a redirect while the program is in a call on its socket. Without delay on the network, only an idle connection gets one at another time.
+#[test]
+fn ipv6_redirects_do_not_lead_answers_past_the_director() {
+    Lab::require_ipvs();
+    let mut site = Site::new(Way::new("nat", true, true));
+    let before = site.observe_all();
+    site.apply(Scheduler::Rr, [1, 1]);
+    site.idle().expect("the first connection is answered");
+    assert!(site.counters().contains("Icmp6InRedirects"), "a real server got a redirect");
+    let answers = site.answers(2, false).expect("later connections are answered, too");
+    assert!(Promise::Alternate.holds(&answers), "{answers:?}");
+    site.leave();
+    assert_eq!(site.observe_all(), before, "the machines are as they were");
+}
+
 /// Everything that the document can ask for is among the ways: each mode and encapsulation with each IP version, and through tunnels, where the
 /// kernel allows it, one IP version in the other.
 #[test]

@@ -4,13 +4,12 @@
 //! |---|---|---|
 //! | `dr` | VIP on `lo`, and for IPv4 the ARP sysctls | nothing |
 //! | `tunnel` | the same, and a tunnel device (for GUE a UDP port too) | nothing |
-//! | `nat` | with `gateway`: a policy rule for each service's answers, through the inside VIP | routing on, IPv4 redirects off |
+//! | `nat` | with `gateway`: a policy rule for each service's answers, through the inside VIP; IPv6 redirects ignored | routing on, IPv4 redirects off |
 //!
 //! The director's redirects are off because a client on the real servers' own network makes the answer leave by the interface that it came
 //! in by, and the kernel would tell the real server to send the next one straight to the client, untranslated. `send_redirects` counts when
-//! either `all` or the interface has it (`IN_DEV_TX_REDIRECTS`, include/linux/inetdevice.h), so both are set. IPv6 has no such switch, and needs
-//! none here: a host believes a redirect only from its next hop, and the inside VIP, which is that, sends none. For the same reason nothing is
-//! set on real servers. Direct routing and tunnels never pass `ip_forward`, so redirects do not come up.
+//! either `all` or the interface has it (`IN_DEV_TX_REDIRECTS`, include/linux/inetdevice.h), so both are set. IPv6 has no such switch, so there
+//! real servers [ignore redirects](crate::plan::path::redirect_sysctls). Direct routing and tunnels never pass `ip_forward`, so redirects do not come up.
 //!
 //! A machine that is both director and real server:
 //!

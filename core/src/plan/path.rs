@@ -12,8 +12,9 @@ mod returns;
 mod tunnels;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
-pub use returns::{PRIORITY, Route, Rule, TABLES};
+pub use returns::{PRIORITY, Route, Rule, TABLES, redirect_sysctls};
 pub use tunnels::{DUMMY, GuePort, SeenTunnel, Tunnel, TunnelKind, link_sysctls};
 
 /// What should be there.
@@ -56,6 +57,16 @@ pub struct Ours {
 }
 
 impl Paths {
+    /// Where its IPv6 ways back begin and end: the addresses of real servers, and their gateways.
+    #[must_use]
+    pub fn ipv6_ends(&self) -> BTreeSet<IpAddr> {
+        let sources = self.rules.iter().map(|rule| rule.source);
+        sources
+            .chain(self.routes.iter().map(|route| route.gateway))
+            .filter(IpAddr::is_ipv6)
+            .collect()
+    }
+
     /// Whether there is nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {

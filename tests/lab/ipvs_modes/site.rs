@@ -26,6 +26,7 @@ use lvsmesh_kernel::{Errno, Kernel as _, Linux, Scope, chain};
 use lvsmesh_tests::lab::Node;
 use lvsmesh_tests::{Lab, link, scaled};
 use nix::net::if_::if_nametoindex;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncBufReadExt as _;
 
 /// Where the service is.
@@ -381,6 +382,7 @@ impl Site {
             "net/ipv4/conf/lo/arp_announce",
             "net/ipv4/conf/all/rp_filter",
             "net/ipv6/conf/all/forwarding",
+            "net/ipv6/conf/eth0/accept_redirects",
         ];
         let scope = Scope {
             ipvs: true,
@@ -429,6 +431,15 @@ impl Site {
                 place.unwrap_or_else(|| panic!("{name} answered, which is no real server"))
             })
             .collect())
+    }
+
+    /// Opens a connection, and leaves it idle until the real server's kernel has answered a keepalive.
+    pub(super) fn idle(&self) -> io::Result<()> {
+        let (_, connection) = self.client(|| ask(SocketAddr::new(self.way.vip(), PORT)))?;
+        let second = Duration::from_secs(1);
+        SockRef::from(&connection).set_tcp_keepalive(&TcpKeepalive::new().with_time(second))?;
+        std::thread::sleep(second * 2);
+        Ok(())
     }
 
     /// Connects from the director to the VIP on each real server, past its own IPVS and its own VIP, as checks do.

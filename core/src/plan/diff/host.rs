@@ -7,6 +7,7 @@ use super::{returns, tunnels};
 use crate::plan::action::{Action, HostAction, Op};
 use crate::plan::host::{Address, LOOPBACK, Raised, Sysctl, Want, guards_arp};
 use crate::plan::observed::{Observed, Owned};
+use crate::plan::path::redirect_sysctls;
 use crate::plan::wanted::{DirectorSide, RealServerSide};
 
 /// What has to be done to addresses and sysctls.
@@ -45,7 +46,10 @@ pub(super) fn diff(
     let others = &director.sysctls;
     let raised = side.sysctls.iter().map(|(name, least)| (name.clone(), Want::AtLeast(*least)));
     let wanted = raised.chain(others.iter().map(|(name, want)| (name.clone(), *want)));
-    let wanted: BTreeMap<Sysctl, Want> = wanted.collect();
+    // Only this machine knows its interfaces, so these are not in the plan, nor in its digest.
+    let redirects = redirect_sysctls(&side.paths.ipv6_ends(), &observed.addresses);
+    let wanted: BTreeMap<Sysctl, Want> =
+        wanted.chain(redirects.into_iter().map(|name| (name, Want::Exactly(0)))).collect();
     sysctls(&mut out, observed, &wanted, owned, source);
     // Without IPVS none of its settings exist, which is said elsewhere.
     for name in others.keys().filter(|name| !observed.sysctls.contains_key(name)) {
