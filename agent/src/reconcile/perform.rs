@@ -4,7 +4,7 @@ use lvsmesh_core::doctor::{Check, Finding};
 use lvsmesh_core::plan::{
     Action, Failed, GlobalsAction, HostAction, MarksAction, Op, PathAction, TableAction, batches,
 };
-use lvsmesh_kernel::{Kernel, KernelError, chain};
+use lvsmesh_kernel::{Errno, Kernel, KernelError, chain};
 use tracing::field::Empty;
 
 /// What to do where there is nothing better to say.
@@ -53,6 +53,7 @@ pub(super) async fn perform<K: Kernel>(kernel: &mut K, ops: &[Op]) -> Performed 
         for (op, outcome) in ready.into_iter().zip(outcomes) {
             match outcome {
                 Ok(()) => out.done += 1,
+                Err(error) if is_gone(&op.action, &error) => {}
                 Err(error) => {
                     let uncertain = error.is_uncertain();
                     let (text, finding) = (explain(&error), Some(refusal(&error)));
@@ -63,6 +64,12 @@ pub(super) async fn perform<K: Kernel>(kernel: &mut K, ops: &[Op]) -> Performed 
         }
     }
     out
+}
+
+/// Whether an address that was to be removed is gone already. A VIP that a dead agent left has a lifetime, which may end at any moment.
+fn is_gone(action: &Action, error: &KernelError) -> bool {
+    matches!(action, Action::Host(HostAction::RemoveAddress { .. }))
+        && error.errno() == Some(Errno::EADDRNOTAVAIL)
 }
 
 /// Performs operations that do not depend on each other, and logs and traces their outcomes.

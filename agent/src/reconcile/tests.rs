@@ -378,6 +378,19 @@ async fn what_leaving_could_not_undo_stays_in_the_record() {
     assert_eq!(record.load().unwrap(), Owned::default());
 }
 
+#[tokio::test]
+async fn a_vip_that_expires_while_the_machine_leaves_is_no_failure() {
+    let mut machine = Machine::new(LVS_1);
+    let record = OwnerRecord::below(machine.directory.path());
+    let vip = Address { interface: "eth0".into(), address: ip(100), prefix: 32, marked: true };
+    machine.kernel.state().addresses.insert(vip);
+    for (errno, failures) in [(Errno::EPERM, 1), (Errno::EADDRNOTAVAIL, 0)] {
+        machine.kernel.fail(1, errno);
+        assert_eq!(teardown(&mut machine.kernel, &record).await.unwrap().len(), failures);
+    }
+    assert_eq!(record.load().unwrap(), Owned::default());
+}
+
 /// The loop, with every channel in the test's hands.
 struct Loop {
     _directory: TempDir,
