@@ -41,12 +41,15 @@ impl Site {
         let fleet = Fleet::start_on(lab, &Options::default());
         let old: Vec<Keepalived> = pair
             .into_iter()
-            .map(|(name, priority)| {
+            // One after the other, or both may be master for a moment.
+            .zip(["MASTER", "BACKUP"])
+            .map(|((name, priority), state)| {
                 let instance = Instance { priority, ..Instance::backup(2, "1", &[VIP.into()]) };
-                Keepalived::start(&fleet.lab, fleet.lab.node(name), &[instance])
+                let started = Keepalived::start(&fleet.lab, fleet.lab.node(name), &[instance]);
+                started.enters(state, Duration::from_secs(20));
+                started
             })
             .collect();
-        old[0].enters("MASTER", Duration::from_secs(20));
         let echoes = fleet.lab.nodes().iter().map(Echo::start).collect();
         let capture = fleet.lab.capture();
         let prober = Prober::start(fleet.client(), VIP);
