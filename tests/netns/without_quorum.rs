@@ -278,10 +278,23 @@ fn a_holder_that_is_cut_off_from_everybody_lets_go_before_another_takes_over() {
     site.fleet.lab.cut(LVS_1.0);
     site.answered_by(LVS_2.0);
     site.held_by(LVS_2.0, "vrrp-fallback", false);
-    site.fleet.lab.restore(LVS_1.0);
-    site.held_by(LVS_2.0, "lease", true);
-    site.goes_on(LVS_2.0);
     site.told(&[LVS_1.0, LVS_2.0]);
+    site.fleet.lab.restore(LVS_1.0);
+    // lvs-1 may campaign before it has heard an advert of lvs-2, and then gets the VIP back.
+    let status = site.fleet.until("somebody holds by lease", Duration::from_secs(40), |status| {
+        status.quorum
+            && status
+                .vips
+                .first()
+                .is_some_and(|vip| vip.authority == "lease" && !vip.holder.is_empty())
+    });
+    let holder = status.vips[0].holder.as_str();
+    site.held_by(holder, "lease", true);
+    site.answered_by(holder);
+    site.goes_on(holder);
+    let mut order = vec![LVS_1.0, LVS_2.0, holder];
+    order.dedup();
+    site.told(&order);
 }
 
 #[test]
