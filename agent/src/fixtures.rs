@@ -74,6 +74,14 @@ impl TestFleet {
     }
 
     pub(crate) fn with(document: Document) -> Self {
+        let mut fleet = Self::unready(document);
+        fleet.ready(LVS_2);
+        fleet.ready(WEB_1);
+        fleet
+    }
+
+    /// The fleet before any real server has reported its readiness.
+    pub(crate) fn unready(document: Document) -> Self {
         let candidate = |name: &str, last, roles: &[Role]| Candidate {
             name: name.into(),
             roles: roles.iter().copied().collect(),
@@ -86,11 +94,12 @@ impl TestFleet {
         fleet.run(Command::Admit(candidate("lvs-2", 102, &[Role::Director, Role::RealServer])));
         fleet.run(Command::Admit(candidate("web-1", 3, &[Role::RealServer])));
         fleet.apply(document);
-        for node in [LVS_2, WEB_1] {
-            let digest = place(&fleet.state, node, false).real_server.digest();
-            fleet.run(Command::Ready(Readiness { node, digest, fault: None }));
-        }
         fleet
+    }
+
+    pub(crate) fn ready(&mut self, node: NodeId) {
+        let digest = place(&self.state, node, false).real_server.digest();
+        self.run(Command::Ready(Readiness { node, digest, fault: None }));
     }
 
     pub(crate) fn run(&mut self, command: Command) -> Outcome {

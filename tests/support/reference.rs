@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use crate::ctl::Status;
+use crate::ctl::{NodeStatus, Status};
 use crate::document::{Document, LVS_2, RS_1, VIP};
 use crate::lab::Lab;
 use crate::pages::{Client, Pages, Request, fetch};
@@ -77,15 +77,18 @@ impl Reference {
         status
     }
 
-    /// Waits until both servers get traffic and one node alone is said to hold the VIP, with its kernel's deadline.
+    /// Waits until both servers get traffic and one node alone is said to hold the VIP, with its kernel's deadline. The status shows
+    /// services as the replicated state has them, so the holder must also have converged: until then its table may be empty.
     pub fn all_served(&self) -> Status {
         self.fleet.until("both servers get traffic", Duration::from_secs(60), |status| {
             let serving =
                 status.services.iter().all(|service| service.ready == 2 && service.total == 2);
-            let held = status
-                .vips
-                .iter()
-                .all(|vip| !vip.holder.is_empty() && vip.also_on.is_empty() && vip.gated);
+            let converged = |node: &NodeStatus| node.converged && node.revision == status.revision;
+            let held = status.vips.iter().all(|vip| {
+                status.node(&vip.holder).is_some_and(converged)
+                    && vip.also_on.is_empty()
+                    && vip.gated
+            });
             !status.services.is_empty() && serving && held
         })
     }

@@ -128,8 +128,8 @@ impl Site {
             let applied = out.lines().any(|line| line.split_whitespace().eq(["revision", "1"]));
             last = format!("{status}\n{out}{err}");
             let expected = if forwards { 0 } else { 3 };
-            (status.code() == Some(expected) && all && applied && !err.contains("unreachable"))
-                .then_some(())
+            let settled = !(err.contains("unreachable") || forwards && out.contains("converging"));
+            (status.code() == Some(expected) && all && applied && settled).then_some(())
         });
         assert!(up.is_some(), "the fleet is not up: {last}");
         if forwards {

@@ -60,6 +60,14 @@ pub fn fleet_status(
     response
 }
 
+/// Shows no node as converged if a real server's readiness changed while the nodes were being asked: the services in `status` reflect the
+/// change, and the nodes' answers may not.
+pub(super) fn discount_outdated(status: &mut v1::StatusResponse, asked_in: &State, now: &State) {
+    if asked_in.all_readiness().ne(now.all_readiness()) {
+        status.nodes.iter_mut().for_each(|node| node.converged = false);
+    }
+}
+
 /// Puts a warning first if the node that answers is not a member any more: the rest of its status is then not the fleet's view.
 pub fn cast_out(status: &mut v1::StatusResponse, identity: &Identity, outcast: &Outcast) {
     let (name, word) = (&identity.name, outcast.word());

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 use tonic::{Request, Status};
 
 use super::on_trial;
-use super::status::{cast_out, fleet_status};
+use super::status::{cast_out, discount_outdated, fleet_status};
 use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
 use crate::raft::Applied;
@@ -24,10 +24,12 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The status now.
 pub(super) async fn look(context: &Context) -> StatusResponse {
+    let asked_in = context.applied();
     let answers = context.answers().await;
     let raft = context.raft.status.borrow().clone();
     let state = context.applied();
     let mut status = fleet_status(&state, &raft, &answers, &context.identity.name);
+    discount_outdated(&mut status, &asked_in, &state);
     status.trial = on_trial::standing(&state, unix_ms());
     if let Some(outcast) = context.belonging.outcast() {
         cast_out(&mut status, &context.identity, &outcast);

@@ -45,7 +45,7 @@ impl Context {
         let node = v1::NodeStatus {
             reachable: true,
             revision: applied.revision(),
-            converged: report.converged && report.revision == applied.revision(),
+            converged: report.converged_on(&applied),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             warnings: [
                 failed_log(&status),

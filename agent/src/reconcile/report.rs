@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Instant;
 
+use lvsmesh_core::command::Readiness;
 use lvsmesh_core::doctor::Finding;
 use lvsmesh_core::plan::hashed::digest;
 use lvsmesh_core::plan::{Extent, NodePlan, Observed, ServiceKey};
+use lvsmesh_core::state::State;
 
 /// Of more lines of one kind, only the first are listed.
 const LINES: usize = 16;
@@ -16,6 +18,8 @@ const LINES: usize = 16;
 pub struct NodeReport {
     /// The revision that the round worked for.
     pub revision: u64,
+    /// The real servers' readiness that the round worked for. It changes the table without changing the revision.
+    pub readiness: Vec<Readiness>,
     /// The kernel matched the plan when it was read back.
     pub converged: bool,
     /// Digest of the realserver side that was checked.
@@ -50,6 +54,7 @@ impl Default for NodeReport {
         let why = "the agent has not looked at the kernel yet";
         Self {
             revision: 0,
+            readiness: vec![],
             converged: false,
             digest: 0,
             real_server_fault: Some(why.to_owned()),
@@ -68,6 +73,16 @@ impl Default for NodeReport {
 }
 
 impl NodeReport {
+    /// Whether the kernel matches the revision of `state` and has the real servers that are ready in it.
+    ///
+    /// Health checks and discovery are not compared: they can change continuously, and a wait for convergence would never end.
+    #[must_use]
+    pub fn converged_on(&self, state: &State) -> bool {
+        self.converged
+            && self.revision == state.revision()
+            && self.readiness.iter().eq(state.all_readiness())
+    }
+
     /// Updates the report's entries about these services; the others stay.
     pub(super) fn look_at_services(
         &mut self,

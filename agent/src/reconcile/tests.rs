@@ -132,6 +132,26 @@ async fn a_machine_is_brought_to_its_plan_and_reports_it() {
     assert!(performed.len() > 1 && performed[0].starts_with("set net/ipv4/conf/"), "{performed:?}");
 }
 
+/// A service without real servers refuses connections, so `lvsctl apply --wait ready` must not return before the second round.
+#[tokio::test]
+async fn a_director_is_not_converged_while_its_table_lacks_a_real_server_that_became_ready() {
+    let mut director = Machine::new(LVS_1);
+    director.fleet = TestFleet::unready(document());
+    let destinations = |machine: &Machine| {
+        machine.kernel.state().table.as_ref().unwrap()[&web()].destinations.len()
+    };
+    let report = director.round(HOLDING).await;
+    assert!(report.converged_on(&director.fleet.state));
+
+    director.fleet.ready(WEB_1);
+    assert_eq!((report.revision, destinations(&director)), (director.fleet.state.revision(), 0));
+    assert!(!report.converged_on(&director.fleet.state));
+
+    let report = director.round(HOLDING).await;
+    assert_eq!(destinations(&director), 1);
+    assert!(report.converged_on(&director.fleet.state));
+}
+
 #[tokio::test]
 async fn a_restart_performs_nothing() {
     for own in [LVS_1, LVS_2, WEB_1] {

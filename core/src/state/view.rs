@@ -104,6 +104,11 @@ impl State {
         self.readiness.get(&id)
     }
 
+    /// The latest readiness report of each node, by node.
+    pub fn all_readiness(&self) -> impl Iterator<Item = &Readiness> {
+        self.readiness.values()
+    }
+
     /// The tenths of its weight that a real server has in its slow start; `None`: it has all.
     #[must_use]
     pub fn share(&self, pool: &str, real_server: SocketAddr) -> Option<u8> {

@@ -67,6 +67,18 @@ fn change(answers: &mut Answers, id: NodeId, change: impl FnOnce(&mut SelfRespon
 }
 
 #[test]
+fn no_node_is_converged_if_a_real_server_became_ready_while_the_nodes_were_asked() {
+    let mut fleet = TestFleet::unready(document());
+    let (asked_in, answers) = (fleet.state.clone(), all_well(&fleet));
+    fleet.ready(WEB_1);
+    for (asked_in, converged) in [(&asked_in, 0), (&fleet.state, 3)] {
+        let mut status = see(&fleet, &answers);
+        discount_outdated(&mut status, asked_in, &fleet.state);
+        assert_eq!(status.nodes.iter().filter(|node| node.converged).count(), converged);
+    }
+}
+
+#[test]
 fn a_policy_that_does_not_suit_the_voters_is_named() {
     let mut fleet = TestFleet::new();
     let mut policy = document();
