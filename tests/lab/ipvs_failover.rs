@@ -255,5 +255,4 @@ fn eight_of_eight_connections_are_answered_whichever_agent_answers_for_the_vip()
     assert!(lost.is_empty(), "requests were lost while nothing was wrong: {lost:#?}");
     let answering: Vec<_> = capture.answering(VIP).into_iter().map(|(node, _)| node).collect();
     assert_eq!(answering, [LVS_1.0, LVS_2.0, LVS_1.0], "who answers, in order");
-    assert_eq!(capture.answered_twice(VIP), [], "two nodes answered one ARP request");
 }

@@ -96,6 +96,8 @@ fn served(fleet: &Fleet, when: &str) {
 fn an_instance_with_three_vips_is_imported_beside_the_running_pair_and_taken_over() {
     Lab::require_ipvs();
     let lab = Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, OLD_1, OLD_2]);
+    // On a starved machine both keepalived answer at times, which is not the fleet's doing.
+    let lab = lab.tolerating(&[OLD_1.0, OLD_2.0]);
     let fleet = Fleet::start_on(lab, &Options::default());
     let _pages = Pages::serve(fleet.lab.node(RS_1.0), 80);
     let (mut master, one) = keepalived(&fleet.lab, OLD_1.0, &configuration("MASTER", 150));
@@ -141,10 +143,4 @@ fn an_instance_with_three_vips_is_imported_beside_the_running_pair_and_taken_ove
         old.end(Signal::SIGTERM);
     }
     served(&fleet, "from the fleet");
-    for vip in VIPS {
-        // On a starved machine both keepalived answer at times, which is not the fleet's doing.
-        let mut twice = capture.answered_twice(vip);
-        twice.retain(|(_, nodes)| nodes.iter().any(|node| node.starts_with("lvs-")));
-        assert_eq!(twice, [], "two machines answered one question");
-    }
 }

@@ -94,7 +94,6 @@ impl Case {
             (second.states() != ["BACKUP"]).then(|| second.output())
         });
         drop(asking);
-        assert_eq!(capture.answered_twice(self.vip()), [], "two machines answered one question");
         assert_eq!(fleet.having(self.vip()).len(), 1);
     }
 }
@@ -167,7 +166,6 @@ fn a_backup_that_took_the_vip_while_the_fleet_stood_still_is_yielded_to() {
     pace::throughout("keepalived keeps it", Duration::from_secs(2), || {
         (backup.states().last().map(String::as_str) != Some("MASTER")).then(|| backup.output())
     });
-    assert_eq!(capture.answered_twice(case.vip()), [], "two machines answered one question");
     let logged = fleet.agent(LVS_1.0).logged();
     assert!(logged.contains("the lease had run out and is renewed"), "{logged}");
 }

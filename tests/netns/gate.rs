@@ -135,7 +135,6 @@ fn a_group_that_is_renamed_while_it_is_held_stays_behind_its_gate() {
         let by = |seen: &&Seen| seen.frame.answers_for(VIP.into());
         (capture.after(begun).iter().filter(by).count() > 10).then_some(())
     });
-    assert_eq!(capture.answered_twice(VIP), [], "two answered one question");
     let answers = capture.answering(VIP);
     assert!(answers.iter().any(|(name, _)| name == LVS_2.0), "{answers:?}");
     kill(guard, Signal::SIGCONT).expect("it runs");

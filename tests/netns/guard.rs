@@ -71,7 +71,6 @@ fn the_guard_of_a_killed_holder_frees_the_voters_and_says_goodbye() {
     let at = Instant::now();
     let _moved = watched.fleet.ctl.run(&["failover", "--to", LVS_1.0]).succeeded();
     watched.answered_by(LVS_1.0, at);
-    watched.alone();
 }
 
 #[test]
@@ -92,12 +91,6 @@ fn a_holder_that_stands_still_is_killed_by_its_guard_and_replaced() {
     );
     watched.answered_by(LVS_2.0, at);
     watched.fleet.held_by(LVS_2.0);
-    // Its kernel has the address and goes on, but for the gate.
-    assert_eq!(
-        watched.capture.answered_twice(lvsmesh_tests::document::VIP),
-        [],
-        "two nodes answered one ARP request"
-    );
     assert!(resigned(&watched, at));
 }
 

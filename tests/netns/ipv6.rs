@@ -68,7 +68,6 @@ fn one_node_answers_for_an_ipv6_vip_and_another_when_it_is_killed() {
     assert!(silence.length <= scaled(Duration::from_secs(2)), "dark for {silence:?}");
     let answering: Vec<_> = capture.answering(VIP_V6).into_iter().map(|(node, _)| node).collect();
     assert_eq!(answering, [LVS_1.0, LVS_2.0], "who answers changes once, and is never {}", RS_1.0);
-    assert_eq!(capture.answered_twice(VIP_V6), [], "two nodes answered one solicitation");
     drop((echoes, asking));
 }
 

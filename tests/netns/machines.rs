@@ -37,7 +37,7 @@ fn a_cut_link_silences_a_machine_and_a_restored_one_brings_it_back() {
 
 #[test]
 fn two_machines_with_one_address_are_caught_answering_twice() {
-    let lab = Lab::new(&[LVS_1, LVS_2, CLIENT]);
+    let lab = Lab::new(&[LVS_1, LVS_2, CLIENT]).tolerating(&[LVS_1.0, LVS_2.0]);
     let capture = lab.capture();
     link::add_address(&lab.node(LVS_1.0).namespace, "eth0", VIP);
     let _prober = ArpProber::start(lab.node(CLIENT.0), VIP, Duration::from_millis(10));

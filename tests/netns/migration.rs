@@ -14,12 +14,13 @@ const OLD_1: (&str, Ipv4Addr) = ("old-1", Ipv4Addr::new(192, 168, 3, 104));
 const OLD_2: (&str, Ipv4Addr) = ("old-2", Ipv4Addr::new(192, 168, 3, 105));
 
 struct Site {
-    fleet: Fleet,
-    old: Vec<Keepalived>,
     capture: Capture,
     prober: Prober,
     _asking: ArpProber,
     _echoes: Vec<Echo>,
+    // After the observers, which must not see the teardown.
+    fleet: Fleet,
+    old: Vec<Keepalived>,
 }
 
 /// When a step began, by the clock and by the last datagram before it.
@@ -38,6 +39,8 @@ impl Site {
     /// The same with the pair on those machines, and with those priorities.
     fn start_with(pair: [(&str, u8); 2]) -> Self {
         let lab = Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, OLD_1, OLD_2]);
+        // A frozen keepalived answers beside its backup.
+        let lab = lab.tolerating(&[OLD_1.0, OLD_2.0]);
         let fleet = Fleet::start_on(lab, &Options::default());
         let old: Vec<Keepalived> = pair
             .into_iter()
@@ -54,7 +57,7 @@ impl Site {
         let capture = fleet.lab.capture();
         let prober = Prober::start(fleet.client(), VIP);
         let asking = ArpProber::start(fleet.client(), VIP, Duration::from_millis(10));
-        let site = Self { fleet, old, capture, prober, _asking: asking, _echoes: echoes };
+        let site = Self { capture, prober, _asking: asking, _echoes: echoes, fleet, old };
         site.answered_by(pair[0].0, Instant::now());
         site
     }
@@ -130,10 +133,6 @@ impl Site {
         let _printed = self.fleet.ctl.run(arguments).succeeded();
         at
     }
-
-    fn alone(&self) {
-        assert_eq!(self.capture.answered_twice(VIP), [], "two machines answered one question");
-    }
 }
 
 #[test]
@@ -164,7 +163,6 @@ fn a_fleet_takes_the_place_of_a_running_pair_and_a_datagram_a_millisecond_counts
     site.moved("the first holder killed", LVS_2.0, at);
     let answering: Vec<_> = site.capture.answering(VIP).into_iter().map(|(node, _)| node).collect();
     assert_eq!(answering, [OLD_1.0, LVS_1.0, LVS_2.0], "who answers ARP changes twice");
-    site.alone();
 }
 
 #[test]
@@ -210,7 +208,6 @@ fn a_pair_gets_its_vip_back() {
     assert_eq!(site.fleet.attached(), Vec::<String>::new());
     let answering: Vec<_> = site.capture.answering(VIP).into_iter().map(|(node, _)| node).collect();
     assert_eq!(answering, [OLD_1.0, LVS_1.0, OLD_1.0]);
-    site.alone();
 }
 
 /// As most pairs are: the agents are started where keepalived runs. Its adverts come from members' addresses, and its VIP is on a member's interface.
@@ -247,6 +244,5 @@ fn a_pair_on_the_directors_themselves_is_replaced_one_machine_at_a_time() {
         let answering: Vec<_> =
             site.capture.answering(VIP).into_iter().map(|(node, _)| node).collect();
         assert_eq!(answering, [LVS_1.0, LVS_2.0, LVS_1.0], "who answers ARP changes twice");
-        site.alone();
     }
 }

@@ -53,7 +53,6 @@ fn both_orders(version: u8, vip: IpAddr, interval: &'static str, centiseconds: u
     });
     assert_eq!(fleet.having(vip).len(), 1);
     drop(asking);
-    assert_eq!(capture.answered_twice(vip), [], "two machines answered one question");
 
     for name in fleet.names() {
         fleet.agent_mut(&name).end(Signal::SIGTERM);

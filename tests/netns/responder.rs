@@ -62,12 +62,11 @@ impl Watched {
         assert_eq!(self.fleet.having(self.vip), Vec::<String>::new());
     }
 
-    /// Everyone who has answered, in order; nobody did together with another.
+    /// Everyone who has answered, in order.
     fn only(&self, order: &[&str]) {
         let answering: Vec<_> =
             self.capture.answering(self.vip).into_iter().map(|(node, _)| node).collect();
         assert_eq!(answering, order, "who answers, in order");
-        assert_eq!(self.capture.answered_twice(self.vip), [], "two answered one question");
     }
 
     fn moved(&self, since: Instant) {

@@ -99,16 +99,8 @@ impl Site {
         });
     }
 
-    /// No question since the begin was answered twice.
-    fn once(&self) {
-        let story = self.watcher.since(self.begun);
-        assert_eq!(story.twice(), [], "{:?}: two answered one ARP request", self.promise);
-        assert_eq!(story.datagrams_twice(), [], "{:?}: two answered one datagram", self.promise);
-    }
-
-    /// The order in which machines answered since the begin is this one, and no question was answered twice.
+    /// The order in which machines answered since the begin is this one.
     fn told(&self, order: &[&str]) {
-        self.once();
         assert_eq!(answering(&self.watcher, self.begun), order, "{:?}", self.promise);
     }
 
@@ -165,7 +157,6 @@ fn lost_and_found(attach: &'static str, promise: Promise, two: bool) {
         status.nodes.iter().all(|node| node.reachable && node.raft != "learner")
     });
 
-    site.once();
     site.begun = site.watcher.mark();
     site.answered_by(LVS_1.0);
     let lost: &[&str] = if two { &[LVS_1.0] } else { &[RS_1.0, LVS_1.0] };
@@ -188,7 +179,6 @@ fn lost_and_found(attach: &'static str, promise: Promise, two: bool) {
         site.fleet.until("somebody holds", Duration::from_secs(40), |status| {
             status.quorum && status.vips.first().is_some_and(|vip| !vip.holder.is_empty())
         });
-        site.once();
     }
 }
 

@@ -36,6 +36,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use lvsmesh_core::lease::Faults;
+use lvsmesh_tests::split_brain::MARKER;
 use node::Forgets;
 use world::{MS, Plan, Summary, Violation, run};
 
@@ -197,7 +198,7 @@ fn caught(name: &str, left_out: Plan) -> String {
 #[track_caller]
 fn lets_two_hold(name: &str, faults: Faults) {
     let violation = caught(name, Plan { faults, ..plan(0) });
-    assert!(violation.contains("may both emit"), "{name}: {violation}");
+    assert!(violation.contains(MARKER), "{name}: {violation}");
 }
 
 #[test]

@@ -15,6 +15,7 @@ use lvsmesh_core::lease::{Adaptive, Faults, Input, Profile, Span, Timing};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
+use lvsmesh_tests::split_brain::MARKER;
 use raft::eraftpb::Message;
 
 use crate::check::Check;
@@ -337,7 +338,7 @@ impl World {
         let emitting: Vec<usize> =
             (0..NODES).filter(|node| self.machines[*node].emits(self.now)).collect();
         if let [first, second, ..] = emitting[..] {
-            let what = format!("nodes {} and {} may both emit", first + 1, second + 1);
+            let what = format!("{MARKER}: nodes {} and {} may both emit", first + 1, second + 1);
             return Err(Violation(what));
         }
         if self.now >= HEALED && self.summary.recovery == 0 && !emitting.is_empty() {

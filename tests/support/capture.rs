@@ -17,6 +17,7 @@ use nix::sys::time::TimeVal;
 
 use crate::netns::Namespace;
 use crate::pace;
+use crate::split_brain::Detector;
 
 /// A frame that a node sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -132,17 +133,57 @@ impl Frame {
     }
 }
 
-/// A running recording; ends when dropped.
+/// An address that is asked for and, with ARP, the requester's hardware address, which the reply repeats.
+type Request = (IpAddr, Option<[u8; 6]>);
+
+/// Who has answered the latest request of each kind. A requester asks again only after the answers to its last request are due.
+#[derive(Debug, Default)]
+struct Responders(BTreeMap<Request, Vec<String>>);
+
+impl Responders {
+    /// Follows one frame. If it is another machine's answer to a request that was answered already, returns the address and all who answered.
+    fn follow(&mut self, from: &str, frame: Frame) -> Option<(IpAddr, &[String])> {
+        let request: Request = match frame {
+            Frame::Arp { reply: false, target, asker, .. } => (target.into(), Some(asker)),
+            Frame::Arp { reply: true, sender, asker, .. } => (sender.into(), Some(asker)),
+            Frame::Solicitation { target } | Frame::Neighbour { target, .. } => {
+                (target.into(), None)
+            }
+            Frame::Advert { .. } => return None,
+        };
+        let (address, _) = request;
+        if frame.asks_for(address) {
+            self.0.insert(request, Vec::new());
+        }
+        let machines = self.0.get_mut(&request).filter(|_| frame.answers_for(address))?;
+        if machines.iter().any(|machine| machine == from) {
+            return None;
+        }
+        machines.push(from.to_owned());
+        (machines.len() > 1).then_some((address, machines))
+    }
+}
+
+/// A running recording; ends when dropped. Fails the test if two machines answer one request, for any address: see [`crate::split_brain`].
 #[derive(Debug)]
 pub struct Capture {
     seen: Arc<Mutex<Vec<Seen>>>,
+    detector: Arc<Detector>,
     stop: Arc<AtomicBool>,
     reader: Option<JoinHandle<()>>,
 }
 
 impl Capture {
-    pub(crate) fn start(switch: &Namespace, ports: BTreeMap<u32, String>) -> Self {
+    pub(crate) fn start(
+        switch: &Namespace,
+        ports: BTreeMap<u32, String>,
+        tolerated: &[String],
+    ) -> Self {
+        /// More frames than the socket's buffer holds.
+        const BACKLOG: u32 = 50_000;
+
         let seen = Arc::new(Mutex::new(Vec::new()));
+        let detector = Arc::new(Detector::new(tolerated));
         let stop = Arc::new(AtomicBool::new(false));
         // Opened before this returns, so that nothing sent from now on is missed.
         let socket = switch.inside(|| {
@@ -158,16 +199,23 @@ impl Capture {
             .expect("a receive timeout can be set");
         // Beyond `net/core/rmem_max`, which root may: a reader that has to wait for the processor must not lose what was seen.
         setsockopt(&socket, sockopt::RcvBufForce, &(8 << 20)).expect("root may set any buffer");
-        let (writer, ended) = (Arc::clone(&seen), Arc::clone(&stop));
+        let (writer, ended, alarm) = (Arc::clone(&seen), Arc::clone(&stop), Arc::clone(&detector));
         let reader = std::thread::spawn(move || {
             pace::hasten();
             let mut buffer = [0_u8; 256];
-            while !ended.load(Ordering::Relaxed) {
+            let mut responders = Responders::default();
+            let mut backlog = BACKLOG;
+            while backlog > 0 {
+                // Frames that are queued when the capture ends are still checked.
+                let ending = ended.load(Ordering::Relaxed);
+                backlog -= u32::from(ending);
+                let flags = if ending { MsgFlags::MSG_DONTWAIT } else { MsgFlags::empty() };
                 let mut parts = [IoSliceMut::new(&mut buffer)];
-                let Ok(message) =
-                    recvmsg::<LinkAddr>(socket.as_raw_fd(), &mut parts, None, MsgFlags::empty())
-                else {
-                    continue;
+                let message = match recvmsg::<LinkAddr>(socket.as_raw_fd(), &mut parts, None, flags)
+                {
+                    Ok(message) => message,
+                    Err(_) if ending => break,
+                    Err(_) => continue,
                 };
                 let at = Instant::now();
                 let (Some(from), length) = (message.address, message.bytes) else { continue };
@@ -181,12 +229,15 @@ impl Capture {
                     continue;
                 };
                 if let Some(frame) = buffer.get(..length).and_then(Frame::parse) {
+                    if let Some((address, machines)) = responders.follow(node, frame) {
+                        alarm.double_answer(&format!("one request for {address}"), machines);
+                    }
                     let mut seen = writer.lock().unwrap_or_else(PoisonError::into_inner);
                     seen.push(Seen { at, from: node.clone(), frame });
                 }
             }
         });
-        Self { seen, stop, reader: Some(reader) }
+        Self { seen, detector, stop, reader: Some(reader) }
     }
 
     /// Everything seen until now, oldest first.
@@ -217,25 +268,16 @@ impl Capture {
         frames
     }
 
-    /// Requests for `address` that more than one node answered: each with those who did.
-    ///
-    /// A reply belongs to the newest request before it; the prober asks the next time only after the answers to the last must be in.
+    /// Double answers for `address`, tolerated ones included: when, and who answered.
     #[must_use]
     pub fn answered_twice(&self, address: impl Into<IpAddr>) -> Vec<(Instant, Vec<String>)> {
         let address = address.into();
-        let mut answers: Vec<(Instant, Vec<String>)> = Vec::new();
-        for seen in self.frames() {
-            if seen.frame.asks_for(address) {
-                answers.push((seen.at, Vec::new()));
-            } else if seen.frame.answers_for(address)
-                && let Some((_, who)) = answers.last_mut()
-                && !who.contains(&seen.from)
-            {
-                who.push(seen.from);
-            }
-        }
-        answers.retain(|(_, who)| who.len() > 1);
-        answers
+        let mut responders = Responders::default();
+        let double = |seen: Seen| {
+            let (asked, machines) = responders.follow(&seen.from, seen.frame)?;
+            (asked == address).then(|| (seen.at, machines.to_vec()))
+        };
+        self.frames().into_iter().filter_map(double).collect()
     }
 
     /// Who answered requests for `address`, in order, each node once for each unbroken run of answers, with their number.
@@ -262,12 +304,42 @@ impl Drop for Capture {
         if let Some(reader) = self.reader.take() {
             let _ended = reader.join();
         }
+        self.detector.conclude();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_answers_of_two_machines_to_one_request_are_a_double_answer() {
+        let (vip, client) = (Ipv4Addr::new(192, 168, 3, 100), Ipv4Addr::new(192, 168, 3, 10));
+        let ask =
+            |n| ("c", Frame::Arp { reply: false, sender: client, target: vip, asker: [n; 6] });
+        let reply = |n| Frame::Arp { reply: true, sender: vip, target: client, asker: [n; 6] };
+        let gratuitous = Frame::Arp { reply: true, sender: vip, target: vip, asker: [1; 6] };
+        let target = Ipv6Addr::LOCALHOST;
+        let solicit = ("c", Frame::Solicitation { target });
+        let advertise = |solicited| Frame::Neighbour { target, solicited };
+        #[rustfmt::skip]
+        let cases = [
+            ("two machines",        vec![ask(1), ("a", reply(1)), ("b", reply(1))],             true),
+            ("one machine twice",   vec![ask(1), ("a", reply(1)), ("a", reply(1))],             false),
+            ("a failover",          vec![ask(1), ("a", reply(1)), ask(1), ("b", reply(1))],     false),
+            ("two requesters",      vec![ask(1), ask(2), ("a", reply(1)), ("b", reply(2))],     false),
+            ("a late answer",       vec![ask(1), ("a", reply(1)), ask(2), ("b", reply(1))],     true),
+            ("gratuitous ARP",      vec![ask(1), ("a", reply(1)), ("b", gratuitous)],           false),
+            ("IPv6",                vec![solicit, ("a", advertise(true)), ("b", advertise(true))],  true),
+            ("IPv6, unsolicited",   vec![solicit, ("a", advertise(true)), ("b", advertise(false))], false),
+        ];
+        for (why, frames, expected) in cases {
+            let mut responders = Responders::default();
+            let found =
+                frames.iter().any(|(from, frame)| responders.follow(from, *frame).is_some());
+            assert_eq!(found, expected, "{why}");
+        }
+    }
 
     #[test]
     fn neighbour_discovery_is_read_from_its_bytes() {

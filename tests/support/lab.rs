@@ -32,6 +32,8 @@ pub struct Node {
 pub struct Lab {
     switch: Namespace,
     nodes: Vec<Node>,
+    /// Machines whose double answers are no failure.
+    tolerated: Vec<String>,
     directory: Option<TempDir>,
     /// On a tmpfs.
     memory: Option<TempDir>,
@@ -82,7 +84,15 @@ impl Lab {
             TempDir::with_prefix("lvsmesh-lab-").expect("the temporary directory is writable");
         // Run directories are on a tmpfs, as `/run` is; what a container has as `/run` may be a disk.
         let memory = TempDir::with_prefix_in("lvsmesh-lab-", "/dev/shm").ok();
-        Self { switch, nodes, directory: Some(directory), memory }
+        Self { switch, nodes, tolerated: Vec::new(), directory: Some(directory), memory }
+    }
+
+    /// Lets these machines answer the same request without failing the test, as a keepalived pair may. A double answer that involves any
+    /// other machine is still a split brain.
+    #[must_use]
+    pub fn tolerating(mut self, machines: &[&str]) -> Self {
+        self.tolerated = machines.iter().map(|&name| name.to_owned()).collect();
+        self
     }
 
     /// A machine by its name.
@@ -213,6 +223,7 @@ impl Lab {
         Capture::start(
             &self.switch,
             self.nodes.iter().map(|node| (node.port, node.name.clone())).collect(),
+            &self.tolerated,
         )
     }
 

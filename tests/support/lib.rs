@@ -6,7 +6,7 @@
 //!   Site     machines that boot, with the package on them                     machine, site
 //!   peers    keepalived, FRR, tshark, a name server, an OTLP receiver, a browser          process, peers, browser
 //!   load     pages and their clients, open connections, one datagram a millisecond  pages, connections, probe
-//!   truth    frames at the switch, route events and addresses in a node      capture, monitor, link, watcher
+//!   truth    frames at the switch, route events and addresses in a node      capture, monitor, link, watcher, split_brain
 //! ```
 //!
 //! Everything ends with the value that made it, also when a test panics: a namespace lives as long as its descriptor, and a process that is
@@ -35,6 +35,7 @@ pub mod probe;
 pub mod process;
 pub mod reference;
 pub mod site;
+pub mod split_brain;
 pub mod watcher;
 
 pub use fleet::Fleet;

@@ -1,5 +1,6 @@
 //! Who answers for an address, asked once a millisecond, and who answers ARP for it.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,6 +11,7 @@ use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::RcvBufForce;
 
 use crate::lab::Node;
+use crate::split_brain::Detector;
 use crate::{link, pace};
 
 /// Discard's port: no service, so a datagram to it is for the holder itself.
@@ -103,7 +105,8 @@ pub struct Answer {
     pub question: u64,
 }
 
-/// Sends a datagram to an address every millisecond and notes every answer, until it is dropped.
+/// Sends a datagram to an address every millisecond and notes every answer, until it is dropped. Fails the test if two machines
+/// answer one datagram: see [`crate::split_brain`].
 #[derive(Debug)]
 pub struct Prober {
     answers: Arc<Mutex<Vec<Answer>>>,
@@ -112,6 +115,7 @@ pub struct Prober {
     sender: Option<JoinHandle<()>>,
     reader: Option<JoinHandle<()>>,
     deaf: Arc<AtomicBool>,
+    detector: Arc<Detector>,
 }
 
 /// A time without an answer.
@@ -160,9 +164,11 @@ impl Prober {
             }
         });
         let (writer, deaf) = (Arc::clone(&answers), Arc::new(AtomicBool::new(false)));
-        let ended = Arc::clone(&deaf);
+        let detector = Arc::new(Detector::new(&[]));
+        let (ended, alarm) = (Arc::clone(&deaf), Arc::clone(&detector));
         let reader = std::thread::spawn(move || {
             pace::hasten();
+            let mut first_by = BTreeMap::new();
             let mut buffer = [0_u8; 64];
             while !ended.load(Ordering::Relaxed) {
                 let Ok(length) = socket.recv(&mut buffer) else { continue };
@@ -170,11 +176,16 @@ impl Prober {
                 let text = String::from_utf8_lossy(&buffer[..length]);
                 let Some((by, question)) = text.split_once(' ') else { continue };
                 let Ok(question) = question.parse() else { continue };
+                let first: &String = first_by.entry(question).or_insert_with(|| by.to_owned());
+                if first != by {
+                    let request = format!("one datagram to {address}");
+                    alarm.double_answer(&request, &[first.clone(), by.to_owned()]);
+                }
                 let answer = Answer { at, by: by.to_owned(), question };
                 writer.lock().unwrap_or_else(PoisonError::into_inner).push(answer);
             }
         });
-        Self { answers, asked, stop, sender: Some(sender), reader: Some(reader), deaf }
+        Self { answers, asked, stop, sender: Some(sender), reader: Some(reader), deaf, detector }
     }
 
     /// How many datagrams were sent until now.
@@ -247,6 +258,7 @@ impl Drop for Prober {
         for thread in [self.sender.take(), self.reader.take()].into_iter().flatten() {
             let _ended = thread.join();
         }
+        self.detector.conclude();
     }
 }
 

@@ -29,7 +29,7 @@ const NUMBERED: [u8; 2] = [0x02, 0x3f];
 /// Between two questions.
 const EVERY: Duration = Duration::from_millis(1);
 
-/// Asks until it is dropped.
+/// Asks until it is dropped. Fails the test if two machines answer one request: see [`crate::split_brain`].
 #[derive(Debug)]
 pub struct Watcher {
     vip: Ipv4Addr,
@@ -193,12 +193,6 @@ impl Story {
             Way::Arp | Way::Advert => None,
         };
         by_more_than_one(self.claims.iter().filter_map(number))
-    }
-
-    /// The datagrams, by number, that more than one machine answered.
-    #[must_use]
-    pub fn datagrams_twice(&self) -> Vec<(u64, Vec<String>)> {
-        by_more_than_one(self.datagrams.iter().map(|answer| (answer.question, answer.by.clone())))
     }
 
     /// Claims that are not in the order in which machines were made holder: see `out_of_turn`.

@@ -68,7 +68,8 @@ fn is_safe(name: &str, scope: Scope) -> Found {
     let found = search(scope);
     println!("{name}: {}", found.summary());
     if let Some(trace) = &found.violation {
-        panic!("two leases at once:\n  {}", trace.join("\n  "));
+        // The marker of `tests/support/split_brain.rs`.
+        panic!("SPLIT-BRAIN: two leases at once:\n  {}", trace.join("\n  "));
     }
     // The search must not be empty talk: leases are won, and two leaders at once do occur, which is why leading alone allows nothing.
     assert!(found.with_one_holder > found.states / 100, "leases are hardly ever won");

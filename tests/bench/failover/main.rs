@@ -144,7 +144,9 @@ fn ms(span: Duration) -> f64 {
 
 /// The switch and everybody on it.
 fn machines() -> Lab {
+    // Double answers are counted and printed.
     Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, OLD_1, OLD_2])
+        .tolerating(&[LVS_1.0, LVS_2.0, OLD_1.0, OLD_2.0])
 }
 
 /// Watches one event: `act` returns when it is done, `settled` once somebody has taken over.
