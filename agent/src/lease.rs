@@ -29,6 +29,7 @@ mod schedule;
 mod segment;
 mod takeover;
 #[cfg(test)]
+#[cfg(feature = "privileged")]
 mod tests;
 mod thread;
 

@@ -48,6 +48,7 @@ mod timing;
 mod trace;
 mod track;
 mod upgrade;
+mod verdict;
 mod watcher;
 mod watching;
 mod without_quorum;

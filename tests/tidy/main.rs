@@ -207,7 +207,9 @@ fn scripts_can_be_run_and_stop_at_their_first_fault() {
         ".ci/run",
         "tests/run",
         "tests/install",
+        "tests/select",
         "tests/turn",
+        "tests/verdict",
         "tests/vm/boot",
         "deploy/quickstart",
     ] {
