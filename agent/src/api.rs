@@ -32,7 +32,7 @@ mod tokens;
 mod trace;
 mod traffic;
 mod trial;
-mod versions;
+mod upgrade;
 mod watch;
 
 use std::net::SocketAddr;

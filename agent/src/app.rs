@@ -40,7 +40,6 @@ use crate::duties::{
 use crate::fleet::belonging::{self, Belonging, Inquiry};
 use crate::fleet::context::{Context, FailbackHandle};
 use crate::fleet::leader::Leader;
-use crate::fleet::levels::Levels;
 use crate::fleet::pace::Pace;
 use crate::fleet::portrait::Portrait;
 use crate::fleet::pushed::Pushed;
@@ -215,7 +214,7 @@ impl Parts {
             async move { metrics::page::text(&sources).await }
         });
         let context = Context {
-            levels: Levels::default(),
+            admission: Arc::default(),
             leader: Leader::new(raft.clone(), channels.clone(), pace, belonging.clone()),
             incarnation,
             roster: Roster::default(),

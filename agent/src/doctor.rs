@@ -6,6 +6,7 @@
 pub mod disk;
 pub mod listen;
 mod own;
+pub(crate) mod replicas;
 mod rights;
 mod settings;
 

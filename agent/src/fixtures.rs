@@ -119,7 +119,7 @@ impl TestFleet {
     }
 
     pub(crate) fn applied(&self) -> Applied {
-        Applied { state: Arc::new(self.state.clone()), traceparent: String::new() }
+        Applied { state: Arc::new(self.state.clone()), ..Applied::default() }
     }
 }
 

@@ -39,7 +39,7 @@ pub use gate::remove_gates;
 pub use handle::LeaseHandle;
 pub use heard::Reason;
 pub use orders::{LeaseInputs, LeaseReceiver, Order, WithoutQuorum, queue};
-pub use outlook::{Foreign, Outlook, Tenure, Unleased};
+pub use outlook::{Foreign, Outlook, Tenure, Ungated, Unleased};
 pub use realtime::{Demotion, Favoured};
 pub use takeover::Takeover;
 pub use thread::spawn;

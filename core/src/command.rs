@@ -18,11 +18,14 @@ pub use share::{Share, WHOLE};
 pub use trial::Fate;
 
 use crate::authorities::Turn;
+use crate::document::level::level;
 use crate::events::Fact;
+use crate::health::Unhealthy;
 use crate::lease_keys::KeyStep;
 use crate::model::{Amendment, Document, NodeId, NodeName, RealServer, Role};
 use crate::operators::{MOST_OPERATORS, Operator};
 use crate::tokens::{MOST_TOKENS, Token, TokenRefusal};
+use crate::version::{Feature, OLDEST};
 
 /// One committed wish. Applying it is total and deterministic; see [`crate::state::State::apply`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +40,7 @@ pub enum Command {
     Remove {
         /// As it was admitted.
         name: NodeName,
-        /// Whether its addresses get no traffic from then on, until they are listed anew. Entries of versions before this say no.
+        /// Whether its addresses get no traffic from then on, until they are listed anew. False below cluster version 3.
         vacates: bool,
     },
     /// Let a machine in that has shown a token.
@@ -56,43 +59,43 @@ pub enum Command {
     },
     /// A node's agent says whether its realserver side is in place.
     Ready(Readiness),
-    /// The same of several nodes. Proposed only when every member reads it.
+    /// The same of several nodes.
     Reports(Vec<Readiness>),
     /// The leader's probes changed their mind.
     Health(Vec<HealthChange>),
-    /// Real servers in their slow start get more of their weight. Only documents that every member reads ask for it.
+    /// Real servers in their slow start get more of their weight.
     Shares(Vec<Share>),
     /// Checks give real servers other weights.
     Ratings(Vec<Rating>),
     /// A discovery source answered, fell silent, or came back.
     Discovered(Discovered),
-    /// Real servers get no new connection, or are taken back. Proposed only when every member reads it.
+    /// Real servers get no new connection, or are taken back.
     Drain {
         /// Which.
         places: Vec<Place>,
         /// `None`: they are taken back. One for a reboot leaves what is drained already as it is.
         drain: Option<Drain>,
     },
-    /// A machine is up again: of these places those are taken back that were drained for a reboot. Proposed only when every member reads it.
+    /// A machine is up again: of these places those are taken back that were drained for a reboot.
     Rebooted {
         /// As they were drained.
         places: Vec<Place>,
     },
-    /// An operator knows better than document and checks, or does not any more. Proposed only when every member reads it.
+    /// An operator knows better than document and checks, or does not any more.
     Override {
         /// Of which real servers.
         places: Vec<Place>,
         /// `None`: what was said is taken back.
         said: Option<Override>,
     },
-    /// The time of overrides is over. Proposed only when every member reads it.
+    /// The time of overrides is over.
     EndOverrides {
         /// Of those that end then or earlier, by the leader's wall clock, in milliseconds since 1970.
         unix_ms: u64,
     },
     /// The fleet's authority is replaced, by one step.
     Authority(Turn),
-    /// The lease's key is replaced, by one step. Proposed only when every member reads it.
+    /// The lease's key is replaced, by one step.
     LeaseKey(KeyStep),
     /// Take a certificate that the fleet has made for an operator.
     AddOperator {
@@ -108,22 +111,70 @@ pub enum Command {
     },
     /// Change the desired state, and take that back unless somebody confirms it.
     Try(Try),
-    /// A change on trial is confirmed, or taken back, or has less time left. Proposed only when every member reads it.
+    /// A change on trial is confirmed, or taken back, or has less time left.
     Trial {
         /// The revision that is on trial.
         revision: u64,
         /// What becomes of it.
         fate: Fate,
     },
-    /// What the leader sees of the fleet. Proposed only when every member reads it.
+    /// What the leader sees of the fleet.
     Seen(Vec<Fact>),
-    /// What an operator asked for, who will be remembered if it is done. Proposed only when every member reads it.
+    /// What an operator asked for, who will be remembered if it is done.
     Asked {
         /// Who, when, from where and what.
         act: Act,
         /// `None`: it is not done by the log, as a failover.
         command: Option<Box<Self>>,
     },
+    /// Raise the cluster version, unless it is that high already.
+    Finalize {
+        /// A feature level that every member reads.
+        level: u32,
+    },
+}
+
+impl Command {
+    /// The feature level that a node needs to apply the command like every other node.
+    #[must_use]
+    pub fn level(&self) -> u32 {
+        let delta = |amend: &Amend| level(&amend.amendment.new).max(Feature::Deltas.level());
+        match self {
+            Self::Admit(_)
+            | Self::Remove { vacates: false, .. }
+            | Self::Ready(_)
+            | Self::Health(_)
+            | Self::Discovered(_) => OLDEST,
+            Self::Apply(apply) => level(&apply.document),
+            Self::Amend(amend) => delta(amend),
+            Self::Try(tried) => delta(&tried.amend).max(Feature::Rollback.level()),
+            Self::Trial { .. } => Feature::Rollback.level(),
+            Self::Remove { vacates: true, .. } => Feature::Vacating.level(),
+            Self::Drain { .. } | Self::Rebooted { .. } => Feature::Drains.level(),
+            Self::Shares(_) | Self::Ratings(_) => Feature::Level3Keys.level(),
+            Self::Override { .. } | Self::EndOverrides { .. } => Feature::Overrides.level(),
+            Self::Reports(_) => Feature::Deltas.level(),
+            Self::LeaseKey(_) => Feature::LeaseKeyRotation.level(),
+            Self::Enrol(_)
+            | Self::CreateToken { .. }
+            | Self::RevokeToken { .. }
+            | Self::AddOperator { .. }
+            | Self::RevokeOperator { .. }
+            | Self::Authority(_) => Feature::OwnCa.level(),
+            Self::Seen(_) => Feature::Events.level(),
+            Self::Asked { command, .. } => {
+                command.as_deref().map_or(OLDEST, Self::level).max(Feature::Audit.level())
+            }
+            Self::Finalize { level } => *level,
+        }
+    }
+
+    /// Whether a fleet of that cluster version may write the command to its log.
+    #[must_use]
+    pub fn is_allowed_at(&self, cluster_version: u32) -> bool {
+        let inner = if let Self::Asked { command: Some(inner), .. } = self { inner } else { self };
+        matches!(inner, Self::Finalize { .. }) || self.level() <= cluster_version
+    }
 }
 
 /// A desired state and who wants it.
@@ -141,7 +192,7 @@ pub struct Apply {
     pub unix_ms: u64,
 }
 
-/// A change of the desired state. Proposed only when every member reads it.
+/// A change of the desired state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Amend {
     /// The revision whose document is changed. If another one is in force by then, the change is refused as stale.
@@ -156,7 +207,7 @@ pub struct Amend {
     pub unix_ms: u64,
 }
 
-/// A change of the desired state that somebody has to confirm. Proposed only when every member reads it.
+/// A change of the desired state that somebody has to confirm.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Try {
     /// The change.
@@ -215,8 +266,8 @@ pub struct HealthChange {
     pub pool: String,
     /// As the pool lists it, whatever port the check probes.
     pub real_server: SocketAddr,
-    /// `None`: up. Otherwise why it is down, in one line.
-    pub fault: Option<String>,
+    /// `None`: up.
+    pub fault: Option<Unhealthy>,
 }
 
 /// What a pool's source says.

@@ -10,6 +10,7 @@ pub mod network;
 pub mod ports;
 pub mod process;
 mod purpose;
+pub mod replicas;
 pub mod sysctls;
 pub mod times;
 

@@ -27,14 +27,16 @@ mod vip;
 mod vrrp;
 
 pub use advice::{advice, advice_on_voters};
+pub use discovery::is_url;
 use grammar::{At, Difference, Faults, Findings, Map, object, values};
-pub use grammar::{Fault, Object, Value};
+pub use grammar::{Change, Detail, Effect, Fault, Object, Value};
 
 use crate::model::{Connections, Document};
 
 /// What documents are read with, for other files that people write.
 pub mod reading {
     pub use super::grammar::{At, Faults, Map, boolean, list, nearest, string};
+    pub use super::notifications::mail_server;
 }
 
 /// Ranges that values keep, for whoever fits foreign ones into a document.
@@ -131,7 +133,7 @@ pub fn changes(old: &Document, new: &Document) -> Vec<String> {
     let mut lines = Vec::new();
     let mut fleet = Difference::default();
     fleet::differences(&old.fleet, &new.fleet, &mut fleet);
-    fleet.into_line("fleet", &mut lines);
+    fleet.into_line("fleet", None, &mut lines);
 
     let (pools, services) = (&old.pools, &old.services);
     grammar::by_name("vips", &old.vips, &new.vips, |vip| &vip.name, vip::differences, &mut lines);

@@ -34,6 +34,10 @@ pub struct Event {
     pub service: String,
     /// Why, or what exactly, in one line.
     pub reason: String,
+    /// Of a drain: who asked for it.
+    pub author: String,
+    /// Of a drain: its author's reason.
+    pub message: String,
 }
 
 /// Kinds of events.
@@ -200,6 +204,7 @@ mod tests {
             real_server: real_server.into(),
             service: String::new(),
             reason: reason.into(),
+            ..Event::default()
         };
         #[rustfmt::skip]
         let cases = [

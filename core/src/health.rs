@@ -9,23 +9,52 @@
 #[cfg(test)]
 mod tests;
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::model;
 use crate::time::Mono;
 
-/// Why a new real server is down where `new_servers` says so, until its checks have decided.
-pub const UNPROBED: &str = "no check has passed yet";
+/// Why a real server is down. It displays as one line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Unhealthy {
+    /// It is new, its pool has `new_servers: down`, and its health checks have no result yet.
+    Unprobed,
+    /// A health check from a director fails.
+    Failed(String),
+    /// A health check by the real server's own agent fails, or that agent does not answer.
+    FailedOnAgent(String),
+}
 
-/// Whom a fault names that a probe by the real server's own agent has found.
-pub const ITS_AGENT: &str = "its agent";
+impl Unhealthy {
+    /// What the failing health check reported.
+    #[must_use]
+    pub fn failure(&self) -> Option<&str> {
+        match self {
+            Self::Unprobed => None,
+            Self::Failed(failure) | Self::FailedOnAgent(failure) => Some(failure),
+        }
+    }
 
-/// A fault in a line that stands alone.
-pub(crate) fn reason(fault: &str) -> String {
-    match fault {
-        UNPROBED => format!("new: {UNPROBED}"),
-        _ => format!("check failed: {fault}"),
+    /// As a line that stands alone.
+    pub(crate) fn reason(&self) -> String {
+        match self.failure() {
+            None => format!("new: {self}"),
+            Some(failure) => format!("check failed: {failure}"),
+        }
+    }
+}
+
+impl fmt::Display for Unhealthy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.failure().unwrap_or("no check has passed yet"))
+    }
+}
+
+impl<T: Into<String>> From<T> for Unhealthy {
+    fn from(failure: T) -> Self {
+        Self::Failed(failure.into())
     }
 }
 

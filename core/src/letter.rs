@@ -302,7 +302,7 @@ mod tests {
         let change = |last| HealthChange {
             pool: pool.into(),
             real_server: (IpAddr::from([10, 0, 0, last]), port).into(),
-            fault: fault.map(|fault| format!("connecting to 10.0.0.{last}:{port}: {fault}")),
+            fault: fault.map(|fault| format!("connecting to 10.0.0.{last}:{port}: {fault}").into()),
         };
         Command::Health(last.into_iter().map(change).collect())
     }

@@ -12,7 +12,7 @@
 //!    [`notices`] (what scripts are told), [`events`] (what happened, as everybody is told), [`letter`] (the same by mail),
 //!    [`publishing`] (what others find in registries); and the wire forms of [`vrrp`], [`arp`] and [`ndp`].
 //! 6. who may do what: [`operators`] for people, [`tokens`] for machines.
-//! 7. [`doctor`]: what is wrong with a machine.
+//! 7. [`doctor`]: what is wrong with a machine; [`version`]: what a fleet of mixed releases may use.
 //!
 //! What is absent is the point: no tokio, no netlink, no protobuf, no Raft, no logging, no hash maps, no randomness.
 #![warn(missing_docs)]
@@ -44,4 +44,5 @@ pub mod time;
 pub mod tokens;
 pub mod trace;
 pub mod trial;
+pub mod version;
 pub mod vrrp;

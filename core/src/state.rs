@@ -51,11 +51,12 @@ use crate::command::{
 };
 use crate::document;
 use crate::events::{Event, Kind};
-use crate::health::UNPROBED;
+use crate::health::Unhealthy;
 use crate::lease_keys::LeaseKeys;
 use crate::model::{Discovery, Document, Member, NodeId, Pool, PoolSource, RealServer};
 use crate::operators::Operators;
 use crate::tokens::{Bearer, Doors};
+use crate::version::{Feature, LEVEL, OLDEST};
 
 /// How many nodes that are no members any more are remembered.
 pub const DEPARTED: usize = 16;
@@ -69,8 +70,8 @@ pub struct State {
     fleet: String,
     /// The document in force, and those before it.
     history: History,
-    /// Whether an [`Amend`] was ever applied, or another entry that only versions read that read those: only once every member does.
-    amended: bool,
+    /// The cluster version, as entries have set it.
+    version: u32,
     members: BTreeMap<NodeId, Member>,
     /// Oldest first.
     departed: VecDeque<Member>,
@@ -78,7 +79,7 @@ pub struct State {
     /// Of members only.
     readiness: BTreeMap<NodeId, Readiness>,
     /// Why a real server is down; only of pools with a check, and of real servers that such a pool has.
-    health: BTreeMap<(String, SocketAddr), String>,
+    health: BTreeMap<(String, SocketAddr), Unhealthy>,
     /// Of real servers that are up, in pools with a slow start.
     shares: Shares,
     /// Of real servers in pools with a `dynamic` check.
@@ -118,7 +119,7 @@ impl Default for State {
             applied: 0,
             fleet: String::new(),
             history: History::default(),
-            amended: false,
+            version: OLDEST,
             members: BTreeMap::new(),
             departed: VecDeque::new(),
             next_id: 1,
@@ -144,10 +145,10 @@ impl Default for State {
 }
 
 impl State {
-    /// The state that a fleet starts from: its name and its first node, which has id 1. No entry is applied yet.
+    /// The state that a fleet starts from: its name and its first node, which has id 1, at the newest cluster version. No entry is applied yet.
     #[must_use]
     pub fn init(fleet: impl Into<String>, first: Candidate) -> Self {
-        let mut state = Self { fleet: fleet.into(), ..Self::default() };
+        let mut state = Self { fleet: fleet.into(), version: LEVEL, ..Self::default() };
         state.admit(first);
         state
     }
@@ -223,8 +224,8 @@ impl State {
 
     /// Why the leader's probes hold a real server for down; `None` if it is up or unknown.
     #[must_use]
-    pub fn health_fault(&self, pool: &str, real_server: SocketAddr) -> Option<&str> {
-        self.health.get(&(pool.to_owned(), real_server)).map(String::as_str)
+    pub fn health_fault(&self, pool: &str, real_server: SocketAddr) -> Option<&Unhealthy> {
+        self.health.get(&(pool.to_owned(), real_server))
     }
 
     /// What the pool's source said last; `None` if the pool has no source, or it said nothing yet.
@@ -291,11 +292,16 @@ impl State {
 
     /// As [`Self::replace`], with a document that is made from the one in force.
     fn amend(&mut self, amend: Amend) -> Result<Outcome, Rejection> {
-        self.amended = true;
+        self.raise(Feature::Deltas.level());
         let Amend { base, amendment, author, message, unix_ms } = amend;
         let document = (base == self.revision()).then(|| amendment.on(self.document())).flatten();
         let document = document.ok_or_else(|| self.stale(base))?;
         self.replace(Apply { document, expected_revision: Some(base), author, message, unix_ms })
+    }
+
+    /// Raises the cluster version. Level 3 has no entry for that: its first delta, audit record or event does it.
+    fn raise(&mut self, level: u32) {
+        self.version = self.version.max(level);
     }
 
     /// Refuses a change that was made against another revision than the one in force.
@@ -338,6 +344,7 @@ impl State {
         if vacates {
             let places: Vec<_> = member.addresses.iter().copied().map(Place::whole).collect();
             self.said.forget(&places);
+            self.forget_shares();
             self.left.note(&member);
             self.forget_left();
         }
@@ -385,11 +392,11 @@ impl State {
                 self.shares.follow(key.clone(), rested, self.rests_at(&key));
             }
             // One that was never probed was not down before.
-            let failed = known.is_some_and(|known| known != UNPROBED);
+            let failed = known.is_some_and(|known| known != Unhealthy::Unprobed);
             if failed != fault.is_some() {
                 let kind = if failed { Kind::RealServerUp } else { Kind::RealServerDown };
                 let (pool, real_server) = (key.0, key.1.to_string());
-                let reason = fault.unwrap_or_default();
+                let reason = fault.map(|fault| fault.to_string()).unwrap_or_default();
                 self.events.note(Event { pool, real_server, reason, ..Event::new(kind) });
             }
         }
@@ -424,7 +431,7 @@ impl State {
     /// A pool that gets a source in place of its list keeps the listed real servers until the source answers. Earlier versions empty the pool, and all
     /// members must do the same.
     fn keep_lists(&mut self, before: &Document) {
-        if !self.amended {
+        if self.version < Feature::Level3Keys.level() {
             return;
         }
         let document = Arc::clone(self.document());
@@ -518,7 +525,7 @@ impl State {
             listed.map(|at| (pool.name.clone(), at))
         });
         let new: Vec<_> = all.filter(|key| before.is_new(key)).collect();
-        self.health.extend(new.into_iter().map(|key| (key, UNPROBED.to_owned())));
+        self.health.extend(new.into_iter().map(|key| (key, Unhealthy::Unprobed)));
     }
 
     /// Takes what operators say of these places. Whoever gets new connections again starts slowly, if its pool wants that.

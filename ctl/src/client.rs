@@ -1,9 +1,13 @@
 //! One call to one agent out of several: connect, ask, give up in time.
 
+mod level;
+
 use std::time::Duration;
 
+use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::v1::VersionRequest;
 use lvsmesh_proto::v1::control_client::ControlClient;
+use lvsmesh_proto::version;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -11,6 +15,8 @@ use crate::config::{Config, Security, is_local};
 use crate::failure::{Exit, Failure, chain, is_no_quorum, is_out_of_it, tls_refusal};
 use crate::telemetry;
 use crate::tls::{self, Certificates};
+
+pub(crate) use level::Keys;
 
 /// An agent that has not answered the handshakes within this is down, or behind a broken link: the next one is asked.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -69,6 +75,7 @@ impl Client {
             };
             let mut request = Request::new(request.clone());
             request.set_timeout(self.timeout);
+            version::declare(request.metadata_mut(), LEVEL);
             telemetry::inject(request.metadata_mut());
             let answer = tokio::time::timeout(self.timeout, rpc(&mut control, request)).await;
             let status = match answer {
@@ -128,6 +135,7 @@ impl Client {
                     let mut request = Request::new(request);
                     // Until it is opened; what comes then may go on for longer.
                     request.set_timeout(self.timeout);
+                    version::declare(request.metadata_mut(), LEVEL);
                     telemetry::inject(request.metadata_mut());
                     let opened =
                         tokio::time::timeout(self.timeout, rpc(&mut control, request)).await;

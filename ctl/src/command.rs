@@ -77,6 +77,7 @@ mod status;
 mod token;
 mod top;
 mod trace;
+mod upgrade;
 mod version;
 mod vip;
 mod watch;
@@ -126,6 +127,8 @@ commands! {
         Export(export::Export),
         #[command(subcommand)]
         Snapshot(snapshot::Snapshot),
+        #[command(subcommand)]
+        Upgrade(upgrade::Upgrade),
         History(history::History),
         Trace(trace::Trace),
         Events(events::Events),

@@ -16,6 +16,7 @@ pub(crate) mod assemble;
 mod draft;
 pub(crate) mod export;
 mod fates;
+pub mod fuzzing;
 pub(crate) mod ipvsadm;
 pub(crate) mod keepalived;
 pub(crate) mod kernel;

@@ -37,6 +37,8 @@ use crate::args::Args;
 use crate::failure::{Exit, Failure};
 use crate::output::Done;
 
+#[doc(hidden)]
+pub use crate::interchange::fuzzing;
 pub use crate::shell::Shell;
 
 /// The command line, of which the manual is made.

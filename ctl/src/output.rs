@@ -71,6 +71,12 @@ impl Done {
         Self { text, complaint: String::new(), exit: Exit::Done }
     }
 
+    /// The same, with these warnings on stderr.
+    pub(crate) fn with_warnings(mut self, warnings: &[String]) -> Self {
+        self.complaint.extend(warnings.iter().map(|warning| format!("warning: {warning}\n")));
+        self
+    }
+
     /// The same, with another exit code.
     pub(crate) fn with_exit(self, exit: Exit) -> Self {
         Self { exit, ..self }

@@ -20,6 +20,7 @@ pub(crate) mod token;
 pub(crate) mod top;
 pub(crate) mod trace;
 pub(crate) mod trial;
+pub(crate) mod upgrade;
 pub(crate) mod vip;
 
 pub(crate) use lvsmesh_core::model::text::time;

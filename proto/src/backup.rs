@@ -12,8 +12,11 @@
 //!
 //! Integers are big-endian. Lengths are exact: a file that is shorter or longer than they say is refused before its checksum is looked at, because
 //! "cut short" says more than "wrong checksum".
+//!
+//! A file for a client that cannot read the state has an excerpt in its place, and the whole state in the header.
 
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::{LEVEL, OLDEST, UNDECLARED};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
@@ -91,13 +94,26 @@ impl BackupError {
 /// Writes a file. `fleet`, `index` and `revision` of the header are the state's, whatever they were.
 #[must_use]
 pub fn encode(header: SnapshotHeader, state: &State) -> Vec<u8> {
+    encode_for(LEVEL, header, state)
+}
+
+/// The same, so that a client of that feature level accepts the file. [`decode`] reads the whole state from it all the same.
+#[must_use]
+pub fn encode_for(client: u32, header: SnapshotHeader, state: &State) -> Vec<u8> {
+    let reads = if client > UNDECLARED { client } else { OLDEST };
+    let whole = convert::encode_snapshot(state);
+    let (embedded, body) = match state.cluster_version() > reads {
+        true => (whole, convert::encode_excerpt(state)),
+        false => (Vec::new(), whole),
+    };
     let header = SnapshotHeader {
+        state: embedded,
         fleet: state.fleet().to_owned(),
         index: state.applied(),
         revision: state.revision(),
         ..header
     };
-    let (header, state) = (header.encode_to_vec(), convert::encode_snapshot(state));
+    let (header, state) = (header.encode_to_vec(), body);
     let header_length = u32::try_from(header.len()).unwrap_or(u32::MAX);
     let mut file = Vec::with_capacity(FIXED + header.len() + state.len() + CHECKSUM);
     file.extend_from_slice(MAGIC);
@@ -141,8 +157,9 @@ pub fn decode(file: &[u8]) -> Result<Backup, BackupError> {
     }
     // Fits: the file does.
     let (header, state) = covered[FIXED..].split_at(header_length as usize);
-    let header = SnapshotHeader::decode(header).map_err(DecodeError::from)?;
-    let state = convert::decode_snapshot(state)?;
+    let mut header = SnapshotHeader::decode(header).map_err(DecodeError::from)?;
+    let embedded = std::mem::take(&mut header.state);
+    let state = convert::decode_snapshot(if embedded.is_empty() { state } else { &embedded })?;
     let pairs = [
         ("fleet", header.fleet.clone(), state.fleet().to_owned()),
         ("revision", header.revision.to_string(), state.revision().to_string()),

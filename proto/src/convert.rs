@@ -12,9 +12,10 @@ mod status;
 
 pub use desired::Refused;
 pub use ipvs::Impossible;
+pub(crate) use log::encode_excerpt;
 pub use log::{
     DecodeError, Entry, decode_entry, decode_snapshot, encode_entry, encode_entry_at,
-    encode_snapshot, is_amended,
+    encode_snapshot, hash_state, is_amended,
 };
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
-//! The wire and disk forms of lvsmesh, their translation to core's nouns ([`convert`]), files that people write ([`text`]), and the way to a
-//! receiver of traces ([`receiver`]).
+//! The wire and disk forms of lvsmesh, their translation to core's nouns ([`convert`]), files that people write ([`text`]), the way to a
+//! receiver of traces ([`receiver`]), and which build this is ([`version`]).
 
 pub mod backup;
 pub mod convert;
 pub mod receiver;
 pub mod text;
+pub mod version;
 
 /// `lvsmesh.v1`: what operators see.
 #[allow(

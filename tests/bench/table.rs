@@ -199,7 +199,7 @@ fn applied(state: &mut State, document: Document) -> Applied {
         unix_ms: 0,
     };
     state.apply(state.applied() + 1, Command::Apply(apply));
-    Applied { state: Arc::new(state.clone()), traceparent: String::new() }
+    Applied { state: Arc::new(state.clone()), ..Applied::default() }
 }
 
 fn fleet() -> State {

@@ -1,10 +1,11 @@
-//! Every command of `lvsctl`, tried on a live fleet as its help has it, and with bad input. What it said is kept in `commands/said`.
+//! Every command of `lvsctl`, tried on a live fleet as its help has it, and with bad input. What it said is kept in `commands/said`; `LVSMESH_RECORD=1` rewrites that.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
 use std::process::Output;
 
+use lvsmesh_proto::version::COMMIT;
 use lvsmesh_tests::Fleet;
 use lvsmesh_tests::document::{Document, LVS_1, RS_1};
 use lvsmesh_tests::pace::note;
@@ -67,6 +68,10 @@ const TRIED: &str = "
     ! ipvs save --node nobody
     ! ipvs restore --node lvs-1 -f wrong.yaml
     node list
+    ~ upgrade status
+    ! upgrade status all
+    upgrade finalize
+    ! upgrade finalize 4
     ! node list all
     ! node remove nobody -y
     ~ vip status
@@ -217,7 +222,7 @@ fn still(text: &str) -> String {
         let words: Vec<String> = line.split_whitespace().map(word).collect();
         format!("{}{}\n", " ".repeat(indent.min(8)), words.join(" "))
     };
-    text.lines().map(line).collect()
+    text.replace(&format!("({COMMIT}"), "(COMMIT").lines().map(line).collect()
 }
 
 #[test]
@@ -280,6 +285,9 @@ fn every_command_does_what_its_help_says_and_refuses_bad_input() {
     wrong.extend(all.difference(&bad).map(|command| format!("{command}: no bad input")));
 
     let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("netns/commands/said");
+    if std::env::var_os("LVSMESH_RECORD").is_some() {
+        std::fs::write(&kept, &said).expect("the tree is writable");
+    }
     let kept = std::fs::read_to_string(kept).unwrap_or_default();
     if said != kept {
         note(&format!("--- said\n{said}--- end"));

@@ -1,32 +1,36 @@
-//! What the release in `tests/upgrade/previous` had on disk opens whole.
+//! What each release had on disk opens whole.
 //!
-//! `tests/upgrade/stored/` has the data directory of its agent, stopped cleanly after it had taken the documents of `deploy/examples/` one after the other; what its
-//! lvsctl then said of the document and the history; and a snapshot that it saved.
+//! `tests/upgrade/stored/COMMIT/` has the data directory of its agent, stopped cleanly after it had applied the documents of `deploy/examples/`; what its
+//! lvsctl then printed; and a snapshot that it saved. `tests/upgrade/record` makes them.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use lvsmesh_tests::agent::{Agent, Settings};
-use lvsmesh_tests::ctl::{Lvsctl, Run};
+use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{CLIENT, LVS_1};
 use lvsmesh_tests::{Lab, eventually, pace};
+use serde_json::Value;
 
-fn stored(file: &str) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("upgrade/stored").join(file)
-}
-
-fn text(file: &str) -> String {
-    std::fs::read_to_string(stored(file)).expect("the release's files are in the tree")
-}
-
-/// Only the first lines of a document are comments, and may say more than they did.
-fn without_comments(document: &str) -> Vec<&str> {
-    document.lines().filter(|line| !line.starts_with('#')).collect()
+#[test]
+fn the_disk_and_snapshot_of_cc3fc36_open_whole() {
+    opens_whole("cc3fc36", 2);
 }
 
 #[test]
-fn a_released_agents_disk_and_snapshot_open_whole() {
+fn the_disk_and_snapshot_of_the_previous_release_open_whole() {
+    opens_whole(&include_str!("../upgrade/previous")[..7], 3);
+}
+
+fn parse(text: &str) -> Value {
+    serde_json::from_str(text).expect("it is JSON")
+}
+
+fn opens_whole(release: &str, cluster_version: u32) {
+    let directory = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("upgrade/stored").join(release);
+    let stored = |file: &str| directory.join(file);
+    let text = |file: &str| std::fs::read_to_string(stored(file)).expect("it is in the tree");
     let lab = Lab::new(&[LVS_1, CLIENT]);
     let node = lab.node(LVS_1.0);
     let settings = Settings {
@@ -55,20 +59,22 @@ fn a_released_agents_disk_and_snapshot_open_whole() {
         otlp: None,
         release: None,
     };
-    let document: Run = eventually("the agent has its state", Duration::from_secs(20), || {
-        let run = ctl.run(&["get", "-o", "yaml"]);
-        (run.code == 0 && run.out.contains("revision 7")).then_some(run)
+    // Its comments have the revision, the drains and the overrides.
+    eventually("the agent has its state", Duration::from_secs(20), || {
+        (ctl.run(&["get", "-o", "yaml"]).out == text("document.yaml")).then_some(())
     });
-    assert_eq!(without_comments(&document.out), without_comments(&text("document.yaml")));
+    let json = |command: &[&str]| parse(&ctl.run(&[command, &["-o", "json"]].concat()).succeeded());
+    assert_eq!(json(&["history", "-n", "200"]), parse(&text("history.json")));
+    if stored("events.json").exists() {
+        let list = |events: Value| events.as_array().cloned().expect("a list of events");
+        let (then, now) =
+            (list(parse(&text("events.json"))), list(json(&["events", "-n", "1000"])));
+        assert!(!then.is_empty() && now.starts_with(&then), "{now:#?}");
+    }
+    assert_eq!(json(&["upgrade", "status"])["cluster_version"], cluster_version);
 
-    let history = ctl.run(&["history", "-o", "json"]).succeeded();
-    let parse = |text: &str| serde_json::from_str::<serde_json::Value>(text).expect("it is JSON");
-    assert_eq!(parse(&history), parse(&text("history.json")));
-
-    // What the release printed is taken, and says the same: no new revision.
-    let applied = ctl.apply(&text("document.yaml"), &[]).succeeded();
-    assert!(applied.contains("unchanged") || applied.contains("revision 7"), "{applied}");
-    let snapshot = stored("snapshot");
-    let inspected = ctl.run(&["snapshot", "inspect", &snapshot.to_string_lossy()]).succeeded();
-    assert!(inspected.contains("revision") && inspected.contains('7'), "{inspected}");
+    // What the release printed and saved is accepted, and equals what is in force.
+    let applied = parse(&ctl.apply(&text("document.yaml"), &["-o", "json"]).succeeded());
+    let restored = json(&["snapshot", "restore", &stored("snapshot").to_string_lossy()]);
+    assert_eq!([&applied["unchanged"], &restored["unchanged"]], [true, true]);
 }

@@ -1,152 +1,158 @@
-//! From the previous release to this one, node by node, while clients ask.
+//! Fleets and clients of released versions beside this one. `tests/upgrade/build` builds the releases.
 
-use std::path::Path;
-use std::time::{Duration, Instant};
+mod clients;
+mod rolling;
+
+use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use lvsmesh_tests::capture::Capture;
-use lvsmesh_tests::ctl::Lvsctl;
-use lvsmesh_tests::document::{Document, LVS_1, LVS_2, RS_1, VIP};
-use lvsmesh_tests::fleet::{Options, machines};
+use lvsmesh_tests::ctl::{Lvsctl, Run};
+use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
+use lvsmesh_tests::fleet::Options;
 use lvsmesh_tests::probe::{ArpProber, Echo, Prober};
-use lvsmesh_tests::process::previous_release;
-use lvsmesh_tests::{Fleet, eventually, pace, scaled};
+use lvsmesh_tests::{Fleet, Lab, eventually, pace};
 use nix::sys::signal::Signal;
+use serde_json::Value;
 
-/// A fleet whose nodes change their version, and those who watch it.
+/// Real servers first, the first holder last.
+const NODES: [&str; 3] = [RS_1.0, LVS_2.0, LVS_1.0];
+
+/// Sends the ARP requests. It deletes its neighbour entry for each, which drops the datagrams queued behind that entry, so it cannot be the client.
+const ASKER: (&str, Ipv4Addr) = ("asker", Ipv4Addr::new(192, 168, 3, 11));
+
+/// Under the `wan` profile, a failover that waits for the holder's lease to expire loses about 2,000 requests, at one per millisecond. This tells a
+/// planned move from that.
+const PLANNED_MOVE: u64 = 1000;
+
+/// The programs of `previous` (feature level 3) or `oldest` (2).
+fn release(name: &str) -> PathBuf {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target").join(name);
+    assert!(directory.join("lvs-agent").exists(), "run `tests/upgrade/build {name}` first");
+    directory
+}
+
+/// A VIP and a pool, which a kernel without IPVS can have. `fleet`, `pool`: more keys, each after a comma.
+fn document(fleet: &str, pool: &str) -> Document {
+    let rest = format!(
+        "pools: [{{ name: web, real_servers: [{{ address: {}, port: 80 }}]{pool} }}]\n",
+        RS_1.1
+    );
+    Document { attach: "responder", fleet: fleet.to_owned(), rest, ..Document::vip_alone() }
+}
+
+/// With a key of level 4, between two of level 3. Nothing listens on that port.
+fn with_url_file(pool: &str) -> Document {
+    let hook = |path: &str| format!("{{ url: 'http://127.0.0.1:9/{path}' }}");
+    let file = "{ url_file: /etc/lvsmesh/secrets/chat }";
+    document(
+        &format!(", notifications: {{ webhooks: [{}, {file}, {}] }}", hook("a"), hook("b")),
+        pool,
+    )
+}
+
+const URL_FILE: &str = "fleet.notifications.webhooks[1].url_file";
+
+fn json(ctl: &Lvsctl, command: &[&str]) -> Value {
+    let text = ctl.run(&[command, &["-o", "json"]].concat()).succeeded();
+    serde_json::from_str(&text).unwrap_or_else(|error| panic!("{command:?}: {error}\n{text}"))
+}
+
+#[track_caller]
+fn assert_refused(run: &Run, parts: &[&str]) {
+    assert_eq!(run.code, 1, "{}{}", run.out, run.err);
+    for part in parts {
+        assert!(run.err.contains(part), "{part} is not in: {}", run.err);
+    }
+}
+
+/// A fleet whose nodes change their version while a client sends requests to the VIP.
 struct Upgrade {
     prober: Prober,
-    capture: Capture,
+    _capture: Capture,
     _arp: ArpProber,
     _echoes: Vec<Echo>,
     fleet: Fleet,
-    revision: u64,
 }
 
 impl Upgrade {
     fn start(release: &Path) -> Self {
         let options = Options {
-            profile: "relaxed".to_owned(),
+            profile: "wan".to_owned(),
             release: Some(release.to_owned()),
             ..Options::default()
         };
-        let fleet = Fleet::start_on(machines(), &options);
-        fleet.apply(&document(""));
+        let fleet = Fleet::start_on(Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, ASKER]), &options);
+        fleet.apply(&document("", ""));
         let echoes = fleet.names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
         let capture = fleet.lab.capture();
         let prober = Prober::start(fleet.client(), VIP);
-        let arp = ArpProber::start(fleet.client(), VIP, Duration::from_millis(10));
-        let revision = fleet.converged();
-        let upgrade = Self { prober, capture, _arp: arp, _echoes: echoes, fleet, revision };
-        upgrade.answered();
+        let arp = ArpProber::start(fleet.lab.node(ASKER.0), VIP, Duration::from_millis(10));
+        let upgrade = Self { prober, _capture: capture, _arp: arp, _echoes: echoes, fleet };
+        upgrade.fleet.converged();
+        upgrade.holder();
         upgrade
     }
 
-    fn answered(&self) {
+    /// Waits for an answer from the VIP, and returns who gave it.
+    fn holder(&self) -> String {
         eventually("somebody answers for the VIP", Duration::from_secs(20), || {
             self.prober.answering(Duration::from_millis(200))
-        });
+        })
     }
 
-    /// Stops a node cleanly and starts it with those programs on the same disk; everything is as before, and nobody noticed for long.
+    /// This version's lvsctl, asking that node alone.
+    fn ctl(&self, name: &str) -> Lvsctl {
+        let endpoints = vec![format!("{}:7400", self.fleet.lab.node(name).address)];
+        Lvsctl { endpoints, ..self.fleet.ctl.clone() }
+    }
+
+    /// The cluster version, as that node has it.
+    fn version_at(&self, name: &str) -> Value {
+        json(&self.ctl(name), &["upgrade", "status"])["cluster_version"].clone()
+    }
+
+    /// Runs a step, and returns how many of the requests sent meanwhile got no answer.
+    fn lost_during(&mut self, step: impl FnOnce(&mut Self)) -> u64 {
+        let first = self.prober.asked();
+        step(self);
+        let last = self.prober.asked();
+        let caught_up = pace::within(Duration::from_secs(20), || {
+            self.prober.answers_after(last + 500).first().map(drop)
+        });
+        assert!(caught_up.is_some(), "nobody answers for the VIP");
+        let answers = self.prober.answers_after(first);
+        (last - first)
+            .saturating_sub(answers.iter().filter(|it| it.question <= last).count() as u64)
+    }
+
+    /// Restarts a node with those programs, as the package does. That costs no request, or a planned move if it holds the VIP.
     fn install(&mut self, name: &str, release: Option<&Path>) {
-        let since = Instant::now();
-        let agent = self.fleet.agent_mut(name);
-        let status = agent.end(Signal::SIGTERM);
-        assert!(status.success(), "a clean stop is a success: {status}");
-        agent.install(release);
-        agent.start();
-        assert_eq!(self.fleet.converged(), self.revision, "after {name}");
-        self.answered();
-        let silence = self.prober.longest_silence(since).expect("there were answers throughout");
-        let version = if release.is_some() { "the previous release" } else { "this release" };
-        pace::note(&format!("{name} to {version}: dark for at most {:?}", silence.length));
-        assert!(silence.length <= scaled(Duration::from_secs(2)), "{name}: {silence:?}");
-        assert_eq!(self.capture.answered_twice(VIP), [], "two nodes answered one ARP request");
-    }
-
-    /// Changes the document in a fleet of both versions; every node has it.
-    fn apply(&mut self, ctl: &Lvsctl, document: &Document) {
-        let _applied = ctl.apply(&document.yaml(), &[]).succeeded();
-        self.revision += 1;
-        self.known();
-    }
-
-    /// Waits until every node has the revision. Whether its kernel can follow is not asked: this one may have no IPVS.
-    fn known(&self) {
-        self.fleet.until("every node has the revision", Duration::from_secs(30), |status| {
-            status.nodes.len() == self.fleet.names().len()
-                && status.nodes.iter().all(|node| node.reachable && node.revision == self.revision)
+        let (held, revision) = (self.holder() == name, self.fleet.converged());
+        let lost = self.lost_during(|upgrade| {
+            let agent = upgrade.fleet.agent_mut(name);
+            let status = agent.end(Signal::SIGTERM);
+            assert!(status.success(), "a clean stop is a success: {status}");
+            agent.install(release);
+            agent.start();
+            assert_eq!(upgrade.fleet.converged(), revision, "after {name}");
+            // An agent that has just started promises nothing for one lease, and the next node must not stop before it does.
+            std::thread::sleep(Duration::from_secs(3));
         });
+        let version = if release.is_some() { "a release" } else { "this version" };
+        pace::note(&format!("{name} to {version}, holder {held}: {lost} requests lost"));
+        assert!(lost <= if held { PLANNED_MOVE } else { 0 }, "{name}, holder {held}: {lost} lost");
     }
-}
 
-fn document(fleet: &str) -> Document {
-    Document { attach: "responder", fleet: fleet.to_owned(), ..Document::vip_alone() }
-}
-
-fn newer(rest: &str) -> Document {
-    Document { rest: rest.to_owned(), ..document(", failback: immediate") }
-}
-
-/// Pools and services, as YAML, that this version's documents may have and the release's may not, and what an agent says who has to wait for them.
-/// There are none while both have the same feature level.
-const NEWER: Option<(&str, &str)> = Some((
-    "pools: [{ name: web, real_servers: [{ address: 192.168.3.9, port: 80 }] }]
-services: [{ name: web, vip: web, addresses: [192.168.3.100], port: 80, pool: web }]
-",
-    "services[0].addresses",
-));
-
-#[test]
-fn a_fleet_changes_its_version_node_by_node_and_new_words_wait_for_the_last() {
-    let release = previous_release();
-    let mut upgrade = Upgrade::start(&release);
-    upgrade.install(RS_1.0, None);
-    upgrade.install(LVS_2.0, None);
-    // Back and forth once, in the middle.
-    upgrade.install(LVS_2.0, Some(&release));
-    upgrade.install(LVS_2.0, None);
-
-    // A leader of this version, and one member of the other.
-    let _moved = upgrade.fleet.ctl.run(&["failover", "--to", LVS_2.0]).succeeded();
-    let ctl = Lvsctl { endpoints: vec![format!("{}:7400", LVS_2.1)], ..upgrade.fleet.ctl.clone() };
-    let examined = ctl.run(&["doctor", LVS_1.0]);
-    assert!(examined.out.contains("[outdated]"), "{}{}", examined.out, examined.err);
-    if let Some((rest, fault)) = NEWER {
-        let refused = ctl.apply(&newer(rest).yaml(), &[]);
-        assert_ne!(refused.code, 0, "{}", refused.out);
-        for part in [fault, "`lvs-1`", "upgrade lvs-agent"] {
-            assert!(refused.err.contains(part), "{part} is not in: {}", refused.err);
+    fn install_everywhere(&mut self, release: Option<&Path>) {
+        for name in NODES {
+            self.install(name, release);
         }
-        assert_eq!(upgrade.fleet.converged(), upgrade.revision, "nothing was changed");
     }
-    upgrade.apply(&ctl, &document(", failback: immediate"));
 
-    upgrade.install(LVS_1.0, None);
-    // What operators have at hand goes on working.
-    let old = Lvsctl { release: Some(release.clone()), ..ctl.clone() };
-    for command in [&["status", "-o", "json"][..], &["get"], &["history"], &["node", "list"]] {
-        let said = old.run(command);
-        // 3: a kernel without IPVS is something to warn of.
-        assert!([0, 3].contains(&said.code), "{command:?}: {}{}", said.out, said.err);
+    /// Moves the VIP, and with it the leadership, to that node.
+    fn lead(&self, name: &str) {
+        let _moved = self.fleet.ctl.run(&["failover", "--to", name]).succeeded();
     }
-    upgrade.apply(&old, &document(""));
-    let Some((rest, _)) = NEWER else {
-        assert_eq!(upgrade.capture.answered_twice(VIP), [], "two nodes answered one ARP request");
-        return;
-    };
-    upgrade.apply(&ctl, &newer(rest));
-    // Too late to go back: the old version says so, rather than do something else than the others.
-    let agent = upgrade.fleet.agent_mut(RS_1.0);
-    agent.end(Signal::SIGTERM);
-    agent.install(Some(&release));
-    let output = agent.once(&["run"]);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success(), "{said}");
-    assert!(said.contains("cannot be read by this version of lvs-agent"), "{said}");
-    let agent = upgrade.fleet.agent_mut(RS_1.0);
-    agent.install(None);
-    agent.start();
-    upgrade.known();
-    assert_eq!(upgrade.capture.answered_twice(VIP), [], "two nodes answered one ARP request");
 }

@@ -80,7 +80,7 @@ pub(crate) fn found(disks: &[Disk], state: &State, grown: bool) {
 /// A change that an operator or a probe asks for.
 pub(crate) fn command(rng: &mut Rng, request: u64) -> Command {
     if rng.permille(300) {
-        let fault = rng.permille(500).then(|| "connection refused".to_owned());
+        let fault = rng.permille(500).then(|| "connection refused".into());
         let real_server = SocketAddr::new(address(rng.index(NODES)), 80);
         return Command::Health(vec![HealthChange { pool: "web".to_owned(), real_server, fault }]);
     }

@@ -14,9 +14,9 @@ const ROOMS: [(&str, &[&str]); 4] = [
     ("core", &[
         "lib", "doctor", "letter", "trace", "trial", "foresight", "publishing", "placement", "notices", "plan", "discovery", "probing", "failback", "state", "membership", "command", "events", "authorities", "lease_keys", "tokens", "operators",
         "document", "health", "lease", "vrrp",
-        "ndp", "arp", "model", "time",
+        "ndp", "arp", "model", "time", "version",
     ]),
-    ("proto", &["lib", "backup", "convert", "receiver", "text"]),
+    ("proto", &["lib", "backup", "convert", "receiver", "text", "version"]),
     ("agent", &[
         "lib", "arguments", "app", "setup", "metrics", "api", "duties", "doctor", "fleet", "reconcile", "lease", "guard", "raft", "node", "wire",
         "telemetry", "config",

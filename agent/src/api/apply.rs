@@ -2,18 +2,21 @@
 
 use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection};
 use lvsmesh_core::document;
+use lvsmesh_core::document::level::{Need, beyond, keep_hidden};
 use lvsmesh_core::model::{Amendment, Document};
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::{Feature, OLDEST, UNDECLARED};
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::convert::Refused;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use super::status::on_voters;
-use super::{interfaces, on_trial, versions};
+use super::{interfaces, on_trial};
 use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
 use crate::fleet::leader::Errand;
+use crate::fleet::versions;
 
 /// Of a revision's message, in bytes.
 const LONGEST_MESSAGE: usize = 1000;
@@ -23,10 +26,12 @@ pub(super) async fn apply(
     request: Request<v1::ApplyRequest>,
 ) -> Result<v1::ApplyResponse, CallError> {
     let unverified = request.get_ref().unverified_author.clone();
-    let repeatable = is_repeatable(context, request.get_ref()).await;
+    let repeatable = is_repeatable(context, request.get_ref());
     let errand = Errand::from_call(&request, &unverified, repeatable);
     let message = request.into_inner();
     let document = checked(&message)?;
+    // Here too, because an older leader would drop what it does not know.
+    context.check_members(&need(&document, false)).await?;
     context
         .leader
         .call(
@@ -45,9 +50,8 @@ pub(super) async fn apply(
 
 /// With an expected revision a repeated change does no harm: it is recognised or refused. With a name it is not made again. Without either it could undo a change
 /// that came in between.
-pub(super) async fn is_repeatable(context: &Context, request: &v1::ApplyRequest) -> bool {
-    request.expected_revision.is_some()
-        || !request.request_id.is_empty() && context.remembers().await
+pub(super) fn is_repeatable(context: &Context, request: &v1::ApplyRequest) -> bool {
+    request.expected_revision.is_some() || !request.request_id.is_empty() && context.remembers()
 }
 
 /// Refuses a name that is none.
@@ -79,6 +83,30 @@ pub(super) fn check_message(message: &str) -> Result<(), CallError> {
     }
 }
 
+/// What of a change has the highest feature level.
+pub(super) fn need(document: &Document, on_trial: bool) -> Need {
+    let command = match on_trial {
+        true => versions::command("apply --confirm-within", Feature::Rollback),
+        false => Need { path: "lvsctl".to_owned(), word: "apply".to_owned(), level: OLDEST },
+    };
+    beyond(document, command.level).unwrap_or(command)
+}
+
+/// Adds to a document what its sender's client cannot see of the current one. Returns a warning for each such key.
+pub(super) fn complete(
+    document: &mut Document,
+    state: &State,
+    errand: &Errand,
+) -> Result<Vec<String>, CallError> {
+    let kept = keep_hidden(document, state.document(), errand.level);
+    let faults = if kept.is_empty() { Vec::new() } else { document::faults(document) };
+    if !faults.is_empty() {
+        return Err(CallError::Document(v1::Faults::from(&*faults)));
+    }
+    let warning = |path| format!("{path} is kept: this client is too old to show or change it");
+    Ok(kept.into_iter().map(warning).collect())
+}
+
 /// `within_ms`: the change is taken back unless somebody confirms it in that time.
 pub(super) async fn apply_here(
     context: &Context,
@@ -87,22 +115,57 @@ pub(super) async fn apply_here(
     errand: &Errand,
     within_ms: Option<u64>,
 ) -> Result<v1::ApplyResponse, CallError> {
-    let author = errand.author.as_str();
-    let apply = Apply {
-        document,
-        expected_revision: request.expected_revision,
-        author: author.to_owned(),
-        message: request.message.clone(),
-        unix_ms: unix_ms(),
-    };
-    versions::all_know(context, &apply.document).await?;
-    let mut warnings = remarks(context, &apply.document).await;
-    if within_ms.is_none() {
-        warnings.extend(on_trial::settled(&context.applied()));
+    if request.expected_revision > Some(context.applied().revision()) {
+        // This node may have just become the leader, and not have applied that revision yet.
+        context.leader.confirm().await?;
     }
-    if request.dry_run {
-        return rehearse(&context.applied(), apply)
-            .map(|answer| v1::ApplyResponse { warnings, ..answer });
+    loop {
+        let (state, mut document) = (context.applied(), document.clone());
+        let kept = complete(&mut document, &state, errand)?;
+        // What an older client cannot see is taken from one revision, so its change is valid for that revision alone.
+        let pinned = request.expected_revision.is_none() && errand.level < state.cluster_version();
+        let apply = Apply {
+            document,
+            expected_revision: pinned.then(|| state.revision()).or(request.expected_revision),
+            author: errand.author.clone(),
+            message: request.message.clone(),
+            unix_ms: unix_ms(),
+        };
+        match commit(context, apply, request, errand, within_ms, kept).await {
+            // Another change came first. The call's deadline ends this loop.
+            Err(CallError::Rejected(Rejection::Stale { .. })) if pinned => {}
+            answer => return answer,
+        }
+    }
+}
+
+async fn commit(
+    context: &Context,
+    apply: Apply,
+    request: &v1::ApplyRequest,
+    errand: &Errand,
+    within_ms: Option<u64>,
+    mut warnings: Vec<String>,
+) -> Result<v1::ApplyResponse, CallError> {
+    let author = errand.author.as_str();
+    let need = need(&apply.document, within_ms.is_some());
+    warnings.extend(remarks(context, &apply.document).await);
+    let state = context.applied();
+    let confirms = state.trial().filter(|_| within_ms.is_none()).map_or(0, |_| state.revision());
+    if confirms > 0 && errand.level <= UNDECLARED {
+        // The `lvsctl` of level 3 matches the beginning of this sentence.
+        warnings.push(format!(
+            "revision {confirms} is on trial: a change without --confirm-within confirms it too"
+        ));
+    }
+    if request.dry_run || need.level > state.cluster_version() {
+        // A change that is refused, or changes nothing, does not raise the cluster version.
+        let rehearsed = rehearse(&state, apply.clone())?;
+        if request.dry_run || rehearsed.unchanged {
+            warnings.extend(versions::would_raise(&need, &state).filter(|_| !rehearsed.unchanged));
+            return Ok(v1::ApplyResponse { warnings, confirms, ..rehearsed });
+        }
+        warnings.extend(context.require(errand, &need).await?);
     }
     let outcome = match within_ms {
         None => propose(context, errand, &request.request_id, apply).await?,
@@ -126,11 +189,16 @@ pub(super) async fn apply_here(
                 unchanged: false,
                 changes: changes.unwrap_or_default(),
                 warnings,
+                confirms,
             })
         }
-        Outcome::Unchanged { revision } => {
-            Ok(v1::ApplyResponse { revision, unchanged: true, changes: Vec::new(), warnings })
-        }
+        Outcome::Unchanged { revision } => Ok(v1::ApplyResponse {
+            revision,
+            unchanged: true,
+            changes: Vec::new(),
+            warnings,
+            confirms,
+        }),
         outcome @ (Outcome::Admitted { .. }
         | Outcome::Removed { .. }
         | Outcome::Noted
@@ -138,7 +206,7 @@ pub(super) async fn apply_here(
     }
 }
 
-/// Proposes what is new alone, where every member reads that: the log then grows with the change and not with the document.
+/// Proposes what is new alone, if the cluster version allows that: the log then grows with the change and not with the document.
 async fn propose(
     context: &Context,
     errand: &Errand,
@@ -150,7 +218,7 @@ async fn propose(
     let state = context.applied();
     let base = state.revision();
     let current = apply.expected_revision.is_none_or(|expected| expected == base);
-    if !current || !context.remembers().await {
+    if !current || !state.allows(Feature::Deltas) {
         return propose(Command::Apply(apply)).await;
     }
     let amend = Amend {

@@ -59,7 +59,7 @@ pub struct Rpc {
 
 /// Every RPC there is, with the least role that may call it. One that is not here is refused.
 #[rustfmt::skip]
-pub const RPCS: [Rpc; 56] = [
+pub const RPCS: [Rpc; 59] = [
     Rpc { path: "/lvsmesh.v1.Control/Apply",                   access: Role(Editor),        span: Some("api.apply") },
     Rpc { path: "/lvsmesh.v1.Control/ApplyOnTrial",            access: Role(Editor),        span: Some("api.apply_on_trial") },
     Rpc { path: "/lvsmesh.v1.Control/Plan",                    access: Role(Viewer),        span: Some("api.plan") },
@@ -87,6 +87,8 @@ pub const RPCS: [Rpc; 56] = [
     Rpc { path: "/lvsmesh.v1.Control/RestoreIpvs",             access: Role(Editor),        span: Some("api.restore_ipvs") },
     Rpc { path: "/lvsmesh.v1.Control/SaveSnapshot",            access: Role(Admin),         span: Some("api.save_snapshot") },
     Rpc { path: "/lvsmesh.v1.Control/Version",                 access: Role(Viewer),        span: None },
+    Rpc { path: "/lvsmesh.v1.Control/GetUpgrade",              access: Role(Viewer),        span: Some("api.get_upgrade") },
+    Rpc { path: "/lvsmesh.v1.Control/FinalizeUpgrade",         access: Role(Admin),         span: Some("api.finalize_upgrade") },
     Rpc { path: "/lvsmesh.v1.Control/CreateToken",             access: Role(Admin),         span: Some("api.create_token") },
     Rpc { path: "/lvsmesh.v1.Control/ListTokens",              access: Role(Admin),         span: Some("api.list_tokens") },
     Rpc { path: "/lvsmesh.v1.Control/RevokeToken",             access: Role(Admin),         span: Some("api.revoke_token") },
@@ -108,6 +110,7 @@ pub const RPCS: [Rpc; 56] = [
     Rpc { path: "/lvsmesh.internal.v1.Peer/Probe",             access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Foresee",           access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Recall",            access: Access::Member,              span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/HashState",         access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Entrust",           access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/FetchLeaseKey",     access: Access::Member,      span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Enrol",             access: Anybody,             span: Some("api.enrol") },
@@ -449,10 +452,10 @@ mod tests {
     fn each_role_calls_what_it_says_and_nothing_else() {
         /// The least role for each call that operators have. A new call needs a line here, and thought.
         const LEAST: &str = "
-            viewer:   Get Plan Status WatchTraffic Explain History ListEvents WatchEvents Watch Version ListIpvs ListIpvsConnections GetIpvsConfig Examine Describe ListCertificates WhoAmI OpenPage Trace
+            viewer:   Get Plan Status WatchTraffic Explain History ListEvents WatchEvents Watch Version ListIpvs ListIpvsConnections GetIpvsConfig Examine Describe ListCertificates WhoAmI OpenPage Trace GetUpgrade
             operator: Drain SetOverride Failover ZeroIpvs
             editor:   Apply ApplyOnTrial Confirm RestoreIpvs SyncPool
-            admin:    RemoveNode SaveSnapshot CreateToken ListTokens RevokeToken RotateAuthority CreateOperator ListOperators RevokeOperator
+            admin:    RemoveNode SaveSnapshot CreateToken ListTokens RevokeToken RotateAuthority CreateOperator ListOperators RevokeOperator FinalizeUpgrade
         ";
         let least = |path: &str| {
             if path.starts_with("/grpc.") {

@@ -26,13 +26,13 @@ pub(super) async fn save(
     stale: bool,
 ) -> Result<Pieces, CallError> {
     if stale {
-        return Ok(pieces(&here(context, true)));
+        return Ok(pieces(&here(context, errand, true)));
     }
     let answer = context.leader.call(
         errand,
         || async {
             context.leader.confirm().await?;
-            Ok(pieces(&here(context, false)))
+            Ok(pieces(&here(context, errand, false)))
         },
         async |channels, address| {
             let request = errand.request(SaveSnapshotRequest { stale: false });
@@ -43,7 +43,7 @@ pub(super) async fn save(
     answer.await
 }
 
-fn here(context: &Context, stale: bool) -> Vec<u8> {
+fn here(context: &Context, errand: &Errand, stale: bool) -> Vec<u8> {
     let state = context.raft.state.borrow().state.clone();
     let status = context.raft.status.borrow().clone();
     let ids = |ids: &std::collections::BTreeSet<_>| {
@@ -61,7 +61,7 @@ fn here(context: &Context, stale: bool) -> Vec<u8> {
         stale,
         ..SnapshotHeader::default()
     };
-    backup::encode(header, &state)
+    backup::encode_for(errand.level, header, &state)
 }
 
 fn pieces(file: &[u8]) -> Pieces {

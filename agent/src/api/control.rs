@@ -9,7 +9,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::{
     apply, backup, certificates, describe, drain, events, explain, failover, ipvs, operators,
-    overrule, page, plan, read, remove, sync_pool, table, tokens, trace, traffic, trial, watch,
+    overrule, page, plan, read, remove, sync_pool, table, tokens, trace, traffic, trial, upgrade,
+    watch,
 };
 use crate::fleet::context::Context;
 use crate::fleet::leader::Errand;
@@ -72,11 +73,12 @@ impl Control for ControlService {
         &self,
         request: Request<v1::GetRequest>,
     ) -> Result<Response<v1::GetResponse>, Status> {
-        let wanted = request.get_ref().revision;
+        let (wanted, errand) = (request.get_ref().revision, Self::errand(&request, true));
+        let client = errand.level;
         let (answer, stale) = read::read(
             &self.context,
-            Self::errand(&request, true),
-            |state| read::get(state, wanted),
+            errand,
+            |state| read::get(state, wanted, client),
             async |channels, address, errand| {
                 let request = errand.request(v1::GetRequest { revision: wanted });
                 channels.control(address).get(request).await.map(Response::into_inner)
@@ -435,6 +437,20 @@ impl Control for ControlService {
         Ok(Response::new(operators::revoke(&self.context, request).await?))
     }
 
+    async fn get_upgrade(
+        &self,
+        _: Request<v1::GetUpgradeRequest>,
+    ) -> Result<Response<v1::GetUpgradeResponse>, Status> {
+        Ok(Response::new(upgrade::status(&self.context).await))
+    }
+
+    async fn finalize_upgrade(
+        &self,
+        request: Request<v1::FinalizeUpgradeRequest>,
+    ) -> Result<Response<v1::FinalizeUpgradeResponse>, Status> {
+        Ok(Response::new(upgrade::finalize(&self.context, request).await?))
+    }
+
     async fn version(
         &self,
         _: Request<v1::VersionRequest>,
@@ -443,7 +459,9 @@ impl Control for ControlService {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             node: self.context.identity.name.clone(),
             fleet: self.context.identity.fleet.clone(),
-            remembers_requests: self.context.remembers().await,
+            remembers_requests: self.context.remembers(),
+            level: lvsmesh_core::version::LEVEL,
+            commit: lvsmesh_proto::version::COMMIT.to_owned(),
         }))
     }
 }

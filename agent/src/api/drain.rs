@@ -4,19 +4,20 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use lvsmesh_core::command::{Command, Drain, Place};
-use lvsmesh_core::document::level::DRAINS;
 use lvsmesh_core::model::RealServer;
 use lvsmesh_core::placement;
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use super::apply::check_message;
-use super::{explain, versions};
+use super::explain;
 use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
 use crate::fleet::leader::Errand;
+use crate::fleet::versions;
 
 pub(super) async fn drain(
     context: &Context,
@@ -52,11 +53,13 @@ async fn drain_here(
     let mut places = asked(&state, request)?;
     let for_reboot = request.for_reboot;
     let meant = meant(&state, &places, request)?;
-    let answer = v1::DrainResponse {
+    let mut answer = v1::DrainResponse {
+        warnings: Vec::new(),
         real_servers: meant.iter().map(ToString::to_string).collect(),
         services: placement::listens(&state, &request.service).iter().map(Into::into).collect(),
     };
-    if for_reboot && nothing_to_do(&state, &places, &meant, request.undo) {
+    let nothing_drained = request.undo && !state.allows(Feature::Drains);
+    if nothing_drained || for_reboot && nothing_to_do(&state, &places, &meant, request.undo) {
         return Ok(answer);
     }
     if let Some(node) = &errand.only {
@@ -64,7 +67,8 @@ async fn drain_here(
         let undo = request.undo && !for_reboot;
         places = own(&state, node, places, undo, author)?;
     }
-    versions::know(context, "drain", DRAINS).await?;
+    let need = versions::command("drain", Feature::Drains);
+    answer.warnings.extend(context.require(errand, &need).await?);
     let drain = (!request.undo).then(|| Drain {
         author: author.to_owned(),
         unix_ms: unix_ms(),

@@ -14,7 +14,6 @@ use lvsmesh_proto::internal::v1::{
 };
 use tonic::{Request, Response};
 
-use super::versions;
 use crate::fleet::belonging::whoever_answers;
 use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
@@ -93,7 +92,7 @@ async fn admit(
     let state = context.applied();
     let token = allowed(state.doors().token(&message.token), message)?;
     let candidate = candidate(message.candidate.clone().unwrap_or_default(), &token.roles)?;
-    versions::knows_all(&state, &candidate.name, message.level)?;
+    let _admission = context.may_join(&candidate.name, message.level).await?;
     if let Some(member) = state.member_by_name(&candidate.name) {
         vacant(context, member).await?;
     }

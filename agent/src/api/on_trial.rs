@@ -67,12 +67,3 @@ pub(super) fn standing(state: &State, now_ms: u64) -> Option<v1::Trial> {
         end_unix_ms: trial.end_ms(),
     })
 }
-
-/// What another change does to the one on trial.
-pub(super) fn settled(state: &State) -> Option<String> {
-    state.trial()?;
-    let revision = state.revision();
-    Some(format!(
-        "revision {revision} is on trial: a change without --confirm-within confirms it too"
-    ))
-}

@@ -4,19 +4,19 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Override, Place, Verdict};
-use lvsmesh_core::document::level::OVERRIDES;
 use lvsmesh_core::document::limits::WEIGHT;
 use lvsmesh_core::model::text;
+use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use super::apply::check_message;
 use super::drain::{places, there};
-use super::versions;
 use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
 use crate::fleet::leader::Errand;
+use crate::fleet::versions;
 
 /// What is to stand for longer belongs into the document.
 const LONGEST: Duration = Duration::from_secs(366 * 24 * 3600);
@@ -64,7 +64,8 @@ async fn set_here(
         // Nothing to take back, and nothing for the history.
         return Ok(v1::SetOverrideResponse::default());
     }
-    versions::know(context, "override", OVERRIDES).await?;
+    let raised =
+        context.require(errand, &versions::command("override", Feature::Overrides)).await?;
     let now = unix_ms();
     let end_ms = (request.lifetime_ms > 0).then(|| now.saturating_add(request.lifetime_ms));
     let said = verdict.map(|verdict| Override {
@@ -80,6 +81,7 @@ async fn set_here(
     Ok(v1::SetOverrideResponse {
         real_servers: meant.iter().map(SocketAddr::to_string).collect(),
         end_unix_ms: end_ms.unwrap_or_default(),
+        warnings: raised.into_iter().collect(),
     })
 }
 

@@ -14,7 +14,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::reports::Reports;
 use super::table::failed;
-use super::{certificates, enrol, foresee, trace, versions};
+use super::{certificates, enrol, foresee, trace};
+use crate::doctor::replicas;
 use crate::duties::health::{Allowed, agent};
 use crate::duties::{failback, order};
 use crate::fleet::belonging::OutcastKind;
@@ -119,7 +120,7 @@ impl PeerService {
         level: u32,
     ) -> Result<JoinResponse, CallError> {
         let name = candidate.name.clone();
-        versions::knows_all(&self.context.raft.state.borrow().state, &name, level)?;
+        let _admission = self.context.may_join(&name, level).await?;
         let outcome = self.context.leader.propose(Command::Admit(candidate)).await?;
         let Outcome::Admitted { id } = outcome else { return Err(CallError::unexpected(&outcome)) };
         tracing::info!(%name, %id, "node admitted");
@@ -185,6 +186,13 @@ impl Peer for PeerService {
         _: Request<wire::SelfRequest>,
     ) -> Result<Response<wire::SelfResponse>, Status> {
         Ok(Response::new(self.context.own()))
+    }
+
+    async fn hash_state(
+        &self,
+        request: Request<wire::HashStateRequest>,
+    ) -> Result<Response<wire::HashStateResponse>, Status> {
+        Ok(Response::new(replicas::answer(&self.context, request.into_inner()).await))
     }
 
     async fn greet(

@@ -11,11 +11,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
-use super::apply::{rehearse, remarks};
-use super::{foresee, versions};
+use super::apply::{complete, need, rehearse, remarks};
+use super::foresee;
 use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
 use crate::fleet::leader::Errand;
+use crate::fleet::versions;
 use crate::wire::channels::one_line;
 
 /// A node that says nothing for so long is named in place of its answer. Reading a table of ten thousand real servers takes a tenth of this.
@@ -37,10 +38,13 @@ pub(super) async fn plan(
     let mut answer = v1::PlanResponse { revision, ..v1::PlanResponse::default() };
     let mut command = None;
     if let Some(document) = document {
-        let document = Document::try_from(document)
+        let mut document = Document::try_from(document)
             .map_err(|Refused(faults)| CallError::Document(v1::Faults::from(&*faults)))?;
-        versions::all_know(context, &document).await?;
-        let warnings = remarks(context, &document).await;
+        let mut warnings = complete(&mut document, &state, errand)?;
+        let need = need(&document, false);
+        context.check_members(&need).await?;
+        warnings.extend(remarks(context, &document).await);
+        warnings.extend(versions::would_raise(&need, &state));
         let (author, message) = (errand.author.clone(), String::new());
         let amendment = Amendment::between(state.document(), &document);
         let apply =

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::document::level::{for_client, needs};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 use tokio::time::Instant;
@@ -54,7 +55,8 @@ where
     }
 }
 
-pub(super) fn get(state: &State, revision: u64) -> Result<v1::GetResponse, CallError> {
+/// `client`: the feature level of whoever asks.
+pub(super) fn get(state: &State, revision: u64, client: u32) -> Result<v1::GetResponse, CallError> {
     let current = state.revision();
     let wanted = if revision == 0 { current } else { revision };
     let document = if wanted == current {
@@ -67,8 +69,12 @@ pub(super) fn get(state: &State, revision: u64) -> Result<v1::GetResponse, CallE
         })?;
         kept.document
     };
-    let standing = if wanted == current { standing(state) } else { Vec::new() };
-    let document = Some((&*document).into());
+    let mut standing = if wanted == current { standing(state) } else { Vec::new() };
+    let hidden = needs(&document).into_iter().filter(|need| need.level > client);
+    standing.extend(
+        hidden.map(|need| format!("{} is left out: this client is too old for it", need.path)),
+    );
+    let document = Some((&for_client(&document, client)).into());
     Ok(v1::GetResponse { revision: wanted, document, stale: false, standing })
 }
 

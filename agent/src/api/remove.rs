@@ -5,6 +5,7 @@ use std::time::Duration;
 use lvsmesh_core::command::{Command, Outcome};
 use lvsmesh_core::model::{NodeId, Pool};
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::Feature;
 use lvsmesh_proto::v1;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response};
@@ -34,7 +35,8 @@ pub(super) async fn remove(
             || async {
                 before_removal(context, &name, errand.deadline).await?;
                 let pools = pools_with(&context.applied(), &name);
-                let command = Command::Remove { name: name.clone(), vacates: true };
+                let vacates = context.applied().allows(Feature::Vacating);
+                let command = Command::Remove { name: name.clone(), vacates };
                 let what = format!("node remove {name}");
                 let outcome = context.propose_for(&errand, what, command).await?;
                 let Outcome::Removed { id } = outcome else {
@@ -42,7 +44,7 @@ pub(super) async fn remove(
                 };
                 tracing::info!(%name, %id, author = errand.author, "node removed");
                 forgotten(context, id, errand.deadline).await?;
-                Ok(v1::RemoveNodeResponse { id: id.0, pools })
+                Ok(v1::RemoveNodeResponse { id: id.0, pools, keeps_traffic: !vacates })
             },
             async |channels, address| {
                 channels

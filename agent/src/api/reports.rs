@@ -4,10 +4,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Readiness};
+use lvsmesh_core::version::Feature;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use super::versions;
 use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
 
@@ -34,7 +34,7 @@ impl Reports {
         readiness: Readiness,
     ) -> Result<(), CallError> {
         let state = context.applied();
-        if state.members().len() <= FEW || !versions::read_amendments(context, &state) {
+        if state.members().len() <= FEW || !state.allows(Feature::Deltas) {
             return context.leader.propose(Command::Ready(readiness)).await.map(drop);
         }
         let context = context.clone();

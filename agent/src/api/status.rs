@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 
 use lvsmesh_core::command::{Drain, Override, Place, SourceStatus, Verdict};
 use lvsmesh_core::document::advice_on_voters;
-use lvsmesh_core::document::level::KEYS;
 use lvsmesh_core::model::{Document, Member, NodeId, PoolSource};
 use lvsmesh_core::placement::{self, RealServerView, ServiceView};
 use lvsmesh_core::probing::Opinion;
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::Feature;
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
@@ -443,21 +443,12 @@ fn replacing(state: &State, answers: &Answers) -> Vec<String> {
             silent.join(", ")
         ));
     }
-    let keys = state.lease_keys();
-    let left = state.last_to_leave().filter(|left| Some(*left) != keys.made_after);
-    if let Some(left) = left.filter(|_| keys.next.is_none() && !state.amended()) {
-        let old = state.members().filter(
-            |member| !matches!(answers.get(&member.id), Some(Ok(said)) if said.level >= KEYS),
-        );
-        let old: Vec<_> = old.map(|member| member.name.as_str()).collect();
-        if !old.is_empty() {
-            let name = state.departed().find(|member| member.id == left);
-            lines.push(format!(
-                "node {}, which has left, still knows the key of lease datagrams: it is replaced once {} runs this version",
-                name.map_or_else(|| left.to_string(), |member| member.name.clone()),
-                old.join(", ")
-            ));
-        }
+    if let Some(left) = state.departed().last().filter(|_| !state.allows(Feature::LeaseKeyRotation))
+    {
+        lines.push(format!(
+            "node {}, which has left, still knows the lease key: upgrade every node and run `lvsctl upgrade finalize` to replace it",
+            left.name
+        ));
     }
     lines
 }

@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use lvsmesh_core::command::{Command, Fate};
-use lvsmesh_core::document::level::TRIALS;
+use lvsmesh_core::command::{Command, Fate, Rejection};
 use lvsmesh_core::model::text;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
-use super::apply::{apply_here, check_name, checked, is_repeatable};
+use super::apply::{apply_here, check_name, checked, is_repeatable, need};
 use super::on_trial::standing;
-use super::versions;
 use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
 use crate::fleet::leader::Errand;
@@ -24,13 +22,13 @@ pub(super) async fn apply(
     request: Request<v1::ApplyOnTrialRequest>,
 ) -> Result<v1::ApplyOnTrialResponse, CallError> {
     let change = request.get_ref().change.clone().unwrap_or_default();
-    let repeatable = is_repeatable(context, &change).await;
+    let repeatable = is_repeatable(context, &change);
     let errand = Errand::from_call(&request, &change.unverified_author, repeatable);
     let within_ms = within(request.get_ref().confirm_within_ms)?;
     let document = checked(&change)?;
     let message = request.into_inner();
+    context.check_members(&need(&document, true)).await?;
     let here = async || {
-        versions::know(context, "apply --confirm-within", TRIALS).await?;
         let answer =
             apply_here(context, document.clone(), &change, &errand, Some(within_ms)).await?;
         let trial = standing(&context.applied(), unix_ms()).filter(|_| !change.dry_run);
@@ -60,7 +58,7 @@ pub(super) async fn confirm(
     context: &Context,
     request: Request<v1::ConfirmRequest>,
 ) -> Result<v1::ConfirmResponse, CallError> {
-    let repeatable = !request.get_ref().request_id.is_empty() && context.remembers().await;
+    let repeatable = !request.get_ref().request_id.is_empty() && context.remembers();
     let errand = Errand::from_call(&request, &request.get_ref().unverified_author, repeatable);
     let message = request.into_inner();
     check_name(&message.request_id)?;
@@ -74,6 +72,9 @@ pub(super) async fn confirm(
         let revision = match message.revision {
             0 if state.trial().is_none() => return Err(CallError::NoTrial),
             0 => state.revision(),
+            revision if state.trial().is_none() => {
+                return Err(Rejection::NotOnTrial { revision }.into());
+            }
             named => named,
         };
         let fate = Fate::Confirmed { author: errand.author.clone() };

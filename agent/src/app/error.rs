@@ -1,9 +1,10 @@
 //! Why the agent cannot start, or why it ended.
 
+use std::error::Error;
 use std::io;
 
 use lvsmesh_core::doctor::ports::{NO_ADDRESS, TAKEN};
-use lvsmesh_kernel::{KernelError, chain};
+use lvsmesh_kernel::KernelError;
 
 use crate::api::{self, ServerError};
 use crate::lease::LeaseStartError;
@@ -59,7 +60,7 @@ impl AppError {
             Self::Kernel(error) => error.hint(),
             Self::Owned(error) => Some(error.hint()),
             Self::Server(_) | Self::Page(_) | Self::Front(_) | Self::Lease(_)
-                if chain(self).contains("os error 99") =>
+                if self.lacks_address() =>
             {
                 Some(NO_ADDRESS.to_owned())
             }
@@ -68,6 +69,13 @@ impl AppError {
             }
             Self::Browsers(_) | Self::System { .. } | Self::Ended { .. } => None,
         }
+    }
+
+    /// Whether binding failed because this machine does not have the address.
+    fn lacks_address(&self) -> bool {
+        let causes = std::iter::successors(self.source(), |&error| error.source());
+        let mut causes = causes.filter_map(<dyn Error>::downcast_ref::<io::Error>);
+        causes.any(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
     }
 }
 

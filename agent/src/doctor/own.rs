@@ -12,12 +12,9 @@ use lvsmesh_core::placement;
 use lvsmesh_core::state::State;
 use tokio::task::JoinSet;
 
-use super::read;
+use super::{read, replicas};
 use crate::fleet::context::Context;
-use crate::lease::Outlook;
-
-/// What the lease thread says of the gate while that is on its way, or not wanted.
-const NO_MATTER: [&str; 3] = ["not attached yet", "not in force yet", "`beat.gate` is false"];
+use crate::lease::{Outlook, Ungated};
 
 impl Context {
     /// What is wrong with this machine, the worst first.
@@ -31,9 +28,10 @@ impl Context {
             needed(&purpose).into_iter().filter(|module| module == IPVS).collect();
         let mut machine = read(&self.config, ipvs, true).await;
         machine.foreign = foreign(state.document(), &outlook);
-        let gate = outlook.gate_faults.iter().find(|fault| !NO_MATTER.contains(&fault.as_str()));
-        machine.process.ungated = gate.cloned();
-        machine.clocks = self.clocks(&state).await;
+        let gate = outlook.gate_faults.iter().find(|it| matches!(it, Ungated::Failed(_)));
+        machine.process.ungated = gate.map(ToString::to_string);
+        let (clocks, diverged) = tokio::join!(self.clocks(&state), replicas::compare(self));
+        machine.clocks = clocks;
         let report = self.report.borrow().clone();
         machine.drift = report.drifted.map(|at| Drift {
             count: report.drift_repaired,
@@ -71,6 +69,7 @@ impl Context {
                 findings.push(Finding::fault(Check::Kernel, what, remedy));
             }
         }
+        findings.extend(diverged);
         doctor::sort(&mut findings);
         findings
     }

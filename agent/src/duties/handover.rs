@@ -10,6 +10,7 @@ use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::placement;
 use lvsmesh_core::probing::Opinion;
+use lvsmesh_core::version::Feature;
 use lvsmesh_proto::internal::v1::{AnnounceRequest, SelfResponse};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
@@ -141,8 +142,7 @@ pub async fn before_stop(context: &Context, deadline: Instant) {
 /// Says in the log why this node is about to give the VIPs away, for everybody to be told. The move itself waits no longer for that than it may.
 async fn explain(context: &Context, why: String) {
     let holds = *context.lease.tenure.borrow() != Tenure::None;
-    // Only then does every member read it.
-    if holds && context.applied().amended() {
+    if holds && context.applied().allows(Feature::Events) {
         let proposal = context.raft.propose(Command::Seen(vec![Fact::Yields { why }]));
         if !matches!(timeout(EXPLANATION, proposal).await, Ok(Ok(_))) {
             tracing::debug!("why the VIPs move could not be written down in time");

@@ -10,6 +10,7 @@ use lvsmesh_core::events::{Fact, Leads, Look, Lookout};
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::probing::{Opinion, SETTLED, better_placed};
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::chain;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use lvsmesh_proto::internal::v1::SelfResponse;
@@ -82,7 +83,7 @@ async fn keep(context: &Context) {
 async fn tell(context: &Context, mut facts: Vec<Fact>) {
     let state = context.applied();
     facts.retain(|fact| state.is_news(fact));
-    if facts.is_empty() || !context.remembers().await {
+    if facts.is_empty() || !state.allows(Feature::Events) {
         return;
     }
     for fact in &mut facts {

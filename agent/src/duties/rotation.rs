@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use lvsmesh_core::authorities::{Next, Turn};
 use lvsmesh_core::command::Command;
-use lvsmesh_core::document::level::KEYS;
 use lvsmesh_core::lease_keys::{KeyName, KeyStep, NextStep};
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::chain;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -66,7 +66,8 @@ async fn lead(context: Context, mut applied: watch::Receiver<Applied>) {
 /// Whether anything is being replaced, or ought to be.
 fn is_due(state: &State) -> bool {
     let key = state.lease_keys().next(state.last_to_leave(), std::iter::empty(), true);
-    state.authorities().rotation.is_some() || key != NextStep::Nothing
+    state.authorities().rotation.is_some()
+        || key != NextStep::Nothing && state.allows(Feature::LeaseKeyRotation)
 }
 
 async fn replace_authority(
@@ -112,10 +113,7 @@ async fn replace_lease_key(
     let step = match state.lease_keys().next(state.last_to_leave(), ids, patient) {
         NextStep::Nothing | NextStep::Wait => return Ok(()),
         NextStep::Take(step) => step,
-        // An older version would not understand the entry. `lvsctl status` says whom this waits for.
-        NextStep::Make if !state.amended() && !context.levels.all_read(KEYS, state) => {
-            return Ok(());
-        }
+        NextStep::Make if !state.allows(Feature::LeaseKeyRotation) => return Ok(()),
         NextStep::Make => KeyStep::Offer(make(context, state)?),
     };
     match step {

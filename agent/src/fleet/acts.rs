@@ -1,9 +1,7 @@
-//! Who did what: a change goes into the log with whoever asked for it, once every member reads that.
-
-use std::time::Instant;
+//! Who did what: a change goes into the log with whoever asked for it, if the cluster version allows that.
 
 use lvsmesh_core::command::{Act, Command, Outcome};
-use lvsmesh_core::document::level::{ACTS, AMENDMENTS};
+use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 
 use super::call_error::CallError;
@@ -37,11 +35,7 @@ impl Context {
         what: String,
         command: Command,
     ) -> Result<Outcome, CallError> {
-        // Without its name it could be carried out twice: members that were silent a moment ago are asked once more.
-        if !request.is_empty() && !self.remembers().await {
-            self.answers().await;
-        }
-        let command = match self.remembers().await {
+        let command = match self.remembers() {
             true => {
                 let act = Act { request: request.to_owned(), ..act(errand, what) };
                 Command::Asked { act, command: Some(Box::new(command)) }
@@ -57,7 +51,7 @@ impl Context {
     ///
     /// As [`super::leader::Leader::propose`].
     pub(crate) async fn remember(&self, errand: &Errand, what: String) -> Result<(), CallError> {
-        match self.remembers().await {
+        match self.remembers() {
             true => {
                 let command = Command::Asked { act: act(errand, what), command: None };
                 self.leader.propose(command).await.map(drop)
@@ -66,20 +60,13 @@ impl Context {
         }
     }
 
-    /// Whether every member reads entries that say who asked for them. Where that is not known, the members are asked, and not again at once.
-    pub(crate) async fn remembers(&self) -> bool {
-        let known = || {
-            let state = self.applied();
-            state.amended() || self.levels.all_read(ACTS.max(AMENDMENTS), &state)
-        };
-        if !known() && self.levels.is_due(Instant::now()) {
-            self.answers().await;
-        }
-        known()
+    /// Whether entries record who asked for them, and under which request ID.
+    pub(crate) fn remembers(&self) -> bool {
+        self.applied().allows(Feature::Audit)
     }
 }
 
-fn act(errand: &Errand, what: String) -> Act {
+pub(super) fn act(errand: &Errand, what: String) -> Act {
     Act {
         author: errand.author.clone(),
         from: errand.from.map_or_else(String::new, |address| address.to_string()),

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use lvsmesh_core::document::level::LEVEL;
 use lvsmesh_core::model::{Member, NodeId, Role};
 use lvsmesh_core::placement::Door;
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::internal::v1::{Ends, HashedService, SelfRequest, SelfResponse};
 use lvsmesh_proto::v1;
 use nix::net::if_::{Interface, if_nameindex};
@@ -74,7 +74,12 @@ impl Context {
             lease_remaining_ms: if holding { self.lease_remaining_ms() } else { 0 },
             promise_ms: millis(self.lease.counters.promise.get()),
             gated: outlook.gated.into_iter().collect(),
-            ungated_reason: outlook.gate_faults.into_iter().collect::<Vec<_>>().join("; "),
+            ungated_reason: outlook
+                .gate_faults
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join("; "),
             vips_attached: report.vips_attached.iter().map(ToString::to_string).collect(),
             hashed: report
                 .hashed
@@ -90,6 +95,7 @@ impl Context {
             incarnation: self.incarnation,
             failback: self.failback.shown(),
             level: LEVEL,
+            source_commit: lvsmesh_proto::version::COMMIT.to_owned(),
             unix_ms: millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()),
             certificate: self.certificate(),
             page: self.door.as_ref().map(|door| door.origin.clone()).unwrap_or_default(),
@@ -153,7 +159,6 @@ impl Context {
         let mut answers = Answers::new();
         for member in members {
             if member.id == self.identity.id {
-                self.levels.note(member.id, LEVEL);
                 answers.insert(member.id, Ok(self.own()));
                 continue;
             }
@@ -163,9 +168,6 @@ impl Context {
         while let Some(answer) = tasks.join_next().await {
             match answer {
                 Ok((id, answer)) => {
-                    if let Ok(said) = &answer {
-                        self.levels.note(id, said.level);
-                    }
                     answers.insert(id, answer);
                 }
                 Err(error) => tracing::error!(%error, "asking a node for its status panicked"),

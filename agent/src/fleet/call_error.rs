@@ -357,7 +357,7 @@ impl CallError {
                 Some("`lvsctl status` shows the warnings of each node".to_owned())
             }
             Self::TooNew { .. } => Some(
-                "upgrade lvs-agent on every node first; `lvsctl node remove` takes out one that is gone for good".to_owned(),
+                "upgrade lvs-agent on every node first, see `lvsctl upgrade status`; `lvsctl node remove` takes out one that is gone for good".to_owned(),
             ),
             Self::Outdated { .. } => Some("install the version there that the fleet's nodes have; `lvsctl version` shows it".to_owned()),
             Self::Needed { .. } => Some(

@@ -9,13 +9,12 @@ use lvsmesh_core::model::Member;
 use lvsmesh_core::probing::Opinion;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1::FailbackStatus;
-use tokio::sync::watch;
+use tokio::sync::{RwLock, watch};
 
 use super::belonging::Belonging;
 use super::call_error::CallError;
 use super::door::Door;
 use super::leader::Leader;
-use super::levels::Levels;
 use super::pace::Pace;
 use super::portrait::Portrait;
 use super::pushed::Pushed;
@@ -53,8 +52,9 @@ pub struct Context {
     pub channels: Channels,
     /// The way to the leader.
     pub leader: Leader,
-    /// Which versions the members have.
-    pub levels: Levels,
+    /// Held for reading while a node is admitted, and for writing while the cluster version is raised: an old node must not join between the check of
+    /// the members and the entry.
+    pub admission: Arc<RwLock<()>>,
     /// How long others are waited for.
     pub pace: Pace,
     /// Which run of this agent this is; drawn at random, never 0.

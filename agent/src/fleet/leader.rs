@@ -11,6 +11,8 @@ use http::HeaderMap;
 use lvsmesh_core::command::{Command, Outcome};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::operators::OperatorRole;
+use lvsmesh_core::version::LEVEL;
+use lvsmesh_proto::version;
 use tokio::time::Instant;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, ConnectError, Request, Status};
@@ -67,6 +69,8 @@ pub struct Errand {
     pub forwarded: bool,
     /// Doing it twice does no harm, so it is tried again after a broken connection. Others are reported as unconfirmed.
     pub repeatable: bool,
+    /// The feature level of their client.
+    pub level: u32,
     /// When the caller gives up.
     pub deadline: Instant,
 }
@@ -105,6 +109,7 @@ impl Errand {
             only: grant.only,
             forwarded,
             repeatable,
+            level: version::declared(metadata),
             deadline: Instant::now() + patience(metadata),
         }
     }
@@ -119,6 +124,7 @@ impl Errand {
             only: None,
             forwarded: false,
             repeatable: true,
+            level: LEVEL,
             deadline: Instant::now() + PATIENCE,
         }
     }
@@ -135,6 +141,7 @@ impl Errand {
         if let Some(from) = self.from.and_then(|from| from.to_string().parse().ok()) {
             metadata.insert(FROM, from);
         }
+        version::declare(metadata, self.level);
         propagate::inject(metadata);
         request
     }
@@ -296,6 +303,9 @@ impl Leader {
             // Nothing happened: it is tried again.
             ProposeError::NotLeader { .. } | ProposeError::Busy | ProposeError::Configuration => {
                 CallError::NotLeader
+            }
+            ProposeError::NotFinalized { .. } => {
+                CallError::Internal { doing: "propose the change", reason: error.to_string() }
             }
             ProposeError::Lost => CallError::Unconfirmed { quorum: true },
             ProposeError::TimedOut { .. } => {

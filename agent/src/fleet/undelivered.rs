@@ -27,8 +27,9 @@ impl Undelivered {
     /// One line for each target of `fleet.notifications`.
     pub(crate) fn untold(&self) -> Vec<String> {
         let line = |(target, reason): (&String, &String)| {
-            // The path of a webhook may be a secret.
-            let target = target.split('/').take(3).collect::<Vec<_>>().join("/");
+            // The path in a webhook's URL may be a secret. That of a `url_file` is none.
+            let parts = if target.starts_with('/') { usize::MAX } else { 3 };
+            let target = target.split('/').take(parts).collect::<Vec<_>>().join("/");
             format!(
                 "`fleet.notifications`: {target} is not told what happens, trying again: {reason}"
             )

@@ -18,6 +18,7 @@ use lvsmesh_kernel::route_socket::RouteSocket;
 use lvsmesh_kernel::{Errno, chain};
 
 use super::orders::{LeaseInputs, Order};
+use super::outlook::Ungated;
 use super::realtime;
 use crate::guard::Guard;
 
@@ -41,7 +42,7 @@ enum Errand {
 #[derive(Debug)]
 pub(super) struct Gates {
     /// `Err`: why there is none.
-    gate: Result<Gate, String>,
+    gate: Result<Gate, Ungated>,
     errands: Option<(Sender<Errand>, JoinHandle<()>)>,
     /// Interfaces that it is to be attached to.
     wanted: BTreeSet<u32>,
@@ -60,21 +61,21 @@ impl Gates {
     /// gate. The outcome for each interface comes back as [`Order::Gate`].
     pub(super) fn load(wanted: bool, inputs: &LeaseInputs) -> Self {
         let mut gate = if wanted {
-            Gate::load().map_err(|error| chain(&error).to_string())
+            Gate::load().map_err(|error| Ungated::Failed(chain(&error)))
         } else {
-            Err("`beat.gate` is false".to_owned())
+            Err(Ungated::Disabled)
         };
         // Needed without a gate too: an earlier run may have left one, which lets nothing pass.
         let program = gate.as_ref().ok().map(Gate::program);
         let errands = match run_errands(program, inputs.clone()) {
             Ok(errands) => Some(errands),
             Err(error) => {
-                gate = Err(format!("cannot start a thread: {error}"));
+                gate = Err(Ungated::Failed(format!("cannot start a thread: {error}")));
                 None
             }
         };
         if let (true, Err(fault)) = (wanted, &gate) {
-            tracing::warn!(fault, "no deadline in the packet path; {GATE}");
+            tracing::warn!(%fault, "no deadline in the packet path; {GATE}");
         }
         Self {
             gate,
@@ -206,11 +207,11 @@ impl Gates {
     }
 
     /// Why an interface has no gate; `None` if it has one.
-    pub(super) fn fault(&self, ifindex: u32) -> Option<&str> {
-        let Ok(_) = &self.gate else { return self.gate.as_ref().err().map(String::as_str) };
+    pub(super) fn fault(&self, ifindex: u32) -> Option<Ungated> {
+        let Ok(_) = &self.gate else { return self.gate.as_ref().err().cloned() };
         let known = self.faults.get(&ifindex).or_else(|| self.unarmed.get(&ifindex));
-        let known = known.map(String::as_str);
-        known.or_else(|| (!self.attached.contains(&ifindex)).then_some("not attached yet"))
+        let known = known.cloned().map(Ungated::Failed);
+        known.or_else(|| (!self.attached.contains(&ifindex)).then_some(Ungated::Attaching))
     }
 
     /// Arms a group, in place of what it had before. `until`: the deadline; `None`: it has passed. Returns `None` if there is no gate.

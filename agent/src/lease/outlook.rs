@@ -74,7 +74,24 @@ pub struct Outlook {
     /// Groups whose packets the kernel stops at the end of the lease.
     pub gated: BTreeSet<String>,
     /// Why it does not do that for the other groups, each reason once.
-    pub gate_faults: BTreeSet<String>,
+    pub gate_faults: BTreeSet<Ungated>,
     /// By which policy this node holds without a lease, if it does.
     pub unleased: Option<Unleased>,
+}
+
+/// Why a VIP group has no deadline in the packet path.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum Ungated {
+    /// `agent.toml` turns the filter off.
+    #[error("`beat.gate` is false")]
+    Disabled,
+    /// The filter is being attached to the interface.
+    #[error("not attached yet")]
+    Attaching,
+    /// The group was claimed before the filter was attached.
+    #[error("not in force yet")]
+    Unarmed,
+    /// The kernel refused it.
+    #[error("{0}")]
+    Failed(String),
 }

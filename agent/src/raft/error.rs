@@ -38,7 +38,7 @@ impl RaftError {
         match self {
             Self::Store(error) => error.hint(),
             Self::Entry { .. } | Self::Snapshot { .. } => Some(
-                "a newer version wrote it: upgrade this node; going on without it would make it disagree with the others".to_owned(),
+                "a newer version wrote it: upgrade this node; a fleet cannot be downgraded once its upgrade is finalized".to_owned(),
             ),
             Self::System(_) => None,
         }
@@ -62,6 +62,14 @@ pub enum ProposeError {
         "another change of the configuration is under way, or this one makes no sense in the present one"
     )]
     Configuration,
+    /// A member might not be able to read the entry. Nothing happened.
+    #[error("the entry needs cluster version {needed}, and the fleet has {cluster_version}")]
+    NotFinalized {
+        /// The entry's feature level.
+        needed: u32,
+        /// That of the fleet.
+        cluster_version: u32,
+    },
     /// Another leader has overwritten the entry. Almost certainly nothing happened.
     #[error("leadership changed before the change was committed")]
     Lost,

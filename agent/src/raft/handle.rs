@@ -64,6 +64,11 @@ impl RaftHandle {
     ///
     /// Dropping the future does not withdraw the proposal.
     pub async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
+        // Every entry passes here, so no task can end the time in which the fleet may be downgraded.
+        let cluster_version = self.state.borrow().state.cluster_version();
+        if !command.is_allowed_at(cluster_version) {
+            return Err(ProposeError::NotFinalized { needed: command.level(), cluster_version });
+        }
         let ask = async {
             let (reply, answer) = oneshot::channel();
             let traceparent = propagate::current_traceparent();

@@ -13,11 +13,16 @@ use super::node::Committed;
 use super::status::Applied;
 use crate::telemetry::propagate;
 
+/// The last state before each multiple of this many entries is a checkpoint.
+const CHECKPOINT: u64 = 64;
+
 /// The state and what is known about its last change.
 #[derive(Debug, Default)]
 pub(super) struct Machine {
     state: State,
     traceparent: String,
+    /// As in [`Applied`].
+    checkpoints: Vec<Arc<State>>,
     /// Bytes applied since the last snapshot was made or restored.
     bytes: u64,
     /// Index of that snapshot.
@@ -41,6 +46,7 @@ impl Machine {
         let span = info_span!("raft.apply", raft.index = index, raft.term = term, revision = Empty);
         propagate::set_parent(&span, &entry.traceparent);
         self.bytes += committed.data.len() as u64;
+        self.checkpoint(index);
         Ok(span.in_scope(|| {
             self.traceparent = propagate::current_traceparent();
             let before = self.state.revision();
@@ -58,13 +64,25 @@ impl Machine {
         let entry = convert::decode_entry(&committed.data)
             .map_err(|source| RaftError::Entry { index, source })?;
         self.bytes += committed.data.len() as u64;
+        self.checkpoint(index);
         self.state.apply_at(index, entry.unix_ms, entry.command);
         Ok(())
     }
 
+    fn checkpoint(&mut self, next: u64) {
+        if next / CHECKPOINT > self.state.applied() / CHECKPOINT {
+            let previous = self.checkpoints.pop();
+            self.checkpoints = previous.into_iter().chain([Arc::new(self.state.clone())]).collect();
+        }
+    }
+
     /// A copy for readers. It shares the documents, so it is cheap.
     pub(super) fn published(&self) -> Applied {
-        Applied { state: Arc::new(self.state.clone()), traceparent: self.traceparent.clone() }
+        Applied {
+            state: Arc::new(self.state.clone()),
+            traceparent: self.traceparent.clone(),
+            checkpoints: self.checkpoints.clone(),
+        }
     }
 
     /// Entries and bytes since the last snapshot.
@@ -120,6 +138,19 @@ mod tests {
             .unwrap();
         let published = machine.published();
         assert_eq!((published.state.applied(), published.traceparent.as_str()), (5, ""));
+    }
+
+    #[test]
+    fn nodes_that_are_some_entries_apart_have_a_checkpoint_in_common() {
+        let after = |last: u64| {
+            let mut machine = Machine::default();
+            // Raft's own entries leave gaps.
+            for index in (1..=last).filter(|index| index % 64 != 63) {
+                machine.apply(&entry(index, "")).unwrap();
+            }
+            machine.published().checkpoints.iter().map(|it| it.applied()).collect::<Vec<_>>()
+        };
+        assert_eq!([after(190), after(200)], [[62, 126], [126, 190]]);
     }
 
     #[test]

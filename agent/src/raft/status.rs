@@ -13,6 +13,8 @@ pub struct Applied {
     pub state: Arc<State>,
     /// W3C trace context of the `raft.apply` span of the entry that last changed it; empty if there is none to join.
     pub traceparent: String,
+    /// Up to two earlier states, oldest first. Every node keeps those of the same log indexes, so they can be compared while the log grows.
+    pub checkpoints: Vec<Arc<State>>,
 }
 
 /// What Raft knows of itself; published whenever it changes.

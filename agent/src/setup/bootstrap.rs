@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use lvsmesh_core::command::Candidate;
-use lvsmesh_core::document::level::LEVEL;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::LEVEL;
 use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::{JoinRequest, JoinResponse};
 use tonic::{Request, Response, Status};

@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use lvsmesh_core::document::level::LEVEL;
+use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::internal::v1::{self as wire, EnrolRequest, EnrolResponse};
 use rcgen::KeyPair;
 

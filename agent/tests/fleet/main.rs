@@ -13,6 +13,7 @@ mod members;
 mod overrides;
 mod own;
 mod plan;
+mod replicas;
 mod roles;
 mod trial;
 

@@ -89,7 +89,7 @@ async fn machines_join_with_tokens_and_root_needs_no_certificate() {
             lease: "192.0.2.1:7401".into(),
             ..Candidate::default()
         }),
-        level: 3,
+        level: lvsmesh_core::version::LEVEL,
     };
     let refused = peer.join(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");

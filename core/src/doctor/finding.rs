@@ -58,6 +58,8 @@ checks! {
     Certificate "certificate",
     /// The Raft log.
     Log "log",
+    /// Whether the replicated state equals that of other nodes.
+    State "state",
     /// What the process may do.
     Capabilities "capabilities",
     /// Modules of the kernel.

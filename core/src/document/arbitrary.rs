@@ -14,7 +14,7 @@ use super::model::{
     Listen, Lookup, Mail, MailTls, Marking, Method, NacosSource, NewServers, NoQuorum,
     Notifications, OnFailure, Page, Peers, Persistence, Pool, PoolSource, PortRange, Protocol,
     Publication, RealServer, RecordType, Registry, Scheduler, SchedulerFlag, Service, Sorry,
-    Statuses, Through, Vip, Vrrp, VrrpVersion, Webhook,
+    Statuses, Through, Vip, Vrrp, VrrpVersion, Webhook, WebhookUrl,
 };
 
 /// Any document that keeps every rule.
@@ -130,12 +130,19 @@ fn notifications() -> impl Strategy<Value = Notifications> {
             timeout: Duration::from_secs(seconds),
         }
     });
-    let webhook = (any::<bool>(), any::<bool>()).prop_map(|(encrypted, verify)| Webhook {
-        url: format!("http{}://example.org/events", if encrypted { "s" } else { "" }),
-        token_file: verify.then(|| "/etc/token".to_owned()),
-        verify: verify || !encrypted,
-    });
-    (option::of(mail), proptest::collection::vec(webhook, 0..2))
+    let webhook = |url: WebhookUrl| {
+        any::<bool>().prop_map(move |verify| Webhook {
+            token_file: verify.then(|| "/etc/token".to_owned()),
+            verify: verify || url.as_str().starts_with("http:"),
+            url: url.clone(),
+        })
+    };
+    let webhooks = (
+        option::of(webhook(WebhookUrl::Inline("http://example.org/events".into()))),
+        option::of(webhook(WebhookUrl::File("/etc/chat".into()))),
+        option::of(webhook(WebhookUrl::Inline("https://example.org/events".into()))),
+    );
+    (option::of(mail), webhooks.prop_map(|(a, b, c)| [a, b, c].into_iter().flatten().collect()))
         .prop_map(|(mail, webhooks)| Notifications { mail, webhooks })
 }
 

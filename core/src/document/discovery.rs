@@ -18,6 +18,7 @@ use super::grammar::{
 use crate::model::{Discovery, DnsSource, FileSource, Guard, HttpSource, text};
 pub(super) use dns::{dns_name, read_server, server_rule, shown_server};
 use usual::DEFAULT_INTERVAL;
+pub use usual::is_url;
 pub(super) use usual::{asked_for, file_path, page};
 
 pub(super) const OBJECTS: &[&Object] = &[

@@ -1,5 +1,6 @@
 //! How values are read, written, judged and compared, whatever object they belong to.
 
+mod change;
 mod compare;
 mod fault;
 pub(super) mod limits;
@@ -9,6 +10,8 @@ mod rules;
 mod value;
 mod write;
 
+pub(super) use change::OF_REAL_SERVER;
+pub use change::{Change, Detail, Effect};
 pub(super) use compare::{Difference, by_name, names};
 pub use fault::{Fault, Faults, nearest};
 pub use object::Object;

@@ -9,7 +9,7 @@ use super::grammar::{
     At, Difference, Faults, Findings, Map, Object, Value, Words, boolean, duration, list, names,
     object, span, string, values,
 };
-use crate::model::{Mail, MailTls, Notifications, Webhook, text};
+use crate::model::{Mail, MailTls, Notifications, Webhook, WebhookUrl, text};
 
 pub(super) const OBJECTS: &[&Object] = &[&NOTIFICATIONS, &MAIL, &WEBHOOK];
 
@@ -25,7 +25,7 @@ const MAIL: Object = Object {
 
 /// One of `fleet.notifications.webhooks`.
 const WEBHOOK: Object =
-    Object { name: "Webhook", keys: &["url", "token_file", "verify"], planned: &[] };
+    Object { name: "Webhook", keys: &["url", "token_file", "verify", "url_file"], planned: &[] };
 
 static TLS: Words<MailTls> =
     Words { noun: "encryption for mail", all: &MailTls::ALL, name: MailTls::name, planned: &[] };
@@ -52,15 +52,24 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Notifications {
     let mut map = Map::open(at, &NOTIFICATIONS, faults);
     Notifications {
         mail: map.optional("mail", read_mail),
-        webhooks: map.list("webhooks", |at, faults| {
-            let mut map = Map::open(at, &WEBHOOK, faults);
-            Webhook {
-                url: map.required("url", string).unwrap_or_default(),
-                token_file: map.optional("token_file", string),
-                verify: map.optional("verify", boolean).unwrap_or(true),
-            }
-        }),
+        webhooks: map.list("webhooks", read_webhook),
     }
+}
+
+fn read_webhook(at: At<'_>, faults: &mut Faults) -> Webhook {
+    let path = at.path.clone();
+    let mut map = Map::open(at, &WEBHOOK, faults);
+    let (token_file, verify) =
+        (map.optional("token_file", string), map.optional("verify", boolean).unwrap_or(true));
+    let Some(file) = map.optional("url_file", string) else {
+        let url = WebhookUrl::Inline(map.required("url", string).unwrap_or_default());
+        return Webhook { url, token_file, verify };
+    };
+    if map.optional("url", string).is_some() {
+        let hint = "keep `url_file` if the URL contains a secret";
+        faults.hint(&format!("{path}.url_file"), "cannot be combined with `url`", hint);
+    }
+    Webhook { url: WebhookUrl::File(file), token_file, verify }
 }
 
 fn read_mail(at: At<'_>, faults: &mut Faults) -> Mail {
@@ -89,7 +98,7 @@ fn read_server(at: At<'_>, faults: &mut Faults) -> Option<(String, Option<u16>)>
     if text.is_empty() {
         return None;
     }
-    let read = server(&text);
+    let read = mail_server(&text);
     if read.is_none() {
         let hint = "write `HOST` or `HOST:PORT`, such as `mail.example.org:587`";
         faults.hint(&path, format!("{text:?} is not a mail server"), hint);
@@ -97,7 +106,9 @@ fn read_server(at: At<'_>, faults: &mut Faults) -> Option<(String, Option<u16>)>
     read
 }
 
-fn server(text: &str) -> Option<(String, Option<u16>)> {
+/// Host and port of `HOST` or `HOST:PORT`; `None` if a document cannot name that as its mail server.
+#[must_use]
+pub fn mail_server(text: &str) -> Option<(String, Option<u16>)> {
     if let Ok(address) = text.parse::<IpAddr>() {
         return Some((address.to_string(), None));
     }
@@ -121,13 +132,18 @@ fn is_host(text: &str) -> bool {
 pub(super) fn write(notifications: &Notifications) -> Value {
     let Notifications { mail, webhooks } = notifications;
     let webhook = |hook: &Webhook| {
-        let encrypted = hook.url.starts_with("https:");
+        let (url, file) = match &hook.url {
+            WebhookUrl::Inline(url) => (Some(url.as_str()), None),
+            WebhookUrl::File(file) => (None, Some(file.as_str())),
+        };
+        let encrypted = url.is_none_or(|url| url.starts_with("https:"));
         object(
             &WEBHOOK,
             [
-                Some(hook.url.as_str().into()),
+                url.map(Into::into),
                 hook.token_file.as_deref().map(Into::into),
                 encrypted.then_some(Value::Bool(hook.verify)),
+                file.map(Into::into),
             ],
         )
     };
@@ -163,9 +179,21 @@ pub(super) fn rules(notifications: &Notifications, found: &mut Findings) {
     found.count(&format!("{path}.webhooks"), "webhooks", hooks.len(), &WEBHOOKS);
     for (index, hook) in hooks.iter().enumerate() {
         let path = format!("{path}.webhooks[{index}]");
-        page(&path, &hook.url, hook.token_file.as_deref(), hook.verify, found);
+        let (key, what) = match &hook.url {
+            WebhookUrl::Inline(url) => {
+                page(&path, url, hook.token_file.as_deref(), hook.verify, found);
+                ("url", "URL")
+            }
+            WebhookUrl::File(file) => {
+                file_path(&format!("{path}.url_file"), file, found);
+                if let Some(file) = &hook.token_file {
+                    file_path(&format!("{path}.token_file"), file, found);
+                }
+                ("url_file", "file")
+            }
+        };
         if hooks[..index].iter().any(|other| other.url == hook.url) {
-            found.add(format!("{path}.url"), "the URL is there twice");
+            found.add(format!("{path}.{key}"), format!("the {what} is there twice"));
         }
     }
 }
@@ -271,5 +299,8 @@ fn told(hook: &Webhook) -> String {
     let token = hook.token_file.as_ref();
     let token = token.map_or_else(String::new, |file| format!(" with the token in {file}"));
     let unverified = if hook.verify { "" } else { " unverified" };
-    format!("{}{token}{unverified}", hook.url)
+    match &hook.url {
+        WebhookUrl::Inline(url) => format!("{url}{token}{unverified}"),
+        WebhookUrl::File(file) => format!("the URL in {file}{token}{unverified}"),
+    }
 }

@@ -7,8 +7,8 @@ use std::ops::RangeInclusive;
 use super::forwarding;
 use super::grammar::limits::{DEFAULT_WEIGHT, PORT_OR_ALL, WEIGHT};
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, NO_ADDRESS, Object, Value, address, is_link_local,
-    number, object,
+    At, Difference, Faults, Findings, Map, NO_ADDRESS, OF_REAL_SERVER, Object, Value, address,
+    is_link_local, number, object,
 };
 use crate::model::RealServer;
 
@@ -103,20 +103,24 @@ pub(super) fn differences(old: &[RealServer], new: &[RealServer], difference: &m
     for server in new {
         let at = server.socket_addr();
         if let Some(&was) = had.get(&at).filter(|was| **was != server) {
-            difference.field(&format!("real server {at} weight"), was.weight, server.weight);
+            difference.field(&format!("{OF_REAL_SERVER} {at} weight"), was.weight, server.weight);
             for (name, old, new) in [
                 ("upper_threshold", was.upper_threshold, server.upper_threshold),
                 ("lower_threshold", was.lower_threshold, server.lower_threshold),
             ] {
-                difference.field(&format!("real server {at} {name}"), old, new);
+                difference.field(&format!("{OF_REAL_SERVER} {at} {name}"), old, new);
             }
             let method =
                 |server: &RealServer| server.forwarding.map(forwarding::told).unwrap_or_default();
-            difference.field(&format!("real server {at} forwarding"), method(was), method(server));
+            difference.field(
+                &format!("{OF_REAL_SERVER} {at} forwarding"),
+                method(was),
+                method(server),
+            );
         }
     }
     let at = |servers: &[RealServer]| -> Vec<_> {
         servers.iter().map(RealServer::socket_addr).collect()
     };
-    difference.list("real server", &at(old), &at(new), ToString::to_string);
+    difference.list(OF_REAL_SERVER, &at(old), &at(new), ToString::to_string);
 }

@@ -559,6 +559,16 @@ fn a_committed_document_is_read_although_a_rule_became_stricter() {
 
 proptest! {
     #[test]
+    fn get_and_apply_by_an_older_client_change_nothing(document in arbitrary::document()) {
+        for client in crate::version::UNDECLARED..=crate::version::LEVEL {
+            let mut seen = level::for_client(&document, client);
+            prop_assert!(level::level(&seen) <= client);
+            level::keep_hidden(&mut seen, &document, client);
+            prop_assert_eq!(&seen, &document);
+        }
+    }
+
+    #[test]
     fn a_document_survives_writing_and_reading(document in arbitrary::document()) {
         prop_assert_eq!(super::faults(&document), vec![]);
         let tree = encode(&document);

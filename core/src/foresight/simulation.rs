@@ -62,7 +62,7 @@ pub fn simulate(
             if pool.checks.is_empty() {
                 unnoticed.push(format!("{real_server} of pool {}", pool.name));
             } else {
-                let (pool, fault) = (pool.name.clone(), Some(DEAD.to_owned()));
+                let (pool, fault) = (pool.name.clone(), Some(DEAD.into()));
                 down.push(HealthChange { pool, real_server, fault });
             }
         }

@@ -4,7 +4,8 @@
 //!
 //! 1. Here: add it to [`CheckKind`] and [`CheckKind::ALL`], and its settings to [`Check`]. It has a port and connects by TCP, unless
 //!    [`CheckKind::has_port`] and [`CheckKind::connects`] exclude it.
-//! 2. `core/src/document/check.rs`: read, write, validate and compare its keys. Search for `helo` to find each place.
+//! 2. `core/src/document/check.rs`: read, write, validate and compare its keys. Search for `helo` to find each place. Give it a level in
+//!    `core/src/document/level/pool.rs`.
 //! 3. `proto/lvsmesh/v1/desired.proto` and `proto/src/convert/desired/check.rs`: store and send it.
 //! 4. `agent/src/duties/health/probe.rs` and a new file in `probe/`: make the probe. It must fail if the server answers with noise.
 //! 5. `ctl/src/interchange/export/keepalived/check.rs`: say what keepalived has for it.
@@ -209,25 +210,6 @@ impl CheckKind {
             Self::Grpc => "grpc",
             Self::Grpcs => "grpcs",
             Self::Ping => "ping",
-        }
-    }
-
-    /// The first feature level that knows it. Older agents stop at a kind that they do not know, so a new one gets the level of the next release.
-    #[must_use]
-    pub const fn since(self) -> u32 {
-        match self {
-            Self::Tcp => 1,
-            Self::Tls
-            | Self::Http
-            | Self::Https
-            | Self::Command
-            | Self::File
-            | Self::Dns
-            | Self::Smtp
-            | Self::Udp
-            | Self::Grpc
-            | Self::Grpcs
-            | Self::Ping => 3,
         }
     }
 

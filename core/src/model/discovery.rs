@@ -58,20 +58,6 @@ impl Discovery {
         }
     }
 
-    /// The first feature level that knows that kind of source, and the words that stand for it.
-    #[must_use]
-    pub fn since(&self) -> (u32, &str) {
-        match self {
-            Self::File(_) | Self::Dns(_) => (1, self.name()),
-            Self::Http(http) => (3, &http.url),
-            Self::Consul(consul) => (3, &consul.service),
-            Self::Etcd(etcd) => (3, &etcd.prefix),
-            Self::Kubernetes(kubernetes) => (3, &kubernetes.service),
-            Self::Nacos(nacos) => (3, &nacos.service),
-            Self::Push => (3, self.name()),
-        }
-    }
-
     /// Whether it asks for the same thing as another, be it at another interval or through other servers.
     #[must_use]
     pub fn asks_the_same_as(&self, other: &Self) -> bool {

@@ -106,10 +106,29 @@ impl MailTls {
 /// A web server that is sent what happens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Webhook {
-    /// `http` or `https`.
-    pub url: String,
+    /// Where events are posted.
+    pub url: WebhookUrl,
     /// On the directors: the first line goes along as a bearer token.
     pub token_file: Option<String>,
     /// With `https`: whether the certificate must be valid for the host. Default true.
     pub verify: bool,
+}
+
+/// The URL of a webhook.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WebhookUrl {
+    /// `url`: `http://HOST/PATH`, `https://HOST:PORT/PATH`.
+    Inline(String),
+    /// `url_file`: an absolute path on the directors. The file's first line is the URL, which may contain a secret.
+    File(String),
+}
+
+impl WebhookUrl {
+    /// The URL or the path. It identifies the webhook, and has nothing from the file.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        match self {
+            Self::Inline(text) | Self::File(text) => text,
+        }
+    }
 }

@@ -43,6 +43,9 @@ pub enum DecodeError {
         "frame has {0} bytes, a neighbour advertisement with an option has at least {FRAME_LEN}"
     )]
     Incomplete(usize),
+    /// The IPv6 payload length is too small for an advertisement with an option, or runs past the end of the frame.
+    #[error("payload length {0} is less than {MESSAGE} or more than the frame holds")]
+    Length(u16),
     /// Another EtherType.
     #[error("EtherType {0:#06x} is not IPv6 (0x86dd)")]
     EtherType(u16),
@@ -110,6 +113,7 @@ impl Advertisement {
     ///
     /// If it is too short, or anything but such an advertisement.
     pub fn decode(frame: &[u8]) -> Result<Self, DecodeError> {
+        let payload = frame.get(14 + IPV6..).unwrap_or_default();
         let Some(frame) = frame.first_chunk::<FRAME_LEN>() else {
             return Err(DecodeError::Incomplete(frame.len()));
         };
@@ -129,11 +133,16 @@ impl Advertisement {
         if take(frame, 78) != TARGET_LINK_LAYER_ADDRESS {
             return Err(DecodeError::Option(frame[78]));
         }
-        let found = u16::from_be_bytes(take(frame, 56));
-        let mut blank = *frame;
-        blank[56..58].fill(0);
-        let expected = checksum(&blank[22..54], &blank[54..]);
-        if found != expected {
+        // The checksum covers all options, but not the padding of the frame.
+        let length = u16::from_be_bytes(take(frame, 18));
+        let Some(message) = payload.get(..length.into()).filter(|it| it.len() >= MESSAGE) else {
+            return Err(DecodeError::Length(length));
+        };
+        if checksum(&frame[22..54], message) != 0 {
+            let mut blank = message.to_vec();
+            blank[2..4].fill(0);
+            let expected = checksum(&frame[22..54], &blank);
+            let found = u16::from_be_bytes(take(frame, 56));
             return Err(DecodeError::Checksum { found, expected });
         }
         let flags = frame[58];
@@ -201,11 +210,30 @@ mod tests {
             ("solicitation",        with(54, 135),                      DecodeError::Type(135)),
             ("through a router",    with(21, 254),                      DecodeError::HopLimit(254)),
             ("source's address",    with(78, 1),                        DecodeError::Option(1)),
+            ("no room for option",  with(19, 24),                       DecodeError::Length(24)),
+            ("cut short",           with(19, 40),                       DecodeError::Length(40)),
             ("another target",      with(77, 1),                        DecodeError::Checksum { found: 0xf723, expected: 0xf722 }),
         ];
         for (why, found, expected) in cases {
             assert_eq!(found, Err(expected), "{why}");
         }
+    }
+
+    /// RFC 4861 §4.4: receivers ignore options that they do not know.
+    #[test]
+    fn the_checksum_covers_further_options_but_no_padding() {
+        let plain = unsolicited(MAC, VIP, false);
+        let nonce = [14, 1, 1, 2, 3, 4, 5, 6];
+        let mut frame = [&plain[..], &nonce].concat();
+        frame[19] += 8;
+        frame[56..58].fill(0);
+        let sum = checksum(&frame[22..54], &frame[54..]);
+        frame[56..58].copy_from_slice(&sum.to_be_bytes());
+        frame.extend([0xaa; 4]);
+        assert_eq!(Advertisement::decode(&frame), Ok(Advertisement::decode(&plain).unwrap()));
+
+        frame[FRAME_LEN + 2] ^= 1;
+        assert!(matches!(Advertisement::decode(&frame), Err(DecodeError::Checksum { .. })));
     }
 
     proptest! {

@@ -13,7 +13,7 @@ use super::table::{self, virtual_services};
 use super::tiers::{self, Tier};
 use crate::command::{Drain, Override, SourceStatus, Verdict, WHOLE};
 use crate::events::{Event, Kind};
-use crate::health::{ITS_AGENT, UNPROBED};
+use crate::health::Unhealthy;
 use crate::model::{By, Check, NodeId, NodeName, Pool, PoolSource, Service, text};
 use crate::plan::{RealServerSide, ServiceKey, Table};
 use crate::state::State;
@@ -280,7 +280,7 @@ fn asked(check: &Check, managed: bool) -> String {
 fn check(
     state: &State,
     tier: &Tier<'_>,
-    fault: Option<&str>,
+    fault: Option<&Unhealthy>,
     kept: bool,
     verdict: Option<Verdict>,
     (at, managed): (SocketAddr, bool),
@@ -308,9 +308,12 @@ fn check(
                 format!("{kind}: {fault}{since}; kept all the same by min_healthy {least}"),
             )
         }
-        Some(UNPROBED) => Link::holds("check", format!("{kind}: {UNPROBED}"), "it should be soon"),
+        Some(fault @ Unhealthy::Unprobed) => {
+            Link::holds("check", format!("{kind}: {fault}"), "it should be soon")
+        }
         Some(fault) => {
-            let whom = if fault.contains(ITS_AGENT) { ITS_AGENT } else { "the directors" };
+            let on_agent = matches!(fault, Unhealthy::FailedOnAgent(_));
+            let whom = if on_agent { "its agent" } else { "the directors" };
             let remedy = format!(
                 "see why {at} does not answer {whom}; if the check is wrong, `lvsctl override {at} --up`"
             );

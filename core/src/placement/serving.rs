@@ -6,7 +6,7 @@ use super::host;
 use super::lookup::{Lookup, Reported};
 use super::sides::{can_be_behind, mixed};
 use crate::command::{Drain, Override, Place, Verdict};
-use crate::health;
+use crate::health::Unhealthy;
 use crate::model::{Forwarding, Listen, Member, OnFailure, Pool, RealServer, Scheduler, Service};
 use crate::plan::RealServerSide;
 
@@ -41,7 +41,7 @@ pub(super) struct Grounds<'a> {
     /// What an operator says in place of the weight or the check.
     pub(super) said: Option<&'a Override>,
     /// Why its check holds it for down.
-    pub(super) fault: Option<&'a str>,
+    pub(super) fault: Option<&'a Unhealthy>,
     /// Why packets would not be answered there.
     pub(super) obstacle: Option<Obstacle>,
 }
@@ -137,7 +137,7 @@ pub(super) fn assess<'a>(
             }
             (None, None, Some(fault)) => {
                 failed.push(index);
-                Some(health::reason(fault))
+                Some(fault.reason())
             }
             (None, None, None) => {
                 healthy += u32::from(real_server.weight > 0);

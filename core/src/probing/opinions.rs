@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::rounds::Rounds;
+use crate::health::Unhealthy;
 use crate::model::NodeId;
 use crate::time::Mono;
 
@@ -51,7 +52,7 @@ impl Opinions {
                 Err(fault) => missed.entry(at).or_insert(fault),
             };
         }
-        let differing = |of: BTreeMap<SocketAddr, &str>| Differing {
+        let differing = |of: BTreeMap<SocketAddr, &Unhealthy>| Differing {
             count: of.len(),
             first: of
                 .first_key_value()

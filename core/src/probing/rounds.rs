@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::command::{HealthChange, Rating};
-use crate::health::{self, Check, Health, ITS_AGENT, UNPROBED};
+use crate::health::{self, Check, Health, Unhealthy};
 use crate::model::{self, Through};
 use crate::state::State;
 use crate::time::Mono;
@@ -47,7 +47,7 @@ pub struct Change {
     /// Address and port in that pool.
     pub real_server: SocketAddr,
     /// Why it is down; `None`: it is up.
-    pub fault: Option<String>,
+    pub fault: Option<Unhealthy>,
 }
 
 /// Of the probes that may be under way, those of real servers that are not known to be up take one in so many: they may all be silent, and each takes as long as
@@ -69,7 +69,7 @@ pub struct Rounds {
     /// So many may be under way.
     room: usize,
     /// What is still to be told.
-    news: BTreeMap<Key, Option<String>>,
+    news: BTreeMap<Key, Option<Unhealthy>>,
     /// Rounds that are left out between two.
     left_out: u32,
     /// The last one that was taken.
@@ -96,7 +96,7 @@ struct Queue {
 struct Asked {
     checks: Vec<(Query, Check)>,
     /// Why the fleet holds it for down, if it does.
-    known: Option<String>,
+    known: Option<Unhealthy>,
 }
 
 impl Asked {
@@ -105,17 +105,22 @@ impl Asked {
     }
 
     /// What was found and the fleet does not know. All checks must pass; while one of them has not decided, what is known stands.
-    fn news(&self) -> Option<Option<String>> {
-        let mut faults = self.checks.iter().filter_map(|(_, check)| check.fault());
+    fn news(&self) -> Option<Option<Unhealthy>> {
+        let mut faults =
+            self.checks.iter().filter_map(|(query, check)| Some((query, check.fault()?)));
+        let typed = |(query, fault): (&Query, &str)| match query.agent {
+            Some(_) => Some(Unhealthy::FailedOnAgent(fault.to_owned())),
+            None => Some(Unhealthy::Failed(fault.to_owned())),
+        };
         match &self.known {
-            None => faults.next().map(|fault| Some(fault.to_owned())),
+            None => faults.next().map(typed),
             Some(_) if self.checks.iter().all(|(_, check)| check.health() == Health::Up) => {
                 Some(None)
             }
             Some(known) => {
                 let first = faults.next()?;
-                let stands = first == known || faults.any(|fault| fault == known);
-                (!stands).then(|| Some(first.to_owned()))
+                let is_known = |(_, fault): (&Query, &str)| Some(fault) == known.failure();
+                (!is_known(first) && !faults.any(is_known)).then(|| typed(first))
             }
         }
     }
@@ -169,9 +174,9 @@ impl Rounds {
                 let ways = ways::of(&services, listed);
                 let own = agents.get(&real_server.ip()).copied();
                 let key = (Arc::clone(&name), real_server);
-                let known = state.health_fault(&name, real_server).map(ToOwned::to_owned);
+                let known = state.health_fault(&name, real_server).cloned();
                 // Of a new one nothing was found yet, so that its first probe decides.
-                let found = known.as_deref().filter(|fault| *fault != UNPROBED);
+                let found = known.as_ref().and_then(Unhealthy::failure);
                 let mut had = before.remove(&key).map(|asked| asked.checks).unwrap_or_default();
                 let mut checks: Vec<(Query, Check)> = Vec::new();
                 for wish in &wishes {
@@ -221,7 +226,7 @@ impl Rounds {
         }
         for key in changed {
             let Some(asked) = self.asked.get_mut(&key) else { continue };
-            asked.known = state.health_fault(&key.0, key.1).map(ToOwned::to_owned);
+            asked.known = state.health_fault(&key.0, key.1).cloned();
             let news = asked.news();
             if self.left_out > 0 && news.is_some() {
                 // What was found is old, and may have changed for this director, too.
@@ -243,7 +248,7 @@ impl Rounds {
         for query in queries {
             let before = self.due(&query);
             if let Some(asked) = self.asked.get_mut(key) {
-                let known = asked.known.clone().filter(|fault| *fault != UNPROBED);
+                let known = asked.known.as_ref().and_then(Unhealthy::failure).map(str::to_owned);
                 if let Some(check) = asked.check(&query) {
                     *check = Check::new(Arc::clone(&query.settings), known.as_deref(), now);
                 }
@@ -433,14 +438,16 @@ impl Rounds {
     }
 
     /// Real servers of which something else was found than the fleet knows, by pool: why the fleet holds it for down, or as an error why it is down here.
-    pub(super) fn differing(&self) -> impl Iterator<Item = (&str, SocketAddr, Result<&str, &str>)> {
+    pub(super) fn differing(
+        &self,
+    ) -> impl Iterator<Item = (&str, SocketAddr, Result<&Unhealthy, &Unhealthy>)> {
         self.news.iter().filter_map(|(key, found)| {
-            let known = self.asked.get(key)?.known.as_deref();
+            let known = self.asked.get(key)?.known.as_ref();
             let differs = match (known, found) {
                 // Nothing that this director could see.
-                (Some(known), None) if known.contains(ITS_AGENT) => return None,
+                (Some(Unhealthy::FailedOnAgent(_)), None) => return None,
                 (Some(known), None) => Ok(known),
-                (None, Some(fault)) => Err(fault.as_str()),
+                (None, Some(fault)) => Err(fault),
                 (Some(_), Some(_)) | (None, None) => return None,
             };
             Some((&*key.0, key.1, differs))

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::rounds::{SPREAD, spread};
 use super::*;
 use crate::command::{Apply, Candidate, Command, HealthChange};
-use crate::health::{ITS_AGENT, UNPROBED};
+use crate::health::Unhealthy;
 use crate::model::{
     self, By, CheckKind, Document, Encapsulation, Forwarding, NewServers, Pool, RealServer, Role,
     Service, Through, Vip,
@@ -16,6 +16,7 @@ use crate::model::{
 use crate::state::State;
 use crate::time::Mono;
 
+const UNPROBED: &str = "unprobed";
 const T0: Mono = Mono(1_000_000_000_000);
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -118,7 +119,7 @@ impl Site {
     }
 
     fn fault(&self, pool: &str, port: u16) -> Option<&str> {
-        self.state.health_fault(pool, at(port))
+        self.state.health_fault(pool, at(port)).map(|fault| fault.failure().unwrap_or(UNPROBED))
     }
 }
 
@@ -356,7 +357,7 @@ fn each_vip_that_leads_to_a_real_server_is_probed_and_must_answer() {
 
     let _up = site.rounds.record(&queries[0], &Ok(()), T0);
     let changes = site.rounds.record(&queries[1], &Err("silence".to_owned()), T0);
-    let fault = changes[0].fault.as_deref();
+    let fault = changes[0].fault.as_ref().and_then(Unhealthy::failure);
     assert_eq!(fault, Some("tcp: silence (1 probe in a row)"));
 }
 
@@ -391,7 +392,7 @@ fn the_agent_of_a_real_server_is_asked_where_its_word_counts() {
     // What an agent alone can see does not cut another director's leader off.
     let mut standby =
         Standby { rounds: Rounds::sparse(usize::MAX), opinions: Opinions::default(), probes: 0 };
-    let fault = Some(format!("{ITS_AGENT}: refused"));
+    let fault = Some(Unhealthy::FailedOnAgent("refused".to_owned()));
     let change = HealthChange { pool: "web".into(), real_server: at(80), fault };
     site.run(Command::Health(vec![change]));
     for _ in 0..200 {

@@ -155,6 +155,7 @@ impl Weighed {
             | Command::LeaseKey(_)
             | Command::AddOperator { .. }
             | Command::RevokeOperator { .. }
+            | Command::Finalize { .. }
             | Command::Seen(_) => Self::None,
         }
     }

@@ -27,10 +27,4 @@ pub enum Inconsistent {
         /// Its name.
         name: String,
     },
-    /// An observation is about something that is not there.
-    #[error("{what}: not part of this state")]
-    Stray {
-        /// `readiness of node 7`, `health of pool web`.
-        what: String,
-    },
 }

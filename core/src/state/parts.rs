@@ -23,8 +23,8 @@ pub struct Parts {
     pub fleet: String,
     /// The document in force, and those before it.
     pub history: History,
-    /// As [`State::amended`](super::State::amended).
-    pub amended: bool,
+    /// The cluster version, as entries have set it; 0 is taken as the oldest.
+    pub version: u32,
     /// By rising id.
     pub members: Vec<Member>,
     /// Nodes that were members, the last to go last; at most [`DEPARTED`](super::DEPARTED).

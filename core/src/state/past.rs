@@ -9,6 +9,7 @@ use super::placed::Placed;
 use super::{History, State};
 use crate::command::{Drain, Place};
 use crate::events::{Event, Kind};
+use crate::health::Unhealthy;
 
 /// What was.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +46,7 @@ impl State {
         let mut state = Self {
             applied: self.applied,
             fleet: self.fleet.clone(),
-            amended: self.amended,
+            version: self.version,
             discovered: self.discovered.clone(),
             ..Self::default()
         };
@@ -63,7 +64,9 @@ impl State {
                     .iter()
                     .filter(|real_server| member.addresses.contains(&real_server.address));
                 let keys = own.map(|own| (pool.name.clone(), own.socket_addr()));
-                state.health.extend(keys.map(|key| (key, format!("{node}: {fault}"))));
+                state
+                    .health
+                    .extend(keys.map(|key| (key, Unhealthy::Failed(format!("{node}: {fault}")))));
             }
         }
         state.history = History::whole(vec![revision]).ok()?;
@@ -88,11 +91,10 @@ impl State {
                         && (&it.real_server, &it.service) == (&event.real_server, &event.service)
                 };
                 let earlier = before.iter().chain(&after[..index]).rev().find(same);
-                let (reason, unix_ms) =
-                    earlier.map_or(("", 0), |it| (it.reason.as_str(), it.unix_ms));
-                let said = reason.strip_prefix("drained by ").unwrap_or("somebody");
-                let (author, message) = said.split_once(": ").unwrap_or((said, ""));
-                let (author, message) = (author.to_owned(), message.to_owned());
+                let (author, message, unix_ms) = earlier.map_or_else(
+                    || ("somebody".to_owned(), String::new(), 0),
+                    |it| (it.author.clone(), it.message.clone(), it.unix_ms),
+                );
                 let drain = Drain { author, unix_ms, message, for_reboot: false };
                 drains.insert(place, drain);
             }
@@ -105,7 +107,7 @@ impl State {
         &self,
         before: &[&Event],
         after: &[&Event],
-    ) -> BTreeMap<(String, SocketAddr), String> {
+    ) -> BTreeMap<(String, SocketAddr), Unhealthy> {
         let mut faults = self.health.clone();
         for (index, event) in after.iter().enumerate().rev() {
             let Ok(at) = event.real_server.parse::<SocketAddr>() else { continue };
@@ -117,7 +119,7 @@ impl State {
                 let fault = last_fault(earlier, |it| {
                     it.pool == event.pool && it.real_server == event.real_server
                 });
-                faults.insert(key, fault);
+                faults.insert(key, Unhealthy::Failed(fault));
             }
         }
         faults

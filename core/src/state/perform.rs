@@ -5,6 +5,7 @@ use super::events::Weighed;
 use crate::authorities::Effect;
 use crate::command::{Act, Command, Outcome, Rejection};
 use crate::model::Pool;
+use crate::version::Feature;
 
 impl State {
     /// Applies one committed entry that does not say when it was proposed. Total and deterministic: it depends on nothing but the state and the command.
@@ -25,17 +26,21 @@ impl State {
     /// As [`Self::apply`].
     pub fn apply_at(&mut self, index: u64, unix_ms: u64, command: Command) -> Outcome {
         self.skip(index);
-        let (amended, weighed) = (self.amended, Weighed::after(&command));
+        let (had_events, weighed) = (self.keeps_events(), Weighed::after(&command));
         let outcome = self.perform(command, unix_ms);
         self.short = self.weighed();
-        self.conclude(if amended { weighed } else { Weighed::All }, unix_ms);
+        self.conclude(if had_events { weighed } else { Weighed::All }, unix_ms);
         outcome
+    }
+
+    const fn keeps_events(&self) -> bool {
+        self.version >= Feature::Events.level()
     }
 
     /// Keeps what the entry made happen, if every member does.
     fn conclude(&mut self, weighed: Weighed, unix_ms: u64) {
         let mut events = std::mem::take(&mut self.events);
-        if self.amended {
+        if self.keeps_events() {
             let weight = |pool: &Pool| (self.up(pool), self.needed(pool));
             events.conclude(self.document(), &weighed, unix_ms, weight);
         } else {
@@ -131,9 +136,12 @@ impl State {
                 self.lease_keys.take(step, self.last_to_leave());
                 Outcome::Noted
             }
+            Command::Finalize { level } => {
+                self.raise(level);
+                Outcome::Noted
+            }
             Command::Seen(facts) => {
-                // As in `asked`.
-                self.amended = true;
+                self.raise(Feature::Events.level());
                 self.events.learn(facts, &self.members, unix_ms);
                 Outcome::Noted
             }
@@ -142,8 +150,7 @@ impl State {
 
     /// Does what an operator asked for, and remembers who it was unless nothing came of it.
     fn asked(&mut self, act: Act, command: Option<Command>, unix_ms: u64) -> Outcome {
-        // Whoever reads this entry reads an `Amend`.
-        self.amended = true;
+        self.raise(Feature::Audit.level());
         if let Some(outcome) = self.answered.of(&act.author, &act.request) {
             return outcome;
         }

@@ -150,7 +150,9 @@ impl Events {
             let reason = drain.map_or_else(String::new, ToString::to_string);
             let real_server = place.real_server();
             let service = place.service.clone().unwrap_or_default();
-            self.note(Event { real_server, service, reason, ..Event::new(kind) });
+            let (author, message) =
+                drain.map(|it| (it.author.clone(), it.message.clone())).unwrap_or_default();
+            self.note(Event { real_server, service, reason, author, message, ..Event::new(kind) });
         }
     }
 

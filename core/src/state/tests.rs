@@ -3,6 +3,8 @@ mod past;
 mod sources;
 mod trial;
 
+mod access;
+
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -89,7 +91,9 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let mut fixture = Self { state: State::init("blue", candidate("a", 1)), index: 0 };
+        // As the oldest release leaves a fleet.
+        let state = State { version: OLDEST, ..State::init("blue", candidate("a", 1)) };
+        let mut fixture = Self { state, index: 0 };
         let admitted = fixture.run(Command::Admit(candidate("b", 2)));
         assert_eq!(admitted, Outcome::Admitted { id: NodeId(2) });
         fixture
@@ -175,12 +179,12 @@ fn a_change_makes_the_revision_that_its_whole_document_would() {
     let (mut whole, mut changed) = (Fixture::new(), Fixture::new());
     for fleet in [&mut whole, &mut changed] {
         fleet.run(apply(before.clone(), None));
-        assert!(!fleet.state.amended());
+        assert_eq!(fleet.state.cluster_version(), OLDEST);
     }
     assert_eq!(whole.run(apply(after.clone(), None)), Outcome::Applied { revision: 2 });
     assert_eq!(changed.run(amend(1, &before, &after)), Outcome::Applied { revision: 2 });
     assert_eq!(whole.state.history(), changed.state.history());
-    assert!(changed.state.amended(), "every member reads changes from now on");
+    assert_eq!(changed.state.cluster_version(), 3, "every member reads changes from now on");
 
     let Outcome::Rejected(Rejection::Stale { expected: 1, actual: 2, since }) =
         changed.run(amend(1, &before, &document(&[9])))
@@ -435,7 +439,7 @@ fn order_alone_is_a_change() {
 }
 
 #[test]
-fn parts_that_no_log_leads_to_are_refused() {
+fn contradicting_members_are_refused_and_stray_observations_dropped() {
     let mut fleet = Fixture::new();
     fleet.run(apply(document(&[3]), None));
     fleet.run(apply(document(&[3, 4]), None));
@@ -444,20 +448,28 @@ fn parts_that_no_log_leads_to_are_refused() {
     assert_eq!(State::from_parts(good.clone()).as_ref(), Ok(&fleet.state));
 
     #[rustfmt::skip]
-    let cases: [(&str, Damage); 7] = [
+    let cases: [(&str, Damage); 4] = [
         ("an id that was not given",    |p| p.next_id = 2),
         ("id 0",                        |p| p.members[0].id = NodeId(0)),
         ("a name twice",                |p| p.members[1].name = "a".into()),
         ("a departed member",           |p| p.departed.push(p.members[0].clone())),
+    ];
+    for (why, damage) in cases {
+        let mut parts = good.clone();
+        damage(&mut parts);
+        assert!(State::from_parts(parts).is_err(), "{why}");
+    }
+    #[rustfmt::skip]
+    let cases: [(&str, Damage); 3] = [
         ("readiness of a stranger",     |p| p.readiness.push(Readiness { node: NodeId(7), digest: 0, fault: None })),
-        ("health of a stranger",        |p| p.health[0].pool = "other".into()),
+        ("health of a stranger",        |p| p.health.push(HealthChange { pool: "other".into(), ..p.health[0].clone() })),
         ("a source for a listed pool",  |p| p.discovered.push(Discovered {
                                             pool: "web".into(), status: SourceStatus::Synced, real_servers: vec![] })),
     ];
     for (why, damage) in cases {
         let mut parts = good.clone();
         damage(&mut parts);
-        assert!(State::from_parts(parts).is_err(), "{why}");
+        assert_eq!(State::from_parts(parts).as_ref(), Ok(&fleet.state), "{why}");
     }
 }
 
@@ -530,109 +542,6 @@ proptest! {
 }
 
 #[test]
-fn a_token_lets_a_machine_in_once_and_its_key_goes_with_it() {
-    let token = Token {
-        id: "abcd".into(),
-        hash: [7; 32],
-        roles: [Role::Director].into(),
-        uses: 1,
-        end_ms: 1000,
-        names: String::new(),
-        from: None,
-        author: "local/a".into(),
-    };
-    let mut state = State::init("blue", candidate("a", 1));
-    let enrol = |name, unix_ms| {
-        let token = "abcd".to_owned();
-        Command::Enrol(Enrol {
-            token,
-            candidate: candidate(name, 2),
-            key: [3; 32],
-            from: None,
-            unix_ms,
-        })
-    };
-    let refused = |refusal| Outcome::Rejected(Rejection::Token(refusal));
-    let id = || "abcd".to_owned();
-    assert_eq!(state.apply(1, enrol("b", 0)), refused(TokenRefusal::Unknown { id: id() }));
-    assert_eq!(state.apply(2, Command::CreateToken { token, unix_ms: 0 }), Outcome::Noted);
-    assert_eq!(state.apply(3, enrol("b", 1000)), refused(TokenRefusal::Ended { id: id() }));
-    assert_eq!(state.members().len(), 1);
-    assert_eq!(state.apply(4, enrol("b", 999)), Outcome::Admitted { id: NodeId(2) });
-    assert_eq!(state.apply(5, enrol("c", 999)), refused(TokenRefusal::UsedUp { id: id() }));
-    assert_eq!(state.doors().key(NodeId(2)), Some(&[3; 32]));
-    assert_eq!(State::from_parts(state.parts()), Ok(state.clone()));
-
-    state.apply(6, Command::Remove { name: "b".into(), vacates: true });
-    assert_eq!(state.doors().key(NodeId(2)), None, "whoever has the key is nobody");
-    assert_eq!(state.apply(7, Command::RevokeToken { id: id() }), Outcome::Noted);
-    let again = state.apply(8, Command::RevokeToken { id: id() });
-    assert_eq!(again, refused(TokenRefusal::Unknown { id: id() }));
-}
-
-#[test]
-fn a_request_with_a_name_is_carried_out_once() {
-    let asked = |author: &str, request: &str, servers: &[u8]| Command::Asked {
-        act: Act {
-            author: author.into(),
-            from: String::new(),
-            unix_ms: 5,
-            what: String::new(),
-            request: request.into(),
-        },
-        command: Some(Box::new(apply(document(servers), None))),
-    };
-    let mut fleet = Fixture::new();
-    let applied = |revision| Outcome::Applied { revision };
-    assert_eq!(fleet.run(asked("ada", "x", &[3])), applied(1));
-    assert_eq!(fleet.run(asked("bob", "x", &[4])), applied(2), "another one's");
-    // Without its name this would undo what came in between.
-    assert_eq!(fleet.run(asked("ada", "x", &[3])), applied(1));
-    assert_eq!(**fleet.state.document(), document(&[4]));
-    fleet.state = State::from_parts(fleet.state.parts()).unwrap();
-    assert_eq!(fleet.run(asked("ada", "x", &[3])), applied(1), "snapshots know it");
-    assert_eq!(fleet.run(asked("ada", "", &[3])), applied(3));
-    assert_eq!(fleet.run(asked("ada", "", &[3])), Outcome::Unchanged { revision: 3 });
-    for name in 0..300 {
-        fleet.run(asked("ada", &name.to_string(), &[3]));
-    }
-    assert_eq!(fleet.state.answered().all().len(), 256);
-}
-
-#[test]
-fn who_did_what_is_remembered_if_it_was_done() {
-    let act = |what: &str| Act {
-        author: "operator/ada".into(),
-        from: "192.0.2.7".into(),
-        unix_ms: 5,
-        what: what.into(),
-        request: String::new(),
-    };
-    let asked = |what: &str, command: Option<Command>| Command::Asked {
-        act: act(what),
-        command: command.map(Box::new),
-    };
-    let mut fleet = Fixture::new();
-    let gone = Command::Remove { name: "z".into(), vacates: true };
-    let outcome = fleet.run(asked("node remove z", Some(gone)));
-    assert!(matches!(outcome, Outcome::Rejected(Rejection::UnknownNode { .. })), "{outcome:?}");
-    fleet.run(asked("failover to a", None));
-    fleet.run(apply(document(&[3]), None));
-    let again = || asked("", Some(apply(document(&[4]), None)));
-    assert_eq!(fleet.run(again()), Outcome::Applied { revision: 2 });
-    assert_eq!(fleet.run(again()), Outcome::Unchanged { revision: 2 });
-
-    let state = fleet.state;
-    let acts: Vec<_> = state.acts().all().collect();
-    assert_eq!(acts, [&(0, act("failover to a"))]);
-    let from: Vec<_> = state.history().summaries().map(|one| one.from.as_str()).collect();
-    assert_eq!(from, ["", "192.0.2.7"]);
-    assert!(state.amended(), "no version gets this that does not read it");
-    let again = State::from_parts(state.parts()).unwrap();
-    assert_eq!((again.acts(), again.history()), (state.acts(), state.history()));
-}
-
-#[test]
 fn what_a_source_finds_anew_waits_for_its_check_and_a_snapshot_forgets_nobody() {
     let mut fleet = Fixture::new();
     let mut found = document(&[]);
@@ -654,39 +563,4 @@ fn what_a_source_finds_anew_waits_for_its_check_and_a_snapshot_forgets_nobody() 
     assert_eq!((fleet.is_down(3), fleet.is_down(4)), (false, true));
     let again = State::from_parts(fleet.state.parts()).unwrap();
     assert_eq!(again, fleet.state);
-}
-
-#[test]
-fn certificates_of_operators_end_with_the_authority_that_made_them() {
-    let mut fleet = Fixture::new();
-    let operator = |name: &str, key| Command::AddOperator {
-        operator: Operator {
-            name: name.into(),
-            role: OperatorRole::Editor,
-            key: [key; 32],
-            end_ms: u64::MAX,
-            author: String::new(),
-            outgoing: false,
-        },
-        unix_ms: 0,
-    };
-    let authority = |number| Authority { pin: [number; 20], certificate: String::new() };
-    let begin = Turn::Begin {
-        current: authority(1),
-        next: authority(2),
-        author: String::new(),
-        unix_ms: 0,
-    };
-    fleet.run(operator("ada", 1));
-    fleet.run(Command::Authority(begin));
-    fleet.run(operator("bob", 2));
-    fleet.run(Command::Authority(Turn::Sign([2; 20])));
-    fleet.run(operator("eve", 3));
-    let names = |fleet: &Fixture| -> Vec<(String, bool)> {
-        fleet.state.operators().all().map(|one| (one.name.clone(), one.outgoing)).collect()
-    };
-    let all = [("ada".into(), true), ("bob".into(), true), ("eve".into(), false)];
-    assert_eq!(names(&fleet), all);
-    fleet.run(Command::Authority(Turn::Finish([2; 20])));
-    assert_eq!(names(&fleet), all[2..]);
 }

@@ -13,10 +13,12 @@ use super::trial::Trial;
 use crate::authorities::Authorities;
 use crate::command::{Discovered, Drain, Override, Place, Readiness, Share};
 use crate::events::Fact;
+use crate::health::Unhealthy;
 use crate::lease_keys::LeaseKeys;
 use crate::model::{Member, NodeId, RealServer};
 use crate::operators::Operators;
 use crate::tokens::Doors;
+use crate::version::Feature;
 
 impl State {
     /// One revision, if it is still remembered.
@@ -25,11 +27,24 @@ impl State {
         self.history.revisions().find(|kept| kept.summary.revision == revision)
     }
 
-    /// Whether every member reads an [`Amend`](crate::command::Amend), and a snapshot that has only what revisions changed: once one was applied, no machine is admitted that
-    /// does not.
+    /// The highest feature level that agents may write. Every member reads it, and no machine is admitted that does not.
     #[must_use]
-    pub const fn amended(&self) -> bool {
-        self.amended
+    pub fn cluster_version(&self) -> u32 {
+        // The release of level 3 could use these two before it wrote an entry that raises the version.
+        let used = [
+            (Feature::OwnCa, !self.doors.are_unused()),
+            (Feature::LeaseKeyRotation, self.lease_keys != LeaseKeys::default()),
+        ];
+        used.into_iter()
+            .filter(|(_, used)| *used)
+            .map(|(it, _)| it.level())
+            .fold(self.version, u32::max)
+    }
+
+    /// Whether the cluster version covers the feature.
+    #[must_use]
+    pub fn allows(&self, feature: Feature) -> bool {
+        self.cluster_version() >= feature.level()
     }
 
     /// The id that the next node gets; above every id that was ever given.
@@ -136,8 +151,8 @@ impl State {
     }
 
     /// Real servers that are down, by pool and address, and why.
-    pub(crate) fn faults(&self) -> impl Iterator<Item = (&str, SocketAddr, &str)> {
-        self.health.iter().map(|((pool, at), fault)| (pool.as_str(), *at, fault.as_str()))
+    pub(crate) fn faults(&self) -> impl Iterator<Item = (&str, SocketAddr, &Unhealthy)> {
+        self.health.iter().map(|((pool, at), fault)| (pool.as_str(), *at, fault))
     }
 
     /// What nodes last said about their realserver sides, by id.

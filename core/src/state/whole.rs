@@ -3,6 +3,7 @@
 use super::placed::Placed;
 use super::{DEPARTED, Inconsistent, Left, Parts, Short, State};
 use crate::command::{HealthChange, WHOLE};
+use crate::version::OLDEST;
 
 impl State {
     /// Takes the state apart.
@@ -12,7 +13,7 @@ impl State {
             applied: self.applied,
             fleet: self.fleet.clone(),
             history: self.history.clone(),
-            amended: self.amended,
+            version: self.version,
             members: self.members.values().cloned().collect(),
             departed: self.departed.iter().cloned().collect(),
             next_id: self.next_id,
@@ -44,17 +45,18 @@ impl State {
         }
     }
 
-    /// Puts a state together again.
+    /// Puts a state together again. Observations about something that the state does not have are dropped, as applying an entry drops them: a
+    /// leftover must not keep a node from starting.
     ///
     /// # Errors
     ///
-    /// If no sequence of commands leads to such a state.
+    /// If the members contradict each other.
     pub fn from_parts(parts: Parts) -> Result<Self, Inconsistent> {
         let mut state = Self {
             applied: parts.applied,
             fleet: parts.fleet,
             history: parts.history,
-            amended: parts.amended,
+            version: parts.version.max(OLDEST),
             next_id: parts.next_id.max(1),
             authorities: parts.authorities,
             lease_keys: parts.lease_keys,
@@ -80,61 +82,30 @@ impl State {
         }
 
         for discovered in parts.discovered {
-            let pool = discovered.pool.clone();
             state.note_discovered(discovered);
-            if state.discovered(&pool).is_none() {
-                return Err(Inconsistent::Stray { what: format!("discovery of pool {pool}") });
-            }
         }
         state.said.drains = Placed(parts.drains.into_iter().collect());
         state.said.overrides = Placed(parts.overrides.into_iter().collect());
-        if let Some((id, _)) = parts.doors.keys().find(|(id, _)| state.member(*id).is_none()) {
-            return Err(Inconsistent::Stray { what: format!("key of node {id}") });
-        }
         state.doors = parts.doors;
+        let strangers = state.doors.keys().map(|(id, _)| id);
+        for id in strangers.filter(|id| state.member(*id).is_none()).collect::<Vec<_>>() {
+            state.doors.forget(id);
+        }
         state.operators = parts.operators;
         state.acts = parts.acts;
         state.answered = parts.answered;
         state.left = Left(parts.left.into_iter().collect());
         state.forget_left();
         for readiness in parts.readiness {
-            let id = readiness.node;
             state.note_readiness(readiness);
-            if state.readiness(id).is_none() {
-                return Err(Inconsistent::Stray { what: format!("readiness of node {id}") });
-            }
         }
-        for change in parts.health {
-            let (pool, real_server) = (change.pool.clone(), change.real_server);
-            state.note_health(vec![change]);
-            if state.health_fault(&pool, real_server).is_none() {
-                let what = format!("health of {real_server} in pool {pool}");
-                return Err(Inconsistent::Stray { what });
-            }
-        }
-        for share in parts.shares {
-            let key = (share.pool, share.real_server);
-            if !(1..WHOLE).contains(&share.tenths) {
-                let what = format!("slow start of {} in pool {}", key.1, key.0);
-                return Err(Inconsistent::Stray { what });
-            }
-            state.shares.0.insert(key, share.tenths);
-        }
-        let shares = state.shares.0.len();
+        state.note_health(parts.health);
+        let shares = parts.shares.into_iter().filter(|share| (1..WHOLE).contains(&share.tenths));
+        state.shares.0 = shares.map(|it| ((it.pool, it.real_server), it.tenths)).collect();
         state.forget_shares();
-        if state.shares.0.len() != shares {
-            return Err(Inconsistent::Stray { what: "a slow start".to_owned() });
-        }
-        let ratings = parts.ratings.len();
         state.note_ratings(parts.ratings);
-        if state.ratings.all().count() != ratings {
-            return Err(Inconsistent::Stray { what: "a weight by a check".to_owned() });
-        }
-        state.short = Short(parts.short.iter().cloned().collect());
+        state.short = Short(parts.short.into_iter().collect());
         state.short = state.weighed();
-        if let Some(pool) = parts.short.into_iter().find(|pool| !state.short.0.contains(pool)) {
-            return Err(Inconsistent::Stray { what: format!("shortage of pool {pool}") });
-        }
         // Last, because what is said above is no news.
         state.events = parts.events;
         Ok(state)

@@ -51,10 +51,9 @@ impl Change {
         };
         self.expected = drained.or(self.expected);
         let (mut answer, standing) = self.send(client).await?;
-        if let Some(revision) = drained {
+        if drained == Some(answer.confirms) {
             // This command's own.
-            let first = format!("revision {revision} is on trial");
-            answer.warnings.retain(|line| !line.starts_with(&first));
+            answer.confirms = 0;
         }
         let mut tree = tree(&answer, dry_run);
         if let (Value::Map(entries), Some(standing)) = (&mut tree, &standing) {
@@ -76,11 +75,11 @@ impl Change {
 
 /// `read`: warnings that are no news.
 pub(super) fn table(answer: &v1::ApplyResponse, dry_run: bool, read: &[String]) -> String {
-    let v1::ApplyResponse { revision, unchanged, changes, warnings } = answer;
+    let v1::ApplyResponse { revision, unchanged, changes, .. } = answer;
     if *unchanged {
         return format!("revision {revision} already says this; nothing changed\n");
     }
-    let news = warnings.iter().filter(|line| !read.contains(line));
+    let news = warnings(answer).into_iter().filter(|line| !read.contains(line));
     let warnings: String = news.map(|line| format!("warning: {line}\n")).collect();
     let mut text = match (dry_run, changes.len()) {
         (true, 1) => format!("1 change to revision {revision} (dry run, nothing changed):\n"),
@@ -96,12 +95,22 @@ pub(super) fn table(answer: &v1::ApplyResponse, dry_run: bool, read: &[String]) 
     text + &warnings
 }
 
+fn warnings(answer: &v1::ApplyResponse) -> Vec<String> {
+    let confirms = (answer.confirms > 0).then(|| {
+        let revision = answer.confirms;
+        format!(
+            "revision {revision} is on trial: a change without --confirm-within confirms it too"
+        )
+    });
+    answer.warnings.iter().cloned().chain(confirms).collect()
+}
+
 pub(super) fn tree(answer: &v1::ApplyResponse, dry_run: bool) -> Value {
     map([
         ("revision", number(answer.revision)),
         ("unchanged", Value::Bool(answer.unchanged)),
         ("changes", texts(&answer.changes)),
-        ("warnings", texts(&answer.warnings)),
+        ("warnings", texts(&warnings(answer))),
         ("dry_run", Value::Bool(dry_run)),
     ])
 }

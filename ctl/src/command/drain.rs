@@ -152,14 +152,18 @@ impl Drain {
             for_reboot,
             service: self.alone.service.clone(),
         };
-        let v1::DrainResponse { real_servers: drained, services } = ask(&client, request).await?;
+        let v1::DrainResponse { real_servers: drained, services, warnings } =
+            ask(&client, request).await?;
         if self.wait && !drained.is_empty() {
             let left = settle::settle(&client, &drained, &services, self.deadline).await?;
             if let Some(left) = left {
                 let span = text::duration(self.deadline);
                 let message = format!("after {span} there are left: {}", settle::counted(&left));
-                return Err(Failure::new(Exit::TimedOut, message)
-                    .hint("it stays drained: run the command again to go on waiting"));
+                let failure =
+                    Failure { details: warnings, ..Failure::new(Exit::TimedOut, message) };
+                return Err(
+                    failure.hint("it stays drained: run the command again to go on waiting")
+                );
             }
         }
         let waited = self.wait;
@@ -176,6 +180,7 @@ impl Drain {
                 alone.option()
             )
         })
+        .map(|done| done.with_warnings(&warnings))
     }
 }
 

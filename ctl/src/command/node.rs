@@ -69,10 +69,15 @@ async fn remove(client: &Client, format: Format, name: String, yes: bool) -> Res
         ("name", Value::Text(name.clone())),
         ("id", number(answer.id)),
         ("pools", Value::List(pools)),
+        ("keeps_traffic", Value::Bool(answer.keeps_traffic)),
     ]);
     let text = present(format, &tree, || {
         let still = match answer.pools.as_slice() {
             [] => String::new(),
+            pools if answer.keeps_traffic => format!(
+                "still listed in pool {}, where it gets traffic until you take it out of the document: the cluster version is below 3\n",
+                pools.join(", ")
+            ),
             pools => {
                 format!("still listed in pool {}, where it gets no traffic\n", pools.join(", "))
             }

@@ -78,7 +78,8 @@ impl Override {
             ("real_servers", texts(&answer.real_servers)),
             ("end_unix_ms", number(answer.end_unix_ms)),
         ]);
-        present(options.format(), &tree, || self.told(&answer)).map(Done::printed)
+        let text = present(options.format(), &tree, || self.told(&answer))?;
+        Ok(Done::printed(text).with_warnings(&answer.warnings))
     }
 
     fn told(&self, answer: &v1::SetOverrideResponse) -> String {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use lvsmesh_proto::v1;
 
-use crate::client::Repeat;
+use crate::client::{Keys, Repeat};
 use crate::failure::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
@@ -34,11 +34,15 @@ pub(crate) struct Plan {
 impl Plan {
     pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
         let Self { file, expected_revision } = self;
-        let document = Some(v1::Document::from(&manifest::read(&file)?));
+        let document = manifest::read(&file)?;
+        let (keys, document) = (Keys::of(&document), Some(v1::Document::from(&document)));
         let request = v1::PlanRequest { document, expected_revision, node: String::new() };
         let answer = options
             .client()?
-            .call(Repeat::Freely, request, async |control, request| control.plan(request).await)
+            .call(Repeat::Freely, request, async |control, request| {
+                keys.check(control).await?;
+                control.plan(request).await
+            })
             .await?;
         let apply = plan::command(&file, answer.revision);
         let table = || plan::table(&answer, &apply, Paint::of_stdout());

@@ -7,7 +7,7 @@ use lvsmesh_proto::backup::{self, Backup};
 use lvsmesh_proto::v1;
 
 use super::{change, confirm};
-use crate::client::{Client, Repeat};
+use crate::client::{Client, Keys, Repeat};
 use crate::disk::write_private;
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
@@ -158,7 +158,8 @@ async fn restore(
         // It expects a revision, so that it is recognised without a name.
         request_id: String::new(),
     };
-    let rehearsal = ask(client, request.clone()).await?;
+    let keys = Keys::of(backup.state.document());
+    let rehearsal = ask(client, &keys, request.clone()).await?;
     if rehearsal.unchanged || restore.dry_run {
         let pending = !rehearsal.unchanged;
         let text = present(format, &change::tree(&rehearsal, true), || {
@@ -176,15 +177,22 @@ async fn restore(
     if !restore.yes && !confirm::confirmed(&unasked, &question)? {
         return Err(Failure::new(Exit::Failed, "nothing was restored"));
     }
-    let answer = ask(client, v1::ApplyRequest { dry_run: false, ..request }).await?;
+    let answer = ask(client, &keys, v1::ApplyRequest { dry_run: false, ..request }).await?;
     let text =
         present(format, &change::tree(&answer, false), || change::table(&answer, false, &[]))?;
     Ok(Done::printed(text))
 }
 
-async fn ask(client: &Client, request: v1::ApplyRequest) -> Result<v1::ApplyResponse, Failure> {
+async fn ask(
+    client: &Client,
+    keys: &Keys,
+    request: v1::ApplyRequest,
+) -> Result<v1::ApplyResponse, Failure> {
     client
-        .call(Repeat::IfUndone, request, async |control, request| control.apply(request).await)
+        .call(Repeat::IfUndone, request, async |control, request| {
+            keys.check(control).await?;
+            control.apply(request).await
+        })
         .await
 }
 

@@ -2,6 +2,7 @@
 
 use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
+use lvsmesh_proto::version::{BUILD, COMMIT};
 
 use crate::client::Repeat;
 use crate::failure::Failure;
@@ -27,6 +28,8 @@ impl Version {
         let tree = map([
             ("lvsctl", text(OURS)),
             ("lvs_agent", agent.map_or(Value::Null, |agent| text(&agent.version))),
+            ("lvsctl_commit", text(COMMIT)),
+            ("lvs_agent_commit", agent.map_or(Value::Null, |agent| text(&agent.commit))),
             ("node", agent.map_or(Value::Null, |agent| text(&agent.node))),
             ("fleet", agent.map_or(Value::Null, |agent| text(&agent.fleet))),
         ]);
@@ -40,10 +43,11 @@ impl Version {
 }
 
 fn table(agent: Option<&v1::VersionResponse>) -> String {
-    let agent = agent.map(|v1::VersionResponse { version, node, fleet, .. }| {
-        format!("lvs-agent {version} (node {node} of fleet {fleet})\n")
+    let agent = agent.map(|v1::VersionResponse { version, commit, node, fleet, .. }| {
+        let commit = if commit.is_empty() { String::new() } else { format!("{commit}, ") };
+        format!("lvs-agent {version} ({commit}node {node} of fleet {fleet})\n")
     });
-    format!("lvsctl {OURS}\n{}", agent.unwrap_or_default())
+    format!("lvsctl {BUILD}\n{}", agent.unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -56,12 +60,13 @@ mod tests {
             version: "0.2.0".into(),
             node: "lvs-1".into(),
             fleet: "blue".into(),
-            remembers_requests: true,
+            commit: "1a2b3c4".into(),
+            ..Default::default()
         };
         assert_eq!(
             table(Some(&agent)),
-            format!("lvsctl {OURS}\nlvs-agent 0.2.0 (node lvs-1 of fleet blue)\n")
+            format!("lvsctl {BUILD}\nlvs-agent 0.2.0 (1a2b3c4, node lvs-1 of fleet blue)\n")
         );
-        assert_eq!(table(None), format!("lvsctl {OURS}\n"));
+        assert_eq!(table(None), format!("lvsctl {BUILD}\n"));
     }
 }

@@ -119,7 +119,8 @@ fn build(groups: Vec<Group>, entries: &[Entry], fates: &mut Fates, report: &mut 
             let mut vrrp = group.vrrp.clone();
             if index > 0 {
                 vrrp.vrid = free_vrid(&taken, &group.interface, vrrp.vrid);
-                taken.push(Group { vrrp: vrrp.clone(), ..group.clone() });
+                // Only the VRID matters here; a copy of all addresses for each part would be quadratic.
+                taken.push(Group::bare(&group.name, &group.interface, vrrp.vrid, group.origin));
                 report.remark(format!(
                     "{}: more addresses than one VIP group can have; {} of them became a group with VRID {}, which no other router of that network may use",
                     group.name,

@@ -118,7 +118,7 @@ impl Report {
         fate: Fate,
         note: impl Into<String>,
     ) {
-        let (words, note) = (shorten(words.as_ref()), note.into());
+        let (words, note) = (shorten(words.as_ref()), printable(&note.into()));
         self.lines.push(Line { place, words, fate, note, inside: None });
     }
 
@@ -131,18 +131,18 @@ impl Report {
         fate: Fate,
         note: impl Into<String>,
     ) {
-        let (words, note) = (shorten(words.as_ref()), note.into());
+        let (words, note) = (shorten(words.as_ref()), printable(&note.into()));
         self.lines.push(Line { place, words, fate, note, inside: Some(block.clone()) });
     }
 
     /// Puts these before all that was remarked so far.
     pub(crate) fn lead(&mut self, remarks: impl IntoIterator<Item = String>) {
-        self.remarks.splice(0..0, remarks);
+        self.remarks.splice(0..0, remarks.into_iter().map(|text| printable(&text)));
     }
 
     /// Something that is said once.
     pub(crate) fn remark(&mut self, text: impl Into<String>) {
-        let text = text.into();
+        let text = printable(&text.into());
         if !self.remarks.contains(&text) {
             self.remarks.push(text);
         }
@@ -246,14 +246,19 @@ impl Report {
     }
 }
 
-/// At most 100 characters, and none that would move a cursor.
-fn shorten(words: &str) -> String {
+/// The text without control characters. Notes and remarks quote the imported file, which must not control the terminal.
+fn printable(text: &str) -> String {
     let clean = |c: char| match c {
         '\t' => ' ',
         c if c.is_control() => '\u{fffd}',
         c => c,
     };
-    let mut kept: String = words.chars().take(100).map(clean).collect();
+    text.chars().map(clean).collect()
+}
+
+/// At most 100 characters, and none that would move a cursor.
+fn shorten(words: &str) -> String {
+    let mut kept = printable(&words.chars().take(100).collect::<String>());
     if words.chars().nth(100).is_some() {
         kept.push('…');
     }
@@ -299,6 +304,19 @@ mod tests {
              4 lines: 4 wrong\n"
         );
         assert_eq!(report.reason().unwrap(), "a.conf:1: virtual_server x 80: `x` is no address");
+    }
+
+    #[test]
+    fn notes_and_remarks_have_no_control_characters() {
+        let (place, quoted) = (Place::new(&"a.conf".into(), 1), "`x\n\u{1b}[2J` is no address");
+        let mut report = Report::default();
+        report.add(place.clone(), "x", Fate::Wrong, quoted);
+        report.add_inside(&place, place.clone(), "x", Fate::Wrong, quoted);
+        report.remark(quoted);
+        report.lead([quoted.to_owned()]);
+        for text in report.lines.iter().map(|line| &line.note).chain(&report.remarks) {
+            assert_eq!(text, "`x\u{fffd}\u{fffd}[2J` is no address");
+        }
     }
 
     #[test]

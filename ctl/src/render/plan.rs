@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use lvsmesh_core::document::Value;
+use lvsmesh_core::document::{Change, Effect, Value};
 use lvsmesh_proto::v1::{PlanResponse, PlannedNode, PlannedOperation};
 
 use super::paint::{Paint, Tone};
@@ -20,10 +20,10 @@ pub(crate) fn table(answer: &PlanResponse, apply: &str, paint: Paint) -> String 
     let count = if changes.len() == 1 { "1 change" } else { &format!("{} changes", changes.len()) };
     let mut text = format!("{count} to revision {revision}:\n");
     for change in changes {
-        let (sign, tone) = match change.rsplit_once(": ") {
-            Some((_, "added")) => ('+', Tone::Added),
-            Some((_, "removed")) => ('-', Tone::Removed),
-            Some(_) | None => ('~', Tone::Changed),
+        let (sign, tone) = match Change::parse(change).map(|change| change.effect) {
+            Some(Effect::Added) => ('+', Tone::Added),
+            Some(Effect::Removed) => ('-', Tone::Removed),
+            Some(Effect::Modified(_)) | None => ('~', Tone::Changed),
         };
         text += &format!("  {}\n", paint.tone(tone, &format!("{sign} {change}")));
     }

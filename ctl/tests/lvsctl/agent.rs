@@ -54,6 +54,11 @@ impl Agent {
         matches!(self.mood, Mood::Full)
     }
 
+    /// One item if nothing is to be empty.
+    fn some<T: Default>(&self) -> Vec<T> {
+        self.is_full().then(T::default).into_iter().collect()
+    }
+
     fn note(&self, applied: Option<v1::ApplyRequest>, confirm_within_ms: u64) {
         let mut seen = self.seen.lock().unwrap();
         (seen.applied, seen.confirm_within_ms) = (applied, confirm_within_ms);
@@ -186,15 +191,16 @@ impl Control for Agent {
         &self,
         request: Request<v1::HistoryRequest>,
     ) -> Result<Response<v1::HistoryResponse>, Status> {
-        let revisions = vec![v1::Revision::default(); usize::from(self.is_full())];
-        self.take(request, v1::HistoryResponse { revisions, ..Default::default() }).await
+        let answer =
+            v1::HistoryResponse { revisions: self.some(), acts: self.some(), stale: false };
+        self.take(request, answer).await
     }
 
     async fn list_events(
         &self,
         request: Request<v1::ListEventsRequest>,
     ) -> Result<Response<v1::ListEventsResponse>, Status> {
-        self.take(request, v1::ListEventsResponse::default()).await
+        self.take(request, v1::ListEventsResponse { events: self.some(), stale: false }).await
     }
 
     type SyncPoolStream = Pin<Box<dyn Stream<Item = Result<v1::SyncPoolResponse, Status>> + Send>>;
@@ -245,7 +251,8 @@ impl Control for Agent {
         request: Request<v1::SetOverrideRequest>,
     ) -> Result<Response<v1::SetOverrideResponse>, Status> {
         let real_servers = vec!["192.168.3.3:80".to_owned()];
-        let answer = v1::SetOverrideResponse { real_servers, end_unix_ms: 7_200_000 };
+        let answer =
+            v1::SetOverrideResponse { real_servers, end_unix_ms: 7_200_000, warnings: vec![] };
         self.take(request, answer).await
     }
 
@@ -254,14 +261,18 @@ impl Control for Agent {
         request: Request<v1::ExplainRequest>,
     ) -> Result<Response<v1::ExplainResponse>, Status> {
         let service = request.get_ref().service.clone();
-        self.take(request, v1::ExplainResponse { service, ..Default::default() }).await
+        self.take(
+            request,
+            v1::ExplainResponse { service, pools: self.some(), ..Default::default() },
+        )
+        .await
     }
 
     async fn trace(
         &self,
         request: Request<v1::TraceRequest>,
     ) -> Result<Response<v1::TraceResponse>, Status> {
-        self.take(request, v1::TraceResponse::default()).await
+        self.take(request, v1::TraceResponse { steps: self.some(), ..Default::default() }).await
     }
 
     async fn drain(
@@ -269,14 +280,18 @@ impl Control for Agent {
         request: Request<v1::DrainRequest>,
     ) -> Result<Response<v1::DrainResponse>, Status> {
         let real_servers = vec!["192.168.3.3:80".to_owned()];
-        self.take(request, v1::DrainResponse { real_servers, services: vec![] }).await
+        self.take(request, v1::DrainResponse { real_servers, ..Default::default() }).await
     }
 
     async fn remove_node(
         &self,
         request: Request<v1::RemoveNodeRequest>,
     ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        self.take(request, v1::RemoveNodeResponse { id: 3, pools: vec!["web".into()] }).await
+        self.take(
+            request,
+            v1::RemoveNodeResponse { id: 3, pools: vec!["web".into()], keeps_traffic: false },
+        )
+        .await
     }
 
     async fn list_ipvs(
@@ -338,7 +353,7 @@ impl Control for Agent {
             return Err(Status::unimplemented("there is no call /lvsmesh.v1.Control/Examine"));
         }
         let node = request.get_ref().node.clone();
-        self.take(request, v1::ExamineResponse { node, findings: vec![] }).await
+        self.take(request, v1::ExamineResponse { node, findings: self.some() }).await
     }
 
     async fn describe(
@@ -429,7 +444,8 @@ impl Control for Agent {
         &self,
         request: Request<v1::ListTokensRequest>,
     ) -> Result<Response<v1::ListTokensResponse>, Status> {
-        self.take(request, v1::ListTokensResponse::default()).await
+        self.take(request, v1::ListTokensResponse { tokens: self.some(), ..Default::default() })
+            .await
     }
 
     async fn revoke_token(
@@ -443,7 +459,11 @@ impl Control for Agent {
         &self,
         request: Request<v1::ListCertificatesRequest>,
     ) -> Result<Response<v1::ListCertificatesResponse>, Status> {
-        self.take(request, v1::ListCertificatesResponse::default()).await
+        self.take(
+            request,
+            v1::ListCertificatesResponse { nodes: self.some(), ..Default::default() },
+        )
+        .await
     }
 
     async fn rotate_authority(
@@ -493,7 +513,11 @@ impl Control for Agent {
         &self,
         request: Request<v1::ListOperatorsRequest>,
     ) -> Result<Response<v1::ListOperatorsResponse>, Status> {
-        self.take(request, v1::ListOperatorsResponse::default()).await
+        self.take(
+            request,
+            v1::ListOperatorsResponse { operators: self.some(), ..Default::default() },
+        )
+        .await
     }
 
     async fn revoke_operator(
@@ -512,8 +536,23 @@ impl Control for Agent {
             node: "lvs-1".into(),
             fleet: "blue".into(),
             remembers_requests: true,
+            ..Default::default()
         };
         self.take(request, answer).await
+    }
+
+    async fn get_upgrade(
+        &self,
+        _: Request<v1::GetUpgradeRequest>,
+    ) -> Result<Response<v1::GetUpgradeResponse>, Status> {
+        Err(Status::unimplemented("it has feature level 3"))
+    }
+
+    async fn finalize_upgrade(
+        &self,
+        _: Request<v1::FinalizeUpgradeRequest>,
+    ) -> Result<Response<v1::FinalizeUpgradeResponse>, Status> {
+        Err(Status::unimplemented("it has feature level 3"))
     }
 }
 

@@ -138,3 +138,18 @@ async fn a_real_server_that_drains_stays_until_somebody_says_that_it_is_idle() {
     let emptied = lvsctl(&["apply", "-f", &nobody, "--drain", "1s"]).await;
     assert_eq!((emptied.code, seen.lock().unwrap().confirm_within_ms), (8, 0), "{}", emptied.err);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_the_agent_would_drop_is_refused_by_name_and_not_sent() {
+    let (agent, seen) = start(Mood::Well).await;
+    let hooks = "{name: blue, notifications: {webhooks: [{url_file: /etc/chat}]}}";
+    let (_directory, path) = file(&DOCUMENT.replace("{name: blue}", hooks));
+    for command in ["apply", "plan"] {
+        let told = run(&["--insecure", "--endpoint", &agent, command, "-f", &path]).await;
+        assert_eq!(told.code, 1, "{}", told.out);
+        assert!(told.err.contains("fleet.notifications.webhooks[0].url_file"), "{}", told.err);
+    }
+    assert_eq!(seen.lock().unwrap().applied, None);
+    let told = run(&["--insecure", "--endpoint", &agent, "upgrade", "status"]).await;
+    assert!(told.code == 1 && told.err.contains("still runs version 9.9.9"), "{}", told.err);
+}

@@ -1,4 +1,6 @@
 //! What was written against the released `lvsctl` goes on working: its commands, options and JSON.
+//!
+//! With `LVSMESH_RECORD=1`, a JSON command without fields in `tests/upgrade/commands` gets those that the `lvsctl` in `target/previous` prints.
 
 use std::path::Path;
 
@@ -6,7 +8,7 @@ use lvsmesh_proto::v1;
 use serde_json::Value;
 
 use crate::agent::{Mood, start};
-use crate::{DOCUMENT, run};
+use crate::{DOCUMENT, finish, run};
 
 /// A status in which nothing is empty.
 pub(crate) fn status() -> v1::StatusResponse {
@@ -32,6 +34,9 @@ pub(crate) fn status() -> v1::StatusResponse {
         services: vec![service],
         nodes: vec![node],
         pools: vec![v1::PoolStatus::default()],
+        drains: vec![Default::default()],
+        overrides: vec![Default::default()],
+        trial: Some(v1::Trial::default()),
         ..Default::default()
     }
 }
@@ -66,6 +71,39 @@ fn has(value: &Value, path: &str) -> bool {
     found.is_some_and(|found| rest.is_empty() || has(found, rest))
 }
 
+/// Every path that [`has`] finds in the value.
+fn paths(value: &Value, at: &str) -> Vec<String> {
+    match value {
+        Value::Object(map) if !map.is_empty() => {
+            let dot = if at.is_empty() { "" } else { "." };
+            map.iter().flat_map(|(key, value)| paths(value, &format!("{at}{dot}{key}"))).collect()
+        }
+        Value::Array(list) if list.first().is_some_and(Value::is_object) => {
+            paths(&list[0], &format!("{at}[]"))
+        }
+        Value::Null
+        | Value::Bool(_)
+        | Value::Number(_)
+        | Value::String(_)
+        | Value::Array(_)
+        | Value::Object(_) => {
+            vec![at.to_owned()]
+        }
+    }
+}
+
+/// Adds below a line of the list the fields that the previous release prints for these arguments.
+async fn record(list: &Path, line: &str, arguments: &[&str]) {
+    let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/previous/lvsctl");
+    let mut command = tokio::process::Command::new(program);
+    command.args(arguments).env_clear();
+    let Ok(json) = serde_json::from_str(&finish(command).await.out) else { return };
+    let fields: String =
+        paths(&json, "").chunks(6).map(|some| format!("  {}\n", some.join(" "))).collect();
+    let (text, line) = (std::fs::read_to_string(list).unwrap(), format!("\n{line}\n"));
+    std::fs::write(list, text.replacen(&line, &format!("{line}{fields}"), 1)).unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn every_released_command_is_taken_and_its_json_has_what_it_had() {
     let (agent, _) = start(Mood::Full).await;
@@ -84,16 +122,29 @@ async fn every_released_command_is_taken_and_its_json_has_what_it_had() {
     for (name, text) in files {
         std::fs::write(place(name), text).unwrap();
     }
-    let list = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/upgrade/commands");
-    let list = std::fs::read_to_string(list).unwrap();
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/upgrade/commands");
+    let list = std::fs::read_to_string(&file).unwrap();
     let mut lines =
         list.lines().filter(|line| !line.starts_with('#') && !line.is_empty()).peekable();
     let (mut commands, mut fields, mut wrong) = (0, 0, Vec::new());
     while let Some(line) = lines.next() {
+        if let Some(line) = line.strip_prefix("? ") {
+            commands += 1;
+            let arguments = ["lvsctl"].into_iter().chain(line.split(' '));
+            let parsed = lvsmesh_ctl::usage().try_get_matches_from(arguments);
+            wrong.extend(parsed.err().map(|error| format!("{line}\n{error}")));
+            continue;
+        }
+        let listed = line;
         let files = files.iter().filter(|(name, _)| line.contains(name));
         let line = files.fold(line.to_owned(), |line, (name, _)| line.replace(name, &place(name)));
         let connection = ["--insecure", "--endpoint", &agent, "--timeout", "5s"];
         let arguments: Vec<&str> = connection.into_iter().chain(line.split(' ')).collect();
+        let bare =
+            line.ends_with(" json") && lines.peek().is_none_or(|next| !next.starts_with(' '));
+        if bare && std::env::var_os("LVSMESH_RECORD").is_some() {
+            record(&file, listed, &arguments).await;
+        }
         let told = run(&arguments).await;
         commands += 1;
         if told.code == 2 {
@@ -114,5 +165,5 @@ async fn every_released_command_is_taken_and_its_json_has_what_it_had() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    assert!(commands > 50 && fields > 300, "the list is not whole: {commands}, {fields}");
+    assert!(commands > 150 && fields > 300, "the list is not whole: {commands}, {fields}");
 }

@@ -7,6 +7,7 @@ use lvsmesh_core::command::{Command, Discovered, Drain, HealthChange, Place, Rea
 use lvsmesh_core::model::{Check, CheckKind, Discovery, FileSource, NoQuorum, RealServer};
 use lvsmesh_core::probing::Differing;
 
+use lvsmesh_core::state::Parts;
 use lvsmesh_proto::v1::StatusResponse;
 
 use super::*;
@@ -123,7 +124,7 @@ fn real_servers_with_the_same_fault_are_one_concern_with_the_command_that_tells_
     };
     let down = |last, fault: &str| {
         let real_server = SocketAddr::new(ip(last), 80);
-        let fault = Some(fault.to_owned());
+        let fault = Some(fault.into());
         Command::Health(vec![HealthChange { pool: "web".into(), real_server, fault }])
     };
     fleet.run(down(3, "refused"));
@@ -308,23 +309,23 @@ fn who_a_node_is_comes_from_the_fleet_and_not_from_itself() {
 }
 
 #[test]
-fn a_lease_key_that_an_old_version_keeps_in_force_is_named_with_who_took_it_along() {
+fn a_lease_key_that_the_cluster_version_keeps_in_force_is_named_with_who_took_it_along() {
     let mut fleet = TestFleet::new();
+    fleet.state = State::from_parts(Parts { version: 2, ..fleet.state.parts() }).unwrap();
     let mut answers = all_well(&fleet);
     let lines = |fleet: &TestFleet, answers: &Answers| {
         let lines = see(fleet, answers).warnings.into_iter();
-        lines.filter(|line| line.contains("key of lease datagrams")).collect::<Vec<_>>()
+        lines.filter(|line| line.contains("lease key")).collect::<Vec<_>>()
     };
     assert_eq!(lines(&fleet, &answers), [""; 0], "nobody has left");
-    fleet.run(Command::Remove { name: "web-1".into(), vacates: true });
+    fleet.run(Command::Remove { name: "web-1".into(), vacates: false });
     answers.remove(&WEB_1);
-    change(&mut answers, LVS_1, |said| said.level = KEYS);
     assert_eq!(
         lines(&fleet, &answers),
         [
-            "node web-1, which has left, still knows the key of lease datagrams: it is replaced once lvs-2 runs this version"
+            "node web-1, which has left, still knows the lease key: upgrade every node and run `lvsctl upgrade finalize` to replace it"
         ]
     );
-    change(&mut answers, LVS_2, |said| said.level = KEYS);
+    fleet.run(Command::Finalize { level: 4 });
     assert_eq!(lines(&fleet, &answers), [""; 0], "it is replaced in a moment");
 }

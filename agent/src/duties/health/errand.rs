@@ -4,7 +4,6 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
-use lvsmesh_core::health::ITS_AGENT;
 use lvsmesh_core::model::{Check, Pool, RealServer};
 use lvsmesh_core::probing::{Delegate, Query};
 use lvsmesh_proto::internal::v1::{ProbeRequest, ProbeResponse};
@@ -32,7 +31,7 @@ impl Errand {
 
     /// What is found if nobody answers in time.
     pub(super) fn unanswered(&self, patience: Duration) -> Found {
-        silence(self.delegate, format!("{ITS_AGENT} does not answer within {patience:?}"))
+        silence(self.delegate, format!("its agent does not answer within {patience:?}"))
     }
 
     pub(super) async fn run(&self) -> Found {
@@ -46,7 +45,7 @@ impl Errand {
             matches!(error.kind(), HostUnreachable | NetworkUnreachable | TimedOut)
         });
         match dead {
-            true => silence(self.delegate, format!("{ITS_AGENT} cannot be reached")),
+            true => silence(self.delegate, "its agent cannot be reached".to_owned()),
             // Its machine lives, and the agent may be back in a moment.
             false => Found::Unasked(one_line(&status)),
         }
@@ -68,7 +67,7 @@ fn found(answer: ProbeResponse) -> Found {
     match answer {
         ProbeResponse { unasked, .. } if !unasked.is_empty() => Found::Unasked(unasked),
         ProbeResponse { fault, .. } if !fault.is_empty() => {
-            Found::Failed(format!("{ITS_AGENT}: {fault}"))
+            Found::Failed(format!("its agent: {fault}"))
         }
         ProbeResponse { weight, .. } => weight.map_or(Found::Well, Found::Weighs),
     }

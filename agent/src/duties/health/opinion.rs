@@ -121,7 +121,7 @@ mod tests {
         };
         let _probed = wait(|opinion| opinion.probed == 1).await;
         for (fault, reaches) in [(Some("no route"), true), (None, false)] {
-            let (pool, fault) = ("web".to_owned(), fault.map(str::to_owned));
+            let (pool, fault) = ("web".to_owned(), fault.map(Into::into));
             fleet.run(Command::Health(vec![HealthChange { pool, real_server: at, fault }]));
             sender.send_replace(fleet.applied());
             let opinion = match reaches {

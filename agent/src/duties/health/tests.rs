@@ -44,7 +44,7 @@ impl Log {
             .wait_for(|applied| applied.state.health_fault("web", real_server).is_some() == down);
         let seen =
             timeout(Duration::from_secs(20), seen).await.expect("the verdict comes").unwrap();
-        seen.state.health_fault("web", real_server).map(ToOwned::to_owned)
+        seen.state.health_fault("web", real_server).map(ToString::to_string)
     }
 }
 
@@ -141,7 +141,7 @@ async fn a_new_leader_keeps_what_is_replicated_until_a_probe_decides() {
         fleet.run(Command::Health(vec![HealthChange {
             pool: "web".into(),
             real_server: at,
-            fault,
+            fault: fault.map(Into::into),
         }]));
     });
     let entries = || log.fleet.lock().unwrap().state.applied();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lvsmesh_core::health::{Check, UNPROBED};
+use lvsmesh_core::health::{Check, Unhealthy};
 use lvsmesh_core::model::{self, CheckKind};
 use lvsmesh_kernel::chain;
 use lvsmesh_kernel::clock::raw_now;
@@ -44,7 +44,8 @@ async fn follow(context: &Context, allowed: &Allowed, name: &str) {
         rise: track.rise,
         ..model::Check::new(CheckKind::Command)
     };
-    let mut check = Check::new(Arc::new(settings), Some(UNPROBED), raw_now());
+    let mut check =
+        Check::new(Arc::new(settings), Some(&Unhealthy::Unprobed.to_string()), raw_now());
     loop {
         check.start();
         let result = match timeout(track.timeout, allowed.run(name, &[], false)).await {

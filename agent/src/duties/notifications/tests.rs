@@ -5,6 +5,7 @@ use axum::extract::Path;
 use axum::http::header::AUTHORIZATION;
 use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
+use lvsmesh_core::model::WebhookUrl;
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
@@ -56,7 +57,7 @@ async fn each_webhook_is_told_everything_whatever_becomes_of_the_others() {
     let file = directory.path().join("token");
     std::fs::write(&file, "open sesame\nmore\n").unwrap();
     let hook = |path: &str, token: bool| Webhook {
-        url: format!("{url}/{path}"),
+        url: WebhookUrl::Inline(format!("{url}/{path}")),
         token_file: token.then(|| file.to_str().unwrap().to_owned()),
         verify: true,
     };
@@ -104,4 +105,31 @@ async fn each_webhook_is_told_everything_whatever_becomes_of_the_others() {
     assert_eq!(kinds, ["node-back", "node-lost"]);
     assert_eq!(events[1]["node"], "web-1");
     assert_eq!(events[1]["number"], 3);
+}
+
+#[tokio::test]
+async fn a_url_is_read_from_its_file_for_each_post_and_is_in_no_error() {
+    let (url, posts) = server().await;
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("chat");
+    let name = file.to_str().unwrap().to_owned();
+    let hook = Webhook { url: WebhookUrl::File(name.clone()), token_file: None, verify: true };
+    let mut fleet = TestFleet::new();
+    fleet.run(Command::Seen(vec![Fact::Silent(LVS_2)]));
+    let message = Message::of(&fleet.state, 0, 1).unwrap();
+    let secrets = Secrets::below(directory.path());
+    let send = async |content: String| {
+        std::fs::write(&file, content).unwrap();
+        webhook::send(&secrets, &hook, &message).await
+    };
+
+    // As Windows saves it.
+    assert_eq!(send(format!("\u{feff}{url}/s3cret\r\n")).await, Ok(()));
+    assert_eq!(send(format!("{url}/renewed")).await, Ok(()));
+    let paths: Vec<String> = posts.lock().unwrap().iter().map(|post| post.0.clone()).collect();
+    assert_eq!(paths, ["s3cret", "renewed"]);
+    let error = send("chat.example/s3cret".to_owned()).await.unwrap_err();
+    assert!(error.contains(&name) && !error.contains("s3cret"), "{error}");
+    let elsewhere = Secrets::below(&directory.path().join("secrets"));
+    assert!(webhook::send(&elsewhere, &hook, &message).await.unwrap_err().contains("is not below"));
 }

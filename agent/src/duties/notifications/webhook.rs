@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use lvsmesh_core::document::is_url;
 use lvsmesh_core::events::Event;
-use lvsmesh_core::model::{Webhook, text};
+use lvsmesh_core::model::{Webhook, WebhookUrl, text};
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
@@ -20,7 +21,16 @@ pub(super) async fn send(
     message: &Message,
 ) -> Result<(), String> {
     let Webhook { url, token_file, verify } = hook;
-    let page = Page { url, token_file: token_file.as_deref(), verify: *verify };
+    let url = match url {
+        WebhookUrl::Inline(url) => url.clone(),
+        // The error must not quote the file.
+        WebhookUrl::File(file) => {
+            Some(secrets.read(file)?).filter(|url| is_url(url)).ok_or_else(|| {
+                format!("invalid URL in {file}: expected http://HOST/PATH or https://HOST/PATH")
+            })?
+        }
+    };
+    let page = Page { url: &url, token_file: token_file.as_deref(), verify: *verify };
     let answer = timeout(PATIENCE, page.ask(secrets, Some(written(message).to_string()), 0)).await;
     let answer = answer.map_err(|_| format!("no answer within {PATIENCE:?}"))??;
     let status = answer.status;

@@ -33,7 +33,7 @@ async fn a_real_server_that_is_back_gets_its_whole_weight_in_the_end() {
     document.pools[0].slow_start = Some(Duration::from_millis(100));
     let mut fleet = TestFleet::with(document);
     let at = (ip(3), 80).into();
-    for fault in [Some("refused".to_owned()), None] {
+    for fault in [Some("refused".into()), None] {
         let change = HealthChange { pool: "web".into(), real_server: at, fault };
         fleet.run(Command::Health(vec![change]));
     }

@@ -9,7 +9,7 @@ use lvsmesh_core::vrrp::fallback::{self, Policy};
 
 use super::state::Group;
 use crate::lease::gate::Gates;
-use crate::lease::outlook::{Foreign, Outlook, Unleased};
+use crate::lease::outlook::{Foreign, Outlook, Ungated, Unleased};
 use crate::lease::segment::Sighting;
 
 impl Group {
@@ -28,7 +28,7 @@ impl Group {
             if gated {
                 outlook.gated.insert(self.vip.name.clone());
             } else {
-                outlook.gate_faults.insert(fault.unwrap_or("not in force yet").to_owned());
+                outlook.gate_faults.insert(fault.unwrap_or(Ungated::Unarmed));
             }
         }
         outlook.faults.extend(self.segment.as_ref().err().cloned());

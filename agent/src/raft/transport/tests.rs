@@ -138,6 +138,13 @@ impl Peer for Sink {
         Err(Status::unimplemented(""))
     }
 
+    async fn hash_state(
+        &self,
+        _: Request<wire::HashStateRequest>,
+    ) -> Result<Response<wire::HashStateResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn fetch_lease_key(
         &self,
         _: Request<wire::FetchLeaseKeyRequest>,

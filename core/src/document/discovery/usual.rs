@@ -82,7 +82,9 @@ pub(in super::super) fn asked_for(path: &str, text: &str, found: &mut Findings) 
     }
 }
 
-fn is_url(text: &str) -> bool {
+/// Whether the text is an `http` or `https` URL with a host and without a password.
+#[must_use]
+pub fn is_url(text: &str) -> bool {
     let Ok(url) = text.parse::<http::Uri>() else { return false };
     let named =
         url.authority().is_some_and(|at| !at.as_str().contains('@') && !at.host().is_empty());

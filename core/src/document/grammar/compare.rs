@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::change::{Change, Detail, Effect};
+
 /// What differs in one object.
 #[derive(Default)]
 pub(crate) struct Difference(pub(crate) Vec<String>);
@@ -36,9 +38,10 @@ impl Difference {
         }
     }
 
-    pub(crate) fn into_line(self, object: &str, lines: &mut Vec<String>) {
+    pub(crate) fn into_line(self, list: &str, name: Option<&str>, lines: &mut Vec<String>) {
         if !self.0.is_empty() {
-            lines.push(format!("{object}: {}", self.0.join("; ")));
+            let effect = Effect::Modified(self.0.iter().map(|text| Detail(text)).collect());
+            lines.push(Change { list, name, effect }.to_string());
         }
     }
 }
@@ -52,14 +55,15 @@ pub(crate) fn by_name<T: PartialEq>(
     lines: &mut Vec<String>,
 ) {
     let before = lines.len();
+    let line = |name: Option<&str>, effect| Change { list: kind, name, effect }.to_string();
     let had: BTreeMap<&String, &T> = old.iter().map(|object| (name(object), object)).collect();
     let has: BTreeSet<&String> = new.iter().map(&name).collect();
     for gone in old.iter().filter(|object| !has.contains(name(object))) {
-        lines.push(format!("{kind}/{}: removed", name(gone)));
+        lines.push(line(Some(name(gone)), Effect::Removed));
     }
     for object in new {
         let Some(&was) = had.get(name(object)) else {
-            lines.push(format!("{kind}/{}: added", name(object)));
+            lines.push(line(Some(name(object)), Effect::Added));
             continue;
         };
         if was == object {
@@ -67,10 +71,10 @@ pub(crate) fn by_name<T: PartialEq>(
         }
         let mut difference = Difference::default();
         differ(was, object, &mut difference);
-        difference.into_line(&format!("{kind}/{}", name(object)), lines);
+        difference.into_line(kind, Some(name(object)), lines);
     }
     if before == lines.len() && old != new {
-        lines.push(format!("{kind}: order changed"));
+        lines.push(line(None, Effect::Modified(vec![Detail("order changed")])));
     }
 }
 

@@ -50,8 +50,11 @@ pub fn nearest<'a>(given: &str, candidates: impl IntoIterator<Item = &'a str>) -
         return Some(only);
     }
     let allowed = if given.len() < 3 { 0 } else { 1 + usize::from(given.len() > 5) };
+    let length = given.chars().count();
     candidates
         .into_iter()
+        // The distance is at least the difference in length, which costs far less to compute.
+        .filter(|candidate| candidate.chars().count().abs_diff(length) <= allowed)
         .map(|candidate| (distance(&given, candidate), candidate))
         .filter(|&(distance, _)| distance <= allowed)
         .min_by_key(|&(distance, _)| distance)

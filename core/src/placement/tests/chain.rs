@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::command::Act;
+use crate::health::Unhealthy;
 
 /// Chains say of each real server what the table of `lvs-1` has, and that table is the plan's.
 #[track_caller]
@@ -67,7 +68,8 @@ fn each_link_that_holds_traffic_back_is_named_with_what_to_do() {
             let mut document = reference();
             document.pools[0].checks[0].by = By::Agent;
             fleet.apply(document);
-            fleet.check(3, Some("its agent: refused"));
+            let fault = Some(Unhealthy::FailedOnAgent("its agent: refused".into()));
+            fleet.run(Command::Health(vec![HealthChange { pool: "web".into(), real_server: rs(3, 1).socket_addr(), fault }]));
         },                                      "check: tcp by its agent: its agent: refused; see why 192.168.3.3:80 does not answer its agent; if the check is wrong, `lvsctl override 192.168.3.3:80 --up`"),
         (|fleet| fleet.confirm(WEB_1, Some("VIP 192.168.3.100 not on lo")), "agent: web-1: VIP 192.168.3.100 not on lo; `lvsctl doctor web-1` examines the machine"),
         (|fleet| {
@@ -132,7 +134,7 @@ fn a_fault_is_told_with_its_beginning() {
     let (author, what) = ("operator/ann".to_owned(), "failover".to_owned());
     let act = Act { author, from: String::new(), unix_ms: 1, what, request: String::new() };
     fleet.run(Command::Asked { act, command: None });
-    let (real_server, fault) = (rs(3, 3).socket_addr(), Some("refused".to_owned()));
+    let (real_server, fault) = (rs(3, 3).socket_addr(), Some("refused".into()));
     let down = Command::Health(vec![HealthChange { pool: "web".into(), real_server, fault }]);
     fleet.index += 1;
     assert_eq!(fleet.state.apply_at(fleet.index, 7_200_000, down), Outcome::Noted);

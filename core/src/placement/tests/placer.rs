@@ -270,7 +270,11 @@ impl Fleet3 {
                 let real_server = real.get(all).socket_addr();
                 let fault = (!up).then(|| "connection refused".to_owned());
                 let pool = pool.name.clone();
-                self.run(Command::Health(vec![HealthChange { pool, real_server, fault }]));
+                self.run(Command::Health(vec![HealthChange {
+                    pool,
+                    real_server,
+                    fault: fault.map(Into::into),
+                }]));
             }
             Event::Report(node, report) => {
                 let own = place(&self.state, *node, false).real_server.digest();

@@ -119,7 +119,8 @@ fn with_a_hysteresis_a_pool_is_given_up_late_and_comes_back_late() {
     parts.short.push("web".into());
     assert!(State::from_parts(parts.clone()).is_ok(), "2 of 3 may be either");
     parts.short.push("last".into());
-    assert!(State::from_parts(parts).is_err(), "it has no hysteresis");
+    let short = State::from_parts(parts).unwrap().parts().short;
+    assert_eq!(short, ["web"], "`last` has no hysteresis");
 }
 
 /// keepalived's manual has it so: one machine shows a page of its own when the others are gone.

@@ -21,7 +21,7 @@ fn then(state: &State, holder: Option<String>, silent: BTreeSet<String>) -> Then
     Then {
         holder,
         silent,
-        faults: state.faults().map(|(_, at, fault)| (at, fault.to_owned())).collect(),
+        faults: state.faults().map(|(_, at, fault)| (at, fault.to_string())).collect(),
         drains: state.drains().map(|(place, drain)| (place.clone(), drain.to_string())).collect(),
         revision: state.revision(),
     }
@@ -32,7 +32,11 @@ fn each_moment_that_is_remembered_can_be_seen_again() {
     let health = |last: u8, fault: Option<&str>| {
         let fault = fault.map(str::to_owned);
         let real_server = server(last).socket_addr();
-        Command::Health(vec![HealthChange { pool: "web".into(), real_server, fault }])
+        Command::Health(vec![HealthChange {
+            pool: "web".into(),
+            real_server,
+            fault: fault.map(Into::into),
+        }])
     };
     let drain = |last: u8, message: Option<&str>| Command::Drain {
         places: vec![Place {

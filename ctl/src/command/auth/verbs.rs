@@ -79,6 +79,8 @@ pub(super) const VERBS: &[Verb] = &[
     verb("snapshot save",      &["SaveSnapshot"]),
     verb("snapshot inspect",   &[]),
     verb("snapshot restore",   &["Get", "Apply"]),
+    verb("upgrade status",     &["GetUpgrade"]),
+    verb("upgrade finalize",   &["FinalizeUpgrade"]),
     verb("history",            &["History"]),
     verb("trace",              &["Trace"]),
     verb("events",             &["ListEvents"]),

@@ -7,7 +7,7 @@ use lvsmesh_proto::v1;
 use prost::Message as _;
 
 use super::wait::Until;
-use crate::client::Client;
+use crate::client::{Client, Keys};
 use crate::command::span::span;
 use crate::failure::{Exit, Failure};
 
@@ -98,15 +98,21 @@ impl Change {
                 format!("the document has {length:.1} MiB as sent; agents take up to {most} MiB");
             return Err(Failure::new(Exit::Failed, message));
         }
+        let keys = Keys::of(&self.document);
         let Some(within) = within else {
-            let answer = client
-                .change(&name, request, async |control, request| control.apply(request).await);
+            let answer = client.change(&name, request, async |control, request| {
+                keys.check(control).await?;
+                control.apply(request).await
+            });
             return Ok((answer.await?, None));
         };
         let confirm_within_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
         let request = v1::ApplyOnTrialRequest { change: Some(request), confirm_within_ms };
         let answer = client
-            .change(&name, request, async |control, request| control.apply_on_trial(request).await)
+            .change(&name, request, async |control, request| {
+                keys.check(control).await?;
+                control.apply_on_trial(request).await
+            })
             .await?;
         Ok((answer.change.unwrap_or_default(), answer.trial))
     }

@@ -227,7 +227,7 @@ mod tests {
             Auth:
             Notifications: mail webhooks
             Mail: server tls verify password_file helo timeout
-            Webhook: token_file verify
+            Webhook: token_file verify url_file
             Fleet: name no_quorum failback ipvs failback_delay notifications publish
             Publication: consul dns etcd services ttl
             ConsulAgent: tags token_file verify

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use lvsmesh_core::document::{Change, Detail, Effect};
 use lvsmesh_proto::v1::{Act, HistoryResponse, NodeStatus, Revision};
 
 use crate::names::Names;
@@ -53,9 +54,12 @@ impl About {
     pub(super) fn pick(&self, history: HistoryResponse, nodes: &[NodeStatus]) -> HistoryResponse {
         let HistoryResponse { revisions, stale, acts } = history;
         let real_server = self.real_server.as_deref().map(|name| places(name, nodes));
-        let change = |change: &String| match &real_server {
-            Some(places) => of_real_server(change, places),
-            None => self.is_object(change).then(|| change.clone()),
+        let change = |line: &String| {
+            let change = Change::parse(line)?;
+            match &real_server {
+                Some(places) => of_real_server(change, places),
+                None => self.is_object(&change).then(|| line.clone()),
+            }
         };
         let revision = |revision: Revision| {
             let changes: Vec<String> = revision.changes.iter().filter_map(change).collect();
@@ -73,11 +77,11 @@ impl About {
     }
 
     /// `services/web: scheduler wlc -> rr` is of service `web`.
-    fn is_object(&self, change: &str) -> bool {
+    fn is_object(&self, change: &Change<'_>) -> bool {
         let kinds = [("services", &self.service), ("pools", &self.pool), ("vips", &self.vip)];
-        let object = change.split(": ").next().unwrap_or_default();
-        let (kind, name) = object.split_once('/').unwrap_or_default();
-        kinds.into_iter().any(|(list, wanted)| list == kind && wanted.as_deref() == Some(name))
+        kinds.into_iter().any(|(list, wanted)| {
+            list == change.list && wanted.is_some() && wanted.as_deref() == change.name
+        })
     }
 
     fn is_act(&self, what: &str) -> bool {
@@ -114,15 +118,11 @@ fn meet((one, port): Place, (other, also): Place) -> bool {
 }
 
 /// What a pool's change says of these real servers: `pools/web: real server 192.0.2.3:80 weight 1 -> 2`.
-fn of_real_server(change: &str, places: &[Place]) -> Option<String> {
-    let (pool, said) = change.strip_prefix("pools/")?.split_once(": ")?;
-    let is_meant = |part: &&str| {
-        let at = part.strip_prefix("real server ").and_then(|rest| rest.split(' ').next());
-        let at = at.and_then(|at| at.parse::<SocketAddr>().ok());
-        at.is_some_and(|at| places.iter().any(|place| meet(*place, (at.ip(), Some(at.port())))))
-    };
-    let parts: Vec<&str> = said.split("; ").filter(is_meant).collect();
-    (!parts.is_empty()).then(|| format!("pools/{pool}: {}", parts.join("; ")))
+fn of_real_server(mut change: Change<'_>, places: &[Place]) -> Option<String> {
+    let Effect::Modified(details) = &mut change.effect else { return None };
+    let is_meant = |at: SocketAddr| places.iter().any(|it| meet(*it, (at.ip(), Some(at.port()))));
+    details.retain(|detail| Detail::real_server(*detail).is_some_and(is_meant));
+    (!details.is_empty()).then(|| change.to_string())
 }
 
 /// Whether a drain or an override was about these: `drain rs-1: new kernel`.

@@ -1,6 +1,6 @@
 //! Files become statements: includes, conditions, definitions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,6 +12,12 @@ use crate::interchange::report::{Fate, Place, Report};
 const DEEPEST_INCLUDE: usize = 16;
 /// Lines that definitions and includes may make altogether: beyond, a text defines itself without end.
 const MOST_LINES: usize = 500_000;
+/// Words and braces in all lines together.
+const MOST_TOKENS: usize = 4 * MOST_LINES;
+/// How often includes may match a file that was matched before.
+const MOST_REPEATS: usize = 100_000;
+/// Bytes that substitutions and repeated includes may produce altogether.
+const MOST_EXPANDED: usize = 32 << 20;
 /// Bytes of one line after substitution.
 const LONGEST_LINE: usize = 64 * 1024;
 /// Substitutions in one line.
@@ -45,6 +51,13 @@ pub(crate) struct Reader<'a> {
     definitions: BTreeMap<String, Definition>,
     builder: Builder,
     lines: usize,
+    tokens: usize,
+    repeats: usize,
+    expanded: usize,
+    /// A limit was reached and reported; nothing more is read.
+    stopped: bool,
+    /// Identities of the files that includes have matched.
+    matched: BTreeSet<PathBuf>,
     /// In the order in which they were opened.
     opened: Vec<Arc<str>>,
     report: &'a mut Report,
@@ -91,6 +104,11 @@ impl<'a> Reader<'a> {
             definitions: BTreeMap::new(),
             builder: Builder::starting_at(first),
             lines: 0,
+            tokens: 0,
+            repeats: 0,
+            expanded: 0,
+            stopped: false,
+            matched: BTreeSet::new(),
             opened: Vec::new(),
             report,
         }
@@ -110,6 +128,27 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Whether reading must stop at this line. The first line that exceeds a limit is reported.
+    fn is_exhausted(&mut self, place: &Place, line: &str) -> bool {
+        let limits = [
+            (self.lines, MOST_LINES, "lines"),
+            (self.tokens, MOST_TOKENS, "words"),
+            (self.repeats, MOST_REPEATS, "repeated includes"),
+            (self.expanded, MOST_EXPANDED, "bytes from parameters and repeated includes"),
+        ];
+        if let Some((_, most, what)) = limits.into_iter().find(|(used, most, _)| used > most) {
+            self.stop(place, line, &format!("the configuration has more than {most} {what}"));
+        }
+        self.stopped
+    }
+
+    fn stop(&mut self, place: &Place, line: &str, why: &str) {
+        if !std::mem::replace(&mut self.stopped, true) {
+            let why = format!("{why}; the rest is left out");
+            self.report.add(place.clone(), line, Fate::Wrong, why);
+        }
+    }
+
     fn file(&mut self, text: &Text, mut chain: Vec<PathBuf>) {
         let name: Arc<str> = text.name.as_str().into();
         if !self.opened.contains(&name) {
@@ -121,6 +160,9 @@ impl<'a> Reader<'a> {
         // A parameter whose value goes over several lines.
         let mut collecting: Option<Collecting> = None;
         for (index, raw) in text.text.lines().enumerate() {
+            if self.stopped {
+                return;
+            }
             let place = Place::new(&file.name, index + 1);
             let line = lex::without_comment(raw).trim();
             if line.is_empty() {
@@ -169,6 +211,10 @@ impl<'a> Reader<'a> {
     }
 
     fn include(&mut self, file: &File<'_>, place: Place, line: &str, pattern: &str) {
+        self.lines += 1;
+        if self.is_exhausted(&place, line) {
+            return;
+        }
         let (words, _) = lex::tokens(pattern);
         let pattern = match words.as_slice() {
             // Braces of a pattern are none of the configuration's.
@@ -189,6 +235,13 @@ impl<'a> Reader<'a> {
                 let names: Vec<_> = texts.iter().map(|text| text.name.as_str()).collect();
                 self.report.add(place.clone(), line, Fate::Taken, names.join(", "));
                 for text in &texts {
+                    if !self.matched.insert(text.identity.clone()) {
+                        self.repeats += 1;
+                        self.expanded += text.text.len();
+                    }
+                    if self.is_exhausted(&place, line) {
+                        return;
+                    }
                     if file.chain.contains(&text.identity) {
                         let why = format!("{} includes itself", text.name);
                         self.report.add(place.clone(), line, Fate::Wrong, why);
@@ -203,19 +256,13 @@ impl<'a> Reader<'a> {
     /// One line, after includes and definitions of several lines are done with.
     fn line(&mut self, file: &File<'_>, place: Place, mut line: String, depth: usize) {
         self.lines += 1;
-        if self.lines > MOST_LINES || depth > DEEPEST_INCLUDE {
-            if self.lines <= MOST_LINES + 1 {
-                self.report.add(
-                    place,
-                    &line,
-                    Fate::Wrong,
-                    "definitions have no end; the rest is left out",
-                );
-                self.lines = self.lines.max(MOST_LINES + 1);
-            }
-            return;
+        if depth > DEEPEST_INCLUDE {
+            self.stop(&place, &line, "definitions have no end");
         }
         for _ in 0..MOST_SUBSTITUTIONS {
+            if self.is_exhausted(&place, &line) {
+                return;
+            }
             match self.condition(&place, &line) {
                 Condition::None => {}
                 Condition::Holds(rest) => line = rest,
@@ -232,7 +279,10 @@ impl<'a> Reader<'a> {
             };
             match self.value(file, &name) {
                 None => return,
-                Some(Definition::Text(text)) => line.replace_range(range, &text),
+                Some(Definition::Text(text)) => {
+                    line.replace_range(range, &text);
+                    self.expanded += line.len();
+                }
                 Some(Definition::Lines(lines, from)) => {
                     let (before, after) =
                         (line[..range.start].to_owned(), line[range.end..].to_owned());
@@ -241,6 +291,7 @@ impl<'a> Reader<'a> {
                         let before = if index == 0 { before.as_str() } else { "" };
                         let after = if index == last { after.as_str() } else { "" };
                         let text = format!("{before}{body}{after}").trim().to_owned();
+                        self.expanded += text.len() + 1;
                         if !text.is_empty() {
                             self.line(file, Place::new(&from, number), text, depth + 1);
                         }
@@ -266,6 +317,10 @@ impl<'a> Reader<'a> {
             return;
         }
         let (tokens, closed) = lex::tokens(line);
+        self.tokens += tokens.len();
+        if self.is_exhausted(place, line) {
+            return;
+        }
         if !closed {
             let why = "a quote is not closed; the rest of the line counts as one word";
             self.report.add(place.clone(), line, Fate::Wrong, why);
@@ -300,15 +355,13 @@ impl<'a> Reader<'a> {
         };
         line.match_indices('$').find_map(|(at, _)| {
             let rest = &line[at + 1..];
-            let (name, length) = match rest.strip_prefix('{') {
-                Some(inner) => {
-                    let end = inner.find('}')?;
-                    (&inner[..end], end + 3)
-                }
-                None => {
-                    let end = rest.find(char::is_whitespace).unwrap_or(rest.len());
-                    (&rest[..end], end + 1)
-                }
+            // The scan ends with the name, so a line with many `$` takes linear time.
+            let inner = rest.strip_prefix('{').unwrap_or(rest);
+            let (name, after) = inner.split_at(inner.find(|c| !in_name(c)).unwrap_or(inner.len()));
+            let length = if rest.starts_with('{') {
+                after.starts_with('}').then_some(name.len() + 3)?
+            } else {
+                after.chars().next().is_none_or(char::is_whitespace).then_some(name.len() + 1)?
             };
             known(name).then(|| (at..at + length, name.to_owned()))
         })
@@ -345,8 +398,13 @@ fn definition(line: &str) -> Option<(&str, &str)> {
     let (name, value) = line.strip_prefix('$')?.split_once('=')?;
     let legal = !name.is_empty()
         && !name.starts_with(|c: char| c.is_ascii_digit())
-        && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+        && name.chars().all(in_name);
     legal.then(|| (name, value.trim()))
+}
+
+/// Whether the name of a parameter may contain this character.
+const fn in_name(c: char) -> bool {
+    c.is_ascii_alphanumeric() || c == '_'
 }
 
 #[cfg(test)]

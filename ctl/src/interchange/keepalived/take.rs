@@ -80,7 +80,7 @@ pub(crate) fn director(
     for node in nodes.iter().filter(|node| node.keyword() == "global_defs") {
         globals(node, &mut director, &mut defaults, fates);
     }
-    let groups = listen::Groups::of(nodes);
+    let mut groups = listen::Groups::of(nodes);
     for node in nodes {
         match node.keyword() {
             "vrrp_instance" => {
@@ -93,7 +93,7 @@ pub(crate) fn director(
             }
             "vrrp_sync_group" => tracked(node, &mut director.tracked),
             "virtual_server" => {
-                director.virtuals.extend(server::virtual_server(node, &groups, fates));
+                director.virtuals.extend(server::virtual_server(node, &mut groups, fates));
             }
             // The words' own fates say the rest.
             _ => {}

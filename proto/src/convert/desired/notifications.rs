@@ -1,7 +1,7 @@
 //! `fleet.notifications`.
 
 use lvsmesh_core::document::Value;
-use lvsmesh_core::model::{Mail, MailTls, Notifications, Webhook};
+use lvsmesh_core::model::{Mail, MailTls, Notifications, Webhook, WebhookUrl};
 
 use super::fields::{filled, map, millis, span, texts, values, word};
 use crate::v1;
@@ -12,6 +12,7 @@ pub(super) fn tree(wire: &v1::Notifications) -> Value {
             ("url", filled(&hook.url)),
             ("token_file", filled(&hook.token_file)),
             ("verify", hook.verify.map(Value::Bool)),
+            ("url_file", filled(&hook.url_file)),
         ])
     };
     let mail = |mail: &v1::Mail| {
@@ -66,8 +67,13 @@ impl From<&Mail> for v1::Mail {
 
 impl From<&Webhook> for v1::Webhook {
     fn from(hook: &Webhook) -> Self {
+        let (url, url_file) = match hook.url.clone() {
+            WebhookUrl::Inline(url) => (url, String::new()),
+            WebhookUrl::File(file) => (String::new(), file),
+        };
         Self {
-            url: hook.url.clone(),
+            url,
+            url_file,
             token_file: hook.token_file.clone().unwrap_or_default(),
             verify: (!hook.verify).then_some(false),
         }

@@ -1,17 +1,11 @@
 //! What one document has and another has not.
 
 use lvsmesh_core::command::Amend;
-use lvsmesh_core::document::level::{AMENDMENTS, level};
 use lvsmesh_core::model::{Amendment, Filled, Run};
 
 use super::error::DecodeError;
 use crate::convert::desired;
 use crate::internal::v1 as internal;
-
-/// The feature level that a node must have to read the amendment.
-pub(super) fn needs(amendment: &Amendment) -> u32 {
-    level(&amendment.new).max(AMENDMENTS)
-}
 
 impl From<&Amendment> for internal::Amendment {
     fn from(amendment: &Amendment) -> Self {

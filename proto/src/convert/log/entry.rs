@@ -1,9 +1,7 @@
 //! Log entries.
 
 use lvsmesh_core::command::{Apply, Command};
-use lvsmesh_core::document::level::{
-    ACTS, AMENDMENTS, DRAINS, EVENTS, KEYS, OVERRIDES, RATINGS, SLOW_START, TOKENS, TRIALS, level,
-};
+use lvsmesh_core::version::Feature;
 use prost::Message as _;
 
 use super::error::{DecodeError, readable, said};
@@ -51,39 +49,12 @@ pub fn encode_entry_at(
         proposer,
         request,
         unix_ms,
-        level: inner.map_or(0, needs).max(if act.is_some() { said(ACTS) } else { 0 }),
+        level: said(command.level()),
         vacates: matches!(inner, Some(Command::Remove { vacates: true, .. })),
         act: act.map(|act| operators::act(act, 0)),
         command: inner.and_then(wire),
     };
     entry.encode_to_vec()
-}
-
-/// The feature level that a node must have to read the entry, if it is to be said.
-fn needs(command: &Command) -> u32 {
-    match command {
-        Command::Apply(apply) => said(level(&apply.document)),
-        Command::Amend(amend) => said(amendment::needs(&amend.amendment)),
-        Command::Try(tried) => said(amendment::needs(&tried.amend.amendment).max(TRIALS)),
-        Command::Trial { .. } => said(TRIALS),
-        Command::Drain { .. } | Command::Rebooted { .. } => said(DRAINS),
-        Command::Shares(_) => said(SLOW_START),
-        Command::Ratings(_) => said(RATINGS),
-        Command::Override { .. } | Command::EndOverrides { .. } => said(OVERRIDES),
-        Command::Reports(_) => said(AMENDMENTS),
-        Command::Authority(_) | Command::LeaseKey(_) => said(KEYS),
-        Command::Admit(_)
-        | Command::Remove { .. }
-        | Command::Ready(_)
-        | Command::Health(_)
-        | Command::Discovered(_) => 0,
-        Command::Enrol(_) | Command::CreateToken { .. } | Command::RevokeToken { .. } => {
-            said(TOKENS)
-        }
-        Command::AddOperator { .. } | Command::RevokeOperator { .. } => said(TOKENS),
-        Command::Asked { .. } => said(ACTS),
-        Command::Seen(_) => said(EVENTS),
-    }
 }
 
 /// `None`: nothing is to be done.
@@ -138,6 +109,9 @@ fn wire(command: &Command) -> Option<internal::log_entry::Command> {
         Command::Seen(facts) => {
             Wire::Seen(internal::Facts { facts: facts.iter().map(Into::into).collect() })
         }
+        // The release of level 3 has no such command. It raises the version for the record of who asked.
+        Command::Finalize { level } if *level <= Feature::Audit.level() => return None,
+        Command::Finalize { level } => Wire::Finalize(*level),
         // Who asks stands beside the command, once.
         Command::Asked { command, .. } => return command.as_deref().and_then(wire),
     })
@@ -202,6 +176,11 @@ fn read(wire: internal::log_entry::Command, vacates: bool) -> Result<Command, De
             unix_ms: wire.unix_ms,
         },
         Wire::RevokeToken(id) => Command::RevokeToken { id },
+        Wire::Finalize(level) if level <= Feature::Audit.level() => {
+            let (field, value) = ("entry.finalize", level.to_string());
+            return Err(DecodeError::Field { field, value, expected: "a level above 3" });
+        }
+        Wire::Finalize(level) => readable(level).map(|()| Command::Finalize { level })?,
         Wire::Authority(wire) => Command::Authority(wire.try_into()?),
         Wire::LeaseKey(wire) => Command::LeaseKey(wire.try_into()?),
         Wire::AddOperator(wire) => Command::AddOperator {

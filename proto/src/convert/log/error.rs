@@ -1,7 +1,7 @@
 //! Why bytes are no entry or snapshot, and which feature level reads them.
 
-use lvsmesh_core::document::level::{FIRST_LEVEL, LEVEL};
 use lvsmesh_core::state::Inconsistent;
+use lvsmesh_core::version::{LEVEL, OLDEST};
 
 use crate::convert::desired::Refused;
 
@@ -41,9 +41,9 @@ pub enum DecodeError {
     Inconsistent(#[from] Inconsistent),
 }
 
-/// The first level goes without saying: bytes stay what older versions write.
+/// The oldest level goes without saying: bytes stay what older versions write.
 pub(super) fn said(level: u32) -> u32 {
-    if level > FIRST_LEVEL { level } else { 0 }
+    if level > OLDEST { level } else { 0 }
 }
 
 /// A field that this version does not know would be overlooked, and this node disagree with those that know it.

@@ -17,10 +17,21 @@ impl From<&Event> for v1::Event {
 
 /// Without what can be made of the rest.
 fn stored(event: &Event) -> v1::Event {
-    let Event { number, unix_ms, kind, node, from, pool, real_server, service, reason } =
-        event.clone();
-    let (kind, text) = (kind.name().to_owned(), String::new());
-    v1::Event { number, unix_ms, kind, text, node, from, pool, real_server, reason, service }
+    let event = event.clone();
+    v1::Event {
+        number: event.number,
+        unix_ms: event.unix_ms,
+        kind: event.kind.name().to_owned(),
+        text: String::new(),
+        node: event.node,
+        from: event.from,
+        pool: event.pool,
+        real_server: event.real_server,
+        reason: event.reason,
+        service: event.service,
+        author: event.author,
+        message: event.message,
+    }
 }
 
 fn read_event(wire: v1::Event) -> Result<Event, DecodeError> {
@@ -31,7 +42,27 @@ fn read_event(wire: v1::Event) -> Result<Event, DecodeError> {
         value: kind,
         expected: "a kind of event",
     })?;
-    Ok(Event { number, unix_ms, kind, node, from, pool, real_server, service, reason })
+    // Level 3 has them in the reason alone: `drained by AUTHOR[: MESSAGE]`.
+    let legacy = reason.strip_prefix("drained by ");
+    let (author, message) = match legacy.filter(|_| kind == Kind::Drained && wire.author.is_empty())
+    {
+        Some(rest) => rest.split_once(": ").unwrap_or((rest, "")),
+        None => (wire.author.as_str(), wire.message.as_str()),
+    };
+    let (author, message) = (author.to_owned(), message.to_owned());
+    Ok(Event {
+        number,
+        unix_ms,
+        kind,
+        node,
+        from,
+        pool,
+        real_server,
+        service,
+        reason,
+        author,
+        message,
+    })
 }
 
 impl From<&Fact> for internal::Fact {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use lvsmesh_core::command::{
     Candidate, Discovered, HealthChange, Rating, Readiness, Share, SourceStatus,
 };
+use lvsmesh_core::health::Unhealthy;
 use lvsmesh_core::model::{Member, NodeId, RealServer, Role, text};
 
 use super::error::DecodeError;
@@ -87,12 +88,20 @@ impl From<internal::Readiness> for Readiness {
     }
 }
 
+/// Markers in `HealthChange.fault`, which level 3 has in place of fields. They are part of the format, whatever operators are shown.
+const UNPROBED: &str = "no check has passed yet";
+const ON_AGENT: &str = "its agent";
+
 impl From<&HealthChange> for internal::HealthChange {
     fn from(change: &HealthChange) -> Self {
+        let fault = change.fault.as_ref().map(|fault| fault.failure().unwrap_or(UNPROBED));
+        let on_agent = matches!(change.fault, Some(Unhealthy::FailedOnAgent(_)));
+        let marked = fault.is_some_and(|fault| fault.contains(ON_AGENT));
         Self {
             pool: change.pool.clone(),
             real_server: change.real_server.to_string(),
-            fault: change.fault.clone(),
+            fault: fault.map(str::to_owned),
+            on_agent: (on_agent != marked).then_some(on_agent),
         }
     }
 }
@@ -102,7 +111,16 @@ impl TryFrom<internal::HealthChange> for HealthChange {
 
     fn try_from(wire: internal::HealthChange) -> Result<Self, DecodeError> {
         let real_server = parse("health.real_server", &wire.real_server, SOCKET)?;
-        Ok(Self { pool: wire.pool, real_server, fault: wire.fault })
+        let fault = wire.fault.map(|fault| {
+            if fault == UNPROBED {
+                Unhealthy::Unprobed
+            } else if wire.on_agent.unwrap_or_else(|| fault.contains(ON_AGENT)) {
+                Unhealthy::FailedOnAgent(fault)
+            } else {
+                Unhealthy::Failed(fault)
+            }
+        });
+        Ok(Self { pool: wire.pool, real_server, fault })
     }
 }
 

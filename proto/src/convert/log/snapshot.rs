@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use lvsmesh_core::command::RevisionSummary;
-use lvsmesh_core::document::level::{
-    ACTS, DRAINS, EVENTS, FIRST_LEVEL, KEYS, OVERRIDES, TOKENS, TRIALS, level,
-};
+use lvsmesh_core::document::level::level;
 use lvsmesh_core::model::Document;
 use lvsmesh_core::operators::Operator;
 use lvsmesh_core::state::{Earlier, History, Inconsistent, Parts, Revision, State};
 use lvsmesh_core::tokens::{Doors, Token};
+use lvsmesh_core::version::{Feature, OLDEST};
 use prost::Message as _;
 
 use super::error::{DecodeError, readable, said};
@@ -25,31 +24,27 @@ pub(super) const HISTORY_BYTES: usize = 32 << 20;
 #[must_use]
 pub fn encode_snapshot(state: &State) -> Vec<u8> {
     let parts = state.parts();
-    let (history, newest) = if parts.amended {
+    let (history, newest) = if parts.version >= Feature::Deltas.level() {
         remembered(changes(&parts.history), HISTORY_BYTES)
     } else {
         remembered(documents(&parts.history), HISTORY_BYTES)
     };
-    let drains = if parts.drains.is_empty() { FIRST_LEVEL } else { DRAINS };
-    let overrides = if parts.overrides.is_empty() { FIRST_LEVEL } else { OVERRIDES };
-    let acts = if parts.acts.all().len() == 0 { FIRST_LEVEL } else { ACTS };
-    let doors = if parts.doors.are_unused() { FIRST_LEVEL } else { TOKENS };
+    let level = said(state.cluster_version().max(newest));
+    internal::Snapshot { level, history, ..without_history(parts) }.encode_to_vec()
+}
+
+/// All of a snapshot but `history` and `level`.
+pub(super) fn without_history(parts: Parts) -> internal::Snapshot {
     let (authorities, lease_keys) =
         (authorities::standing(&parts.authorities), authorities::keys(&parts.lease_keys));
-    let replaced = if authorities.is_none() && lease_keys.is_none() { FIRST_LEVEL } else { KEYS };
     let (told, known) = events::standing(&parts.events);
-    let events = if known.is_none() { FIRST_LEVEL } else { EVENTS };
     let trial = parts.trial.as_ref().map(|it| trial::standing(it, parts.history.document()));
-    // Nobody has asked by name before every member knew acts.
-    let acts = if parts.answered.all().len() == 0 { acts } else { ACTS };
-    let tried = if trial.is_none() { FIRST_LEVEL } else { TRIALS };
-    let rest = [drains, overrides, doors, replaced, acts, events, tried];
-    let snapshot = internal::Snapshot {
-        level: said(rest.into_iter().fold(newest, u32::max)),
+    internal::Snapshot {
+        level: 0,
         applied: parts.applied,
         fleet: parts.fleet,
-        revision: state.revision(),
-        history,
+        revision: parts.history.summaries().next_back().map_or(0, |last| last.revision),
+        history: Vec::new(),
         members: parts.members.iter().map(Into::into).collect(),
         departed: parts.departed.iter().map(Into::into).collect(),
         next_id: parts.next_id,
@@ -57,7 +52,8 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
         health: parts.health.iter().map(Into::into).collect(),
         discovered: parts.discovered.iter().map(Into::into).collect(),
         left: parts.left.iter().map(ToString::to_string).collect(),
-        amended: parts.amended,
+        amended: parts.version >= Feature::Deltas.level(),
+        cluster_version: if parts.version > Feature::Deltas.level() { parts.version } else { 0 },
         drains: parts.drains.iter().map(drain::standing).collect(),
         overrides: parts.overrides.iter().map(overrule::standing).collect(),
         short: parts.short,
@@ -73,8 +69,7 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
         known,
         trial,
         answered: parts.answered.all().map(Into::into).collect(),
-    };
-    snapshot.encode_to_vec()
+    }
 }
 
 /// A revision as it is stored, and the feature level that reads it.
@@ -94,7 +89,7 @@ fn changes(history: &History) -> impl Iterator<Item = Stored> {
             document: None,
             change: Some((&earlier.document).into()),
         };
-        (stored, amendment::needs(&earlier.document))
+        (stored, level(&earlier.document.new))
     });
     last.into_iter().chain(earlier)
 }
@@ -115,7 +110,7 @@ pub(super) fn remembered(
 ) -> (Vec<internal::StoredRevision>, u32) {
     let mut left = most;
     let mut kept = Vec::new();
-    let mut newest = FIRST_LEVEL;
+    let mut newest = OLDEST;
     for (stored, level) in newest_first {
         let rest = left.checked_sub(stored.encoded_len());
         if rest.is_none() && !kept.is_empty() {
@@ -129,7 +124,7 @@ pub(super) fn remembered(
     (kept, newest)
 }
 
-/// Whether the snapshot comes from a fleet whose members all read changes alone. None of them can go back to a version that does not.
+/// Whether the snapshot's cluster version is at least 3.
 #[must_use]
 pub fn is_amended(bytes: &[u8]) -> bool {
     Mark::decode(bytes).is_ok_and(|mark| mark.amended)
@@ -149,7 +144,8 @@ struct Mark {
 /// If this version cannot make sense of it, or its parts do not fit together.
 pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
     let snapshot = internal::Snapshot::decode(bytes)?;
-    readable(snapshot.level)?;
+    readable(snapshot.level.max(snapshot.cluster_version))?;
+    let implied = if snapshot.amended { Feature::Deltas.level() } else { OLDEST };
     let history = history(snapshot.history)?;
     let trial =
         snapshot.trial.map(|it| trial::read_standing(it, history.document())).transpose()?;
@@ -158,7 +154,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
         fleet: snapshot.fleet,
         history,
         trial,
-        amended: snapshot.amended,
+        version: snapshot.cluster_version.max(implied),
         members: collect(snapshot.members, TryInto::try_into)?,
         departed: collect(snapshot.departed, TryInto::try_into)?,
         next_id: snapshot.next_id,

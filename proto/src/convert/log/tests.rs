@@ -1,3 +1,5 @@
+mod replay;
+
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -6,8 +8,8 @@ use lvsmesh_core::command::{
     Act, Amend, Apply, Candidate, Command, Discovered, Drain, Enrol, Fate, HealthChange, Outcome,
     Override, Place, Rating, Readiness, RevisionSummary, Share, SourceStatus, Try, Verdict,
 };
-use lvsmesh_core::document::level::LEVEL;
 use lvsmesh_core::events::Fact;
+use lvsmesh_core::health::Unhealthy;
 use lvsmesh_core::lease_keys::{KeyName, KeyStep};
 use lvsmesh_core::model::{
     Amendment, Document, NodeId, Pool, PoolSource, RealServer, Role, Service,
@@ -15,6 +17,7 @@ use lvsmesh_core::model::{
 use lvsmesh_core::operators::{Operator, OperatorRole};
 use lvsmesh_core::state::{History, Inconsistent, Parts, Revision, State};
 use lvsmesh_core::tokens::Token;
+use lvsmesh_core::version::LEVEL;
 use proptest::option;
 use proptest::prelude::*;
 use prost::Message as _;
@@ -169,7 +172,12 @@ fn attempt(state: &State, document: &Document, within_ms: u64, well: String) -> 
 }
 
 fn command() -> impl Strategy<Value = Command> {
-    let change = (text(), socket(), option::of(text()))
+    let fault = prop_oneof![
+        Just(Unhealthy::Unprobed),
+        "(its agent)?.{0,9}".prop_map(Unhealthy::Failed),
+        "(its agent)?.{0,9}".prop_map(Unhealthy::FailedOnAgent),
+    ];
+    let change = (text(), socket(), option::of(fault))
         .prop_map(|(pool, real_server, fault)| HealthChange { pool, real_server, fault });
     let apply = (arbitrary::document(), option::of(any::<u64>()), text(), text(), any::<u64>());
     let servers = || proptest::collection::vec(real_server(), 0..4);
@@ -373,7 +381,7 @@ fn state() -> impl Strategy<Value = State> {
             let down = listed.iter().map(|server| HealthChange {
                 pool: pool.name.clone(),
                 real_server: server.socket_addr(),
-                fault: Some(fault.clone()),
+                fault: Some(fault.clone().into()),
             });
             let down: Vec<HealthChange> = down.collect();
             // One is back, and starts slowly if its pool asks for it.
@@ -441,8 +449,8 @@ fn a_snapshot_leaves_out_the_oldest_revisions_that_do_not_fit() {
         assert_eq!(kept, all[5 - expected..], "{most} bytes");
     }
 
-    for amended in [false, true] {
-        let parts = Parts { history: history(10), amended, ..Parts::default() };
+    for version in 2..=LEVEL {
+        let parts = Parts { history: history(10), version, ..Parts::default() };
         let state = State::from_parts(parts).unwrap();
         assert_eq!(decode_snapshot(&encode_snapshot(&state)), Ok(state), "it begins anywhere");
     }
@@ -557,7 +565,7 @@ fn a_snapshot_whose_parts_do_not_fit_is_refused() {
 
 #[test]
 fn what_was_written_for_newer_versions_is_not_half_understood() {
-    let command = Command::Remove { name: "web-1".into(), vacates: true };
+    let command = Command::Remove { name: "web-1".into(), vacates: false };
     let mut entry = internal::LogEntry::decode(&*encode_entry(&command, "", 1, 1)).unwrap();
     assert_eq!(entry.level, 0, "every version reads it");
     for (level, expected) in [(LEVEL, None), (LEVEL + 1, Some(LEVEL + 1))] {
@@ -586,8 +594,9 @@ fn an_entry_says_which_level_its_words_need() {
         internal::LogEntry::decode(&*encode_entry(&command, "", 1, 1)).unwrap().level
     };
     assert_eq!(written(&document), 0);
-    document.fleet.failback = lvsmesh_core::model::Failback::Immediate;
-    assert_eq!(written(&document), 2);
+    let slow_start = Some(std::time::Duration::from_secs(30));
+    document.pools.push(Pool { slow_start, ..Pool::new("web", vec![]) });
+    assert_eq!(written(&document), 3);
 }
 
 #[test]

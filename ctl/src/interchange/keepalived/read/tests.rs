@@ -145,3 +145,45 @@ fn what_has_no_end_is_stopped() {
     assert_eq!(lines, ["/a:2 y"]);
     assert!(report[0].contains("not supported"), "{report:?}");
 }
+
+/// The lines of the report that say that reading has stopped.
+fn stops(files: Vec<(String, String)>) -> Vec<String> {
+    let files = files.into_iter().map(|(name, text)| (&*name.leak(), &*text.leak()));
+    let (_, mut report) = read(&Shelf(files.collect()), None);
+    report.retain(|line| line.ends_with("the rest is left out"));
+    report
+}
+
+#[test]
+fn files_that_all_include_each_other_are_stopped() {
+    // Unchecked, the work grows with the factorial of the number of files.
+    for (size, limit) in [(0, "100000 repeated includes"), (10_000, "bytes from parameters")] {
+        let text = format!("include *\n#{}", "-".repeat(size));
+        let stops = stops((0..8).map(|number| (format!("/d/{number}"), text.clone())).collect());
+        assert!(matches!(&stops[..], [one] if one.contains(limit)), "{stops:?}");
+    }
+}
+
+#[test]
+fn parameters_that_multiply_long_lines_are_stopped() {
+    let (word, uses) = ("x".repeat(60_000), "$A \\\n".repeat(30));
+    let text = format!("$A=$Z={word}\n$B= \\\n{uses}y\n{}", "$B\n".repeat(30));
+    let stops = stops(vec![("/a".to_owned(), text)]);
+    assert!(matches!(&stops[..], [one] if one.contains("bytes from parameters")), "{stops:?}");
+}
+
+#[test]
+fn parameters_that_multiply_words_are_stopped() {
+    let text = format!("$A={}\n{}", "x ".repeat(30_000), "$A\n".repeat(70));
+    let stops = stops(vec![("/a".to_owned(), text)]);
+    assert!(matches!(&stops[..], [one] if one.contains("2000000 words")), "{stops:?}");
+}
+
+#[test]
+fn a_line_of_dollar_signs_is_read_in_linear_time() {
+    // Linear: milliseconds. Quadratic: minutes.
+    let text = format!("x {}", "$".repeat(200_000));
+    let started = std::time::Instant::now();
+    assert_eq!(stops(vec![("/a".to_owned(), text)]), Vec::<String>::new());
+    assert!(started.elapsed().as_secs() < 20, "{:?}", started.elapsed());
+}

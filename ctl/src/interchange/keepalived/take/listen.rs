@@ -16,8 +16,18 @@ pub(crate) enum Listen {
     Mark(u32, Option<bool>),
 }
 
-/// Each `virtual_server_group` by its name; of several the first.
-pub(super) struct Groups<'a>(BTreeMap<&'a str, &'a Node>);
+/// IPVS services that the groups of one director may expand to. A line of a group can name 4096 addresses.
+const MOST_SERVICES: usize = 65_536;
+/// Real servers of all those services together.
+const MOST_REAL_SERVERS: usize = 1_000_000;
+
+/// The `virtual_server_group`s of one director, and what they have expanded to so far.
+pub(super) struct Groups<'a> {
+    /// Of several with one name the first.
+    by_name: BTreeMap<&'a str, &'a Node>,
+    services: usize,
+    real_servers: usize,
+}
 
 impl<'a> Groups<'a> {
     pub(super) fn of(nodes: &'a [Node]) -> Self {
@@ -27,14 +37,27 @@ impl<'a> Groups<'a> {
                 groups.entry(name).or_insert(node);
             }
         }
-        Self(groups)
+        Self { by_name: groups, services: 0, real_servers: 0 }
+    }
+
+    /// Counts services that have `real_servers` each. The error names the limit that is exceeded.
+    fn count(&mut self, services: usize, real_servers: usize) -> Result<(), String> {
+        self.services += services;
+        self.real_servers += services * real_servers;
+        if self.services > MOST_SERVICES {
+            Err(format!("groups expand to more than {MOST_SERVICES} services"))
+        } else if self.real_servers > MOST_REAL_SERVERS {
+            Err(format!("groups expand to more than {MOST_REAL_SERVERS} real servers"))
+        } else {
+            Ok(())
+        }
     }
 }
 
 /// What a virtual server says about it, each with the statement. `None`: nothing that can be taken, which is then said.
 pub(super) fn listens(
     block: &Node,
-    groups: &Groups<'_>,
+    groups: &mut Groups<'_>,
     fates: &mut Fates,
 ) -> Option<Vec<(Listen, usize)>> {
     match block.value(1) {
@@ -62,37 +85,21 @@ pub(super) fn listens(
     }
 }
 
-fn group(block: &Node, groups: &Groups<'_>, fates: &mut Fates) -> Option<Vec<(Listen, usize)>> {
+fn group(block: &Node, groups: &mut Groups<'_>, fates: &mut Fates) -> Option<Vec<(Listen, usize)>> {
     let name = block.value(2).unwrap_or_default();
-    let Some(group) = groups.0.get(name) else {
+    let Some(&group) = groups.by_name.get(name) else {
         fates.wrong(block.id, format!("no virtual_server_group is named `{name}`"));
         return None;
     };
     let mut found = Vec::new();
+    let real_servers = block.children.iter().filter(|it| it.keyword() == "real_server").count();
     for line in &group.children {
-        if line.keyword() == "fwmark" {
-            let family = match line.value(2) {
-                None => None,
-                Some("inet") => Some(false),
-                Some("inet6") => Some(true),
-                Some(other) => {
-                    fates.wrong(line.id, format!("`{other}` is no family: inet or inet6"));
-                    continue;
-                }
-            };
-            match line.value(1).map(str::parse::<u32>) {
-                Some(Ok(mark)) if mark > 0 => found.push((Listen::Mark(mark, family), line.id)),
-                _ => fates.wrong(line.id, "no firewall mark that can be read"),
-            }
-            continue;
+        let members = members(line, fates);
+        if let Err(why) = groups.count(members.len(), real_servers) {
+            fates.unsupported(block.id, why);
+            return None;
         }
-        let Some(port) = port(line.value(1), line.id, fates) else { continue };
-        match value::range(line.keyword()) {
-            Ok(addresses) => found.extend(
-                addresses.into_iter().map(|address| (Listen::Address(address, port), line.id)),
-            ),
-            Err(why) => fates.wrong(line.id, why),
-        }
+        found.extend(members.into_iter().map(|listen| (listen, line.id)));
     }
     if found.is_empty() {
         fates.wrong(
@@ -102,4 +109,32 @@ fn group(block: &Node, groups: &Groups<'_>, fates: &mut Fates) -> Option<Vec<(Li
         return None;
     }
     Some(found)
+}
+
+/// What one line of a group names. A line that cannot be read is reported and names nothing.
+fn members(line: &Node, fates: &mut Fates) -> Vec<Listen> {
+    let members = if line.keyword() == "fwmark" {
+        mark(line).map(|mark| vec![mark])
+    } else {
+        let Some(port) = port(line.value(1), line.id, fates) else { return Vec::new() };
+        let listen = |address| Listen::Address(address, port);
+        value::range(line.keyword()).map(|addresses| addresses.into_iter().map(listen).collect())
+    };
+    members.unwrap_or_else(|why| {
+        fates.wrong(line.id, why);
+        Vec::new()
+    })
+}
+
+fn mark(line: &Node) -> Result<Listen, String> {
+    let family = match line.value(2) {
+        None => None,
+        Some("inet") => Some(false),
+        Some("inet6") => Some(true),
+        Some(other) => return Err(format!("`{other}` is no family: inet or inet6")),
+    };
+    match line.value(1).map(str::parse::<u32>) {
+        Some(Ok(mark)) if mark > 0 => Ok(Listen::Mark(mark, family)),
+        _ => Err("no firewall mark that can be read".to_owned()),
+    }
 }

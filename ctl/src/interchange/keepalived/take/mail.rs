@@ -1,6 +1,9 @@
 //! Whom keepalived sends mail, and by which server.
 
+use std::num::NonZeroU16;
+
 use lvsmesh_core::document::faults;
+use lvsmesh_core::document::reading::mail_server;
 use lvsmesh_core::model::{Document, Mail, MailTls};
 
 use super::value;
@@ -38,11 +41,15 @@ impl Letters {
             }
             "notification_email_from" => self.from = text(),
             "smtp_server" => {
-                let port = node.value(2).map(str::parse);
+                let port = node.value(2).map(str::parse::<NonZeroU16>);
                 if let Some(Err(_)) = port {
                     fates.wrong(node.id, "the second value is no port");
                 } else if let Some((server, id)) = text() {
-                    self.server = Some((server, port.and_then(Result::ok), id));
+                    let port = port.and_then(Result::ok).map(NonZeroU16::get);
+                    match mail_server(&server) {
+                        Some((host, attached)) => self.server = Some((host, port.or(attached), id)),
+                        None => fates.wrong(id, format!("`{server}` is not a mail server")),
+                    }
                 }
             }
             "smtp_helo_name" => self.helo = text(),

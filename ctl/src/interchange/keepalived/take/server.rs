@@ -60,7 +60,7 @@ pub(crate) enum Netmask {
 /// Reads a virtual server; `None` if it makes no service, which is then said.
 pub(super) fn virtual_server(
     block: &Node,
-    groups: &Groups<'_>,
+    groups: &mut Groups<'_>,
     fates: &mut Fates,
 ) -> Option<Virtual> {
     let listens = listens(block, groups, fates)?;

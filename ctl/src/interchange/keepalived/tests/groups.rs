@@ -78,3 +78,17 @@ fn one_mark_in_two_families_is_two_services() {
     );
     assert_eq!(faults(&made.document), []);
 }
+
+#[test]
+fn groups_expand_only_up_to_a_limit() {
+    for (ranges, real_servers, limit) in [(17, 1, "65536 services"), (1, 245, "1000000 real")] {
+        let ranges: String = (0..ranges).map(|at| format!("10.{at}.0.0/20 80\n")).collect();
+        let real_servers: String =
+            (1..=real_servers).map(|at| format!("real_server 192.0.2.{at} 80 {{\n}}\n")).collect();
+        let made = one(&format!(
+            "virtual_server_group G {{\n{ranges}}}\nvirtual_server group G {{\n{real_servers}}}\n"
+        ));
+        let reason = made.report.reason().unwrap();
+        assert!(reason.contains(&format!("groups expand to more than {limit}")), "{reason}");
+    }
+}

@@ -73,3 +73,13 @@ fn what_no_mail_can_be_sent_with_is_said() {
     3  not needed     notification_email_from a@example.org  # without notification_email and smtp_server nobody gets mail
     "#);
 }
+
+#[test]
+fn a_mail_server_that_apply_would_refuse_is_reported() {
+    for server in ["mail~example.org", "\"\"", "mail.example.org 0"] {
+        let told =
+            told(&format!("notification_email {{\n a@example.org\n}}\nsmtp_server {server}"));
+        assert!(told.starts_with("no mail\n"), "{told}");
+        assert!(told.lines().any(|line| line.starts_with("5  wrong ")), "{told}");
+    }
+}

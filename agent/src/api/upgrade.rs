@@ -1,0 +1,60 @@
+//! `lvsctl upgrade status` and `lvsctl upgrade finalize`.
+
+use lvsmesh_core::document::level::Need;
+use lvsmesh_core::model::Member;
+use lvsmesh_core::version::{Feature, LEVEL};
+use lvsmesh_proto::v1;
+use tonic::{Request, Response};
+
+use crate::fleet::call_error::CallError;
+use crate::fleet::context::Context;
+use crate::fleet::leader::Errand;
+
+pub(super) async fn status(context: &Context) -> v1::GetUpgradeResponse {
+    let mut answers = context.answers().await;
+    let state = context.applied();
+    let node = |member: &Member| {
+        let name = member.name.clone();
+        match answers.remove(&member.id).unwrap_or_else(|| Err("it has just joined".to_owned())) {
+            Ok(answer) => v1::NodeVersion {
+                name,
+                version: answer.status.unwrap_or_default().version,
+                commit: answer.source_commit,
+                level: answer.level,
+                error: String::new(),
+            },
+            Err(error) => v1::NodeVersion { name, error, ..Default::default() },
+        }
+    };
+    let pending = Feature::ALL.into_iter().filter(|feature| !state.allows(*feature));
+    v1::GetUpgradeResponse {
+        cluster_version: state.cluster_version(),
+        latest: LEVEL,
+        nodes: state.members().map(node).collect(),
+        pending: pending.filter_map(Feature::benefit).map(str::to_owned).collect(),
+    }
+}
+
+pub(super) async fn finalize(
+    context: &Context,
+    request: Request<v1::FinalizeUpgradeRequest>,
+) -> Result<v1::FinalizeUpgradeResponse, CallError> {
+    let errand = Errand::from_call(&request, &request.get_ref().unverified_author, true);
+    let message = request.into_inner();
+    let need =
+        Need { path: "lvsctl".to_owned(), word: "upgrade finalize".to_owned(), level: LEVEL };
+    // Here too, because an older leader does not know the call.
+    context.check_members(&need).await?;
+    let here = async || {
+        let from = context.raise(&errand, &need).await?;
+        let to = context.applied().cluster_version();
+        Ok(v1::FinalizeUpgradeResponse { from: from.unwrap_or(to), to })
+    };
+    context
+        .leader
+        .call(&errand, here, async |channels, address| {
+            let request = errand.request(message.clone());
+            channels.control(address).finalize_upgrade(request).await.map(Response::into_inner)
+        })
+        .await
+}

@@ -1,0 +1,55 @@
+//! Whether a node's replicated state equals that of the voters.
+
+use super::finding::{Check, Finding};
+
+/// This node's state beside another node's.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Comparison {
+    /// Name of the other node.
+    pub node: String,
+    /// Both had applied the log up to this entry.
+    pub index: u64,
+    /// Names of the parts whose hashes differ; empty if the states are equal.
+    pub differing: Vec<&'static str>,
+}
+
+/// A fault if any comparison shows a difference.
+#[must_use]
+pub fn judge(comparisons: &[Comparison]) -> Option<Finding> {
+    let (equal, different): (Vec<_>, Vec<_>) =
+        comparisons.iter().partition(|comparison| comparison.differing.is_empty());
+    let Comparison { index, differing, .. } = different.first()?;
+    let names: Vec<&str> = different.iter().map(|comparison| comparison.node.as_str()).collect();
+    let (names, parts) = (names.join(", "), differing.join(", "));
+    let what =
+        format!("the replicated state differs from that of {names} at log entry {index}: {parts}");
+    let outlier = match (equal.len() + 1).cmp(&different.len()) {
+        std::cmp::Ordering::Less => "this node",
+        std::cmp::Ordering::Equal => "the nodes whose state is wrong",
+        std::cmp::Ordering::Greater => &names,
+    };
+    let remedy = format!(
+        "save `lvsctl snapshot save --stale` from both sides for a bug report, then remove {outlier} from the fleet and join again: docs/upgrade.md"
+    );
+    Some(Finding::fault(Check::State, what, remedy))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_remedy_names_the_minority() {
+        let with = |node: &str, differing: &[&'static str]| Comparison {
+            node: node.to_owned(),
+            index: 7,
+            differing: differing.to_vec(),
+        };
+        assert_eq!(judge(&[with("a", &[]), with("b", &[])]), None);
+        let other = judge(&[with("a", &[]), with("b", &["health", "events"])]).unwrap();
+        assert!(other.what.ends_with("that of b at log entry 7: health, events"), "{other}");
+        assert!(other.remedy.contains("remove b from"), "{other}");
+        let own = judge(&[with("a", &["health"]), with("b", &["health"])]).unwrap();
+        assert!(own.remedy.contains("remove this node from"), "{own}");
+    }
+}

@@ -1,0 +1,159 @@
+//! Levels of the keys of pools, their health checks and their discovery sources.
+
+use super::known::{Needs, as_old_as_its_parent};
+use crate::document::pool::check_name;
+use crate::model::{
+    By, Check, CheckKind, ConsulSource, Discovery, DnsRecord, DnsSource, EtcdSource, Exchange,
+    FileSource, Guard, Header, HeaderValue, HttpSource, KubernetesSource, Lookup, Method,
+    NacosSource, NewServers, OnFailure, Page, Pool, PoolSource, RealServer, RecordType, Sorry,
+    Statuses, Through, text,
+};
+
+pub(super) fn needs(index: usize, pool: &Pool, needs: &mut Needs) {
+    let Pool {
+        name: _,
+        min_healthy: _,
+        source,
+        guard,
+        checks,
+        on_failure,
+        new_servers,
+        slow_start,
+        sorry,
+    } = pool;
+    let path = |key: &str| format!("pools[{index}].{key}");
+    match source {
+        PoolSource::Listed(_) => {}
+        PoolSource::Discovery(source) => of_discovery(&path("discovery"), source, *guard, needs),
+    }
+    match sorry {
+        None => {}
+        Some(Sorry { pool: Some(pool), quorum: _, hysteresis: _ }) => {
+            needs.add(3, path("sorry"), pool);
+        }
+        Some(Sorry { pool: None, quorum, hysteresis: _ }) => needs.add(3, path("quorum"), quorum),
+    }
+    match on_failure {
+        OnFailure::Remove => {}
+        OnFailure::Drain => needs.add(3, path("on_failure"), on_failure.name()),
+    }
+    match new_servers {
+        NewServers::Up => {}
+        NewServers::Down => needs.add(3, path("new_servers"), new_servers.name()),
+    }
+    if let Some(slow_start) = slow_start {
+        needs.add(3, path("slow_start"), text::duration(*slow_start));
+    }
+    if checks.len() > 1 {
+        needs.add(3, path("check"), "a list");
+    }
+    for (place, check) in checks.iter().enumerate() {
+        of_check(&path(&check_name(checks, place)), check, needs);
+    }
+}
+
+fn of_discovery(path: &str, source: &Discovery, guard: Guard, needs: &mut Needs) {
+    let mut add = |level, word: &str| needs.add(level, format!("{path}.{}", source.name()), word);
+    match source {
+        Discovery::File(_) | Discovery::Dns(_) => {}
+        Discovery::Http(http) => add(3, &http.url),
+        Discovery::Consul(consul) => add(3, &consul.service),
+        Discovery::Etcd(etcd) => add(3, &etcd.prefix),
+        Discovery::Kubernetes(kubernetes) => add(3, &kubernetes.service),
+        Discovery::Nacos(nacos) => add(3, &nacos.service),
+        Discovery::Push => add(3, source.name()),
+    }
+    let (Guard { hold_back, drain }, default) = (guard, Guard::default());
+    if hold_back != default.hold_back {
+        needs.add(3, format!("{path}.hold_back"), text::duration(hold_back));
+    }
+    if drain != default.drain {
+        needs.add(3, format!("{path}.drain"), text::duration(drain));
+    }
+}
+
+fn of_check(path: &str, check: &Check, needs: &mut Needs) {
+    let Check {
+        kind,
+        through,
+        by,
+        source,
+        fwmark,
+        rise,
+        // Every release has these.
+        port: _,
+        interval: _,
+        timeout: _,
+        retries: _,
+        delay_before_retry: _,
+        // These came with the kinds that have them.
+        host: _,
+        verify: _,
+        page: _,
+        command: _,
+        dynamic: _,
+        file: _,
+        lookup: _,
+        helo: _,
+        exchange: _,
+        service: _,
+    } = check;
+    let path = |key: &str| format!("{path}.{key}");
+    match kind {
+        CheckKind::Tcp => {}
+        CheckKind::Tls
+        | CheckKind::Http
+        | CheckKind::Https
+        | CheckKind::Command
+        | CheckKind::File
+        | CheckKind::Dns
+        | CheckKind::Smtp
+        | CheckKind::Udp
+        | CheckKind::Grpc
+        | CheckKind::Grpcs
+        | CheckKind::Ping => needs.add(3, path("kind"), kind.name()),
+    }
+    match through {
+        Through::Address => {}
+        Through::Vip => needs.add(3, path("through"), through.name()),
+    }
+    match by {
+        By::Director => {}
+        By::Agent | By::Both => needs.add(3, path("by"), by.name()),
+    }
+    if let Some(source) = source {
+        needs.add(3, path("source"), source);
+    }
+    if let Some(fwmark) = fwmark {
+        needs.add(3, path("fwmark"), fwmark);
+    }
+    if *rise != 1 {
+        needs.add(3, path("rise"), rise);
+    }
+}
+
+as_old_as_its_parent! {
+    RealServer => RealServer {
+        address: _, port: _, weight: _, upper_threshold: _, lower_threshold: _, forwarding: _,
+    },
+    FileSource => FileSource { path: _, interval: _ },
+    DnsSource => DnsSource { name: _, record: _, port: _, weight: _, servers: _, interval: _ },
+    DnsRecord => DnsRecord::Srv | DnsRecord::A | DnsRecord::Aaaa,
+    HttpSource => HttpSource { url: _, token_file: _, verify: _, interval: _ },
+    ConsulSource => ConsulSource { service: _, url: _, datacenter: _, tags: _, token_file: _, verify: _ },
+    EtcdSource => EtcdSource { prefix: _, endpoints: _, user: _, password_file: _, verify: _ },
+    KubernetesSource => KubernetesSource {
+        service: _, namespace: _, port: _, url: _, token_file: _, ca_file: _, verify: _,
+    },
+    NacosSource => NacosSource {
+        service: _, url: _, group: _, namespace: _, clusters: _, user: _, password_file: _, verify: _, interval: _,
+    },
+    Page => Page { path: _, method: _, http2: _, headers: _, status: _, body: _, digest: _ },
+    Method => Method::Get | Method::Head,
+    Header => Header { name: _, value: HeaderValue::Text(_) | HeaderValue::File(_) },
+    Statuses => Statuses { first: _, last: _ },
+    Lookup => Lookup { name: _, record: _ },
+    RecordType => RecordType::A | RecordType::Aaaa | RecordType::Cname | RecordType::Mx | RecordType::Ns
+        | RecordType::Soa | RecordType::Txt,
+    Exchange => Exchange { payload: _, reply: _ },
+}

@@ -1,0 +1,83 @@
+use super::*;
+use crate::model::{By, Check, CheckKind, NewServers, OnFailure, Pool, Service, Sorry, Through};
+use crate::version::{LEVEL, UNDECLARED};
+
+#[test]
+fn a_key_that_older_releases_do_not_know_is_named() {
+    let mut document = Document::default();
+    document.fleet.notifications.webhooks.push(Webhook {
+        url: WebhookUrl::Inline("http://a".into()),
+        token_file: None,
+        verify: true,
+    });
+    assert_eq!((needs(&document)[0].path.as_str(), level(&document)), ("fleet.notifications", 3));
+    document = Document::default();
+    document.fleet.publish.push(Publication {
+        registry: Registry::Consul(ConsulAgent::default()),
+        services: vec![],
+        ttl: Publication::TTL,
+    });
+    assert_eq!((needs(&document)[0].word.as_str(), level(&document)), ("consul", 3));
+    document = Document::default();
+    document.services.push(Service::new("web", "web", 80, "web"));
+    assert_eq!(level(&document), OLDEST);
+    document.services[0].addresses.push([192, 0, 2, 10].into());
+    let need = Need { path: "services[0].addresses".into(), word: "192.0.2.10".into(), level: 3 };
+    assert_eq!(needs(&document), [need]);
+    let mut checked = Pool::new("web", vec![]);
+    checked.checks.push(Check { rise: 2, ..Check::new(CheckKind::Http) });
+    checked.checks.push(Check { through: Through::Vip, ..Check::new(CheckKind::Tcp) });
+    checked.checks.push(Check { by: By::Agent, ..Check::new(CheckKind::Tcp) });
+    checked.sorry = Some(Sorry::new("spare"));
+    (checked.on_failure, checked.new_servers) = (OnFailure::Drain, NewServers::Down);
+    checked.slow_start = Some(std::time::Duration::from_secs(30));
+    document = Document { pools: vec![checked], ..Document::default() };
+    let words: Vec<String> = needs(&document).into_iter().map(|need| need.word).collect();
+    assert_eq!(
+        (words.join(" "), level(&document)),
+        ("spare drain down 30s a list http 2 vip agent".to_owned(), 3)
+    );
+    assert!(level(&document) <= LEVEL, "this version knows its own words");
+}
+
+/// `/…` is a file, anything else a URL.
+fn with_webhooks(webhooks: &[&str]) -> Document {
+    let webhook = |text: &&str| {
+        let url = if text.starts_with('/') { WebhookUrl::File } else { WebhookUrl::Inline };
+        Webhook { url: url((*text).to_owned()), token_file: None, verify: true }
+    };
+    let mut document = Document::default();
+    document.fleet.notifications.webhooks = webhooks.iter().map(webhook).collect();
+    document
+}
+
+#[test]
+fn the_newest_unknown_key_is_the_one_to_name() {
+    let document = with_webhooks(&["http://a", "/b", "/c"]);
+    for reader in [OLDEST, UNDECLARED] {
+        let need = beyond(&document, reader).unwrap();
+        assert_eq!((&*need.path, need.level), ("fleet.notifications.webhooks[1].url_file", 4));
+    }
+    assert_eq!(beyond(&document, 4), None);
+}
+
+#[test]
+fn an_older_client_changes_what_it_sees_and_nothing_else() {
+    let current = with_webhooks(&["http://a", "/b", "http://c"]);
+    #[rustfmt::skip]
+    let cases: [(u32, &[&str], &[&str]); 5] = [
+        // client   sends                       result
+        (3,         &["http://a", "http://d"],  &["http://a", "/b", "http://d"]),
+        (3,         &[],                        &["/b"]),
+        // A gRPC client that knows the key and declares no level.
+        (3,         &["/b", "/e"],              &["/b", "/e"]),
+        (4,         &["http://a"],              &["http://a"]),
+        (4,         &[],                        &[]),
+    ];
+    for (client, sends, result) in cases {
+        let mut sent = with_webhooks(sends);
+        let kept = keep_hidden(&mut sent, &current, client);
+        assert_eq!(sent, with_webhooks(result), "{client}: {sends:?}");
+        assert_eq!(kept.len(), result.len() - sends.len());
+    }
+}

@@ -1,0 +1,58 @@
+//! Levels of the keys of VIP groups and their services.
+
+use super::known::{Needs, as_old_as_its_parent};
+use crate::model::{
+    Attach, Auth, Checksum, Coexist, Encapsulation, Engine, Forwarding, Garp, Listen, Marking,
+    Peers, Persistence, PortRange, Protocol, Scheduler, SchedulerFlag, Service, TunnelChecksum,
+    Vip, Vrrp, VrrpVersion,
+};
+
+pub(super) fn needs(index: usize, service: &Service, needs: &mut Needs) {
+    let Service {
+        addresses,
+        // Every release has these.
+        name: _,
+        vip: _,
+        listen: _,
+        scheduler: _,
+        flags: _,
+        one_packet: _,
+        forwarding: _,
+        gateway: _,
+        persistence: _,
+        pool: _,
+    } = service;
+    if let Some(address) = addresses.first() {
+        needs.add(3, format!("services[{index}].addresses"), address);
+    }
+}
+
+as_old_as_its_parent! {
+    Vip => Vip {
+        name: _, addresses: _, excluded: _, interface: _, attach: _, preference: _, garp: _, vrrp: _, arbiters: _,
+    },
+    Attach => Attach::Address | Attach::Responder,
+    Garp => Garp { repeat: _, refresh: _, interval: _ },
+    Vrrp => Vrrp {
+        vrid: _, version: _, advert_interval: _, priority: _, auth: _, checksum: _, coexist: _, peers: _,
+    },
+    VrrpVersion => VrrpVersion::V2 | VrrpVersion::V3,
+    Auth => Auth::Pass(_),
+    Checksum => Checksum::Pseudo | Checksum::Plain,
+    Coexist => Coexist::Yield | Coexist::Contest,
+    Peers => Peers::Multicast | Peers::Unicast(_),
+    Listen => Listen::Port { protocol: _, port: _ } | Listen::Mark { mark: _, marking: _ },
+    Marking => Marking { protocol: _, ports: _ },
+    PortRange => PortRange { first: _, last: _ },
+    Protocol => Protocol::Tcp | Protocol::Udp | Protocol::Sctp,
+    Scheduler => Scheduler::Rr | Scheduler::Wrr | Scheduler::Lc | Scheduler::Wlc | Scheduler::Lblc
+        | Scheduler::Lblcr | Scheduler::Dh | Scheduler::Sh | Scheduler::Mh | Scheduler::Sed
+        | Scheduler::Nq | Scheduler::Fo | Scheduler::Ovf,
+    SchedulerFlag => SchedulerFlag::ShFallback | SchedulerFlag::ShPort | SchedulerFlag::MhFallback | SchedulerFlag::MhPort | SchedulerFlag::Flag1
+        | SchedulerFlag::Flag2 | SchedulerFlag::Flag3,
+    Persistence => Persistence { timeout: _, netmask: _, prefix: _, engine: _ },
+    Engine => Engine::Sip,
+    Forwarding => Forwarding::Dr | Forwarding::Nat | Forwarding::Tunnel(_),
+    Encapsulation => Encapsulation::Ipip | Encapsulation::Gue { port: _, checksum: _ } | Encapsulation::Gre { checksum: _ },
+    TunnelChecksum => TunnelChecksum::None | TunnelChecksum::Csum | TunnelChecksum::Remcsum,
+}

@@ -1,0 +1,141 @@
+//! Tokens, operators and the audit log.
+
+use super::*;
+
+#[test]
+fn a_token_lets_a_machine_in_once_and_its_key_goes_with_it() {
+    let token = Token {
+        id: "abcd".into(),
+        hash: [7; 32],
+        roles: [Role::Director].into(),
+        uses: 1,
+        end_ms: 1000,
+        names: String::new(),
+        from: None,
+        author: "local/a".into(),
+    };
+    let mut state = State::init("blue", candidate("a", 1));
+    let enrol = |name, unix_ms| {
+        let token = "abcd".to_owned();
+        Command::Enrol(Enrol {
+            token,
+            candidate: candidate(name, 2),
+            key: [3; 32],
+            from: None,
+            unix_ms,
+        })
+    };
+    let refused = |refusal| Outcome::Rejected(Rejection::Token(refusal));
+    let id = || "abcd".to_owned();
+    assert_eq!(state.apply(1, enrol("b", 0)), refused(TokenRefusal::Unknown { id: id() }));
+    assert_eq!(state.apply(2, Command::CreateToken { token, unix_ms: 0 }), Outcome::Noted);
+    assert_eq!(state.apply(3, enrol("b", 1000)), refused(TokenRefusal::Ended { id: id() }));
+    assert_eq!(state.members().len(), 1);
+    assert_eq!(state.apply(4, enrol("b", 999)), Outcome::Admitted { id: NodeId(2) });
+    assert_eq!(state.apply(5, enrol("c", 999)), refused(TokenRefusal::UsedUp { id: id() }));
+    assert_eq!(state.doors().key(NodeId(2)), Some(&[3; 32]));
+    assert_eq!(State::from_parts(state.parts()), Ok(state.clone()));
+
+    state.apply(6, Command::Remove { name: "b".into(), vacates: true });
+    assert_eq!(state.doors().key(NodeId(2)), None, "whoever has the key is nobody");
+    assert_eq!(state.apply(7, Command::RevokeToken { id: id() }), Outcome::Noted);
+    let again = state.apply(8, Command::RevokeToken { id: id() });
+    assert_eq!(again, refused(TokenRefusal::Unknown { id: id() }));
+}
+
+#[test]
+fn a_request_with_a_name_is_carried_out_once() {
+    let asked = |author: &str, request: &str, servers: &[u8]| Command::Asked {
+        act: Act {
+            author: author.into(),
+            from: String::new(),
+            unix_ms: 5,
+            what: String::new(),
+            request: request.into(),
+        },
+        command: Some(Box::new(apply(document(servers), None))),
+    };
+    let mut fleet = Fixture::new();
+    let applied = |revision| Outcome::Applied { revision };
+    assert_eq!(fleet.run(asked("ada", "x", &[3])), applied(1));
+    assert_eq!(fleet.run(asked("bob", "x", &[4])), applied(2), "another one's");
+    // Without its name this would undo what came in between.
+    assert_eq!(fleet.run(asked("ada", "x", &[3])), applied(1));
+    assert_eq!(**fleet.state.document(), document(&[4]));
+    fleet.state = State::from_parts(fleet.state.parts()).unwrap();
+    assert_eq!(fleet.run(asked("ada", "x", &[3])), applied(1), "snapshots know it");
+    assert_eq!(fleet.run(asked("ada", "", &[3])), applied(3));
+    assert_eq!(fleet.run(asked("ada", "", &[3])), Outcome::Unchanged { revision: 3 });
+    for name in 0..300 {
+        fleet.run(asked("ada", &name.to_string(), &[3]));
+    }
+    assert_eq!(fleet.state.answered().all().len(), 256);
+}
+
+#[test]
+fn who_did_what_is_remembered_if_it_was_done() {
+    let act = |what: &str| Act {
+        author: "operator/ada".into(),
+        from: "192.0.2.7".into(),
+        unix_ms: 5,
+        what: what.into(),
+        request: String::new(),
+    };
+    let asked = |what: &str, command: Option<Command>| Command::Asked {
+        act: act(what),
+        command: command.map(Box::new),
+    };
+    let mut fleet = Fixture::new();
+    let gone = Command::Remove { name: "z".into(), vacates: true };
+    let outcome = fleet.run(asked("node remove z", Some(gone)));
+    assert!(matches!(outcome, Outcome::Rejected(Rejection::UnknownNode { .. })), "{outcome:?}");
+    fleet.run(asked("failover to a", None));
+    fleet.run(apply(document(&[3]), None));
+    let again = || asked("", Some(apply(document(&[4]), None)));
+    assert_eq!(fleet.run(again()), Outcome::Applied { revision: 2 });
+    assert_eq!(fleet.run(again()), Outcome::Unchanged { revision: 2 });
+
+    let state = fleet.state;
+    let acts: Vec<_> = state.acts().all().collect();
+    assert_eq!(acts, [&(0, act("failover to a"))]);
+    let from: Vec<_> = state.history().summaries().map(|one| one.from.as_str()).collect();
+    assert_eq!(from, ["", "192.0.2.7"]);
+    assert_eq!(state.cluster_version(), 3, "no version gets this that does not read it");
+    let again = State::from_parts(state.parts()).unwrap();
+    assert_eq!((again.acts(), again.history()), (state.acts(), state.history()));
+}
+
+#[test]
+fn certificates_of_operators_end_with_the_authority_that_made_them() {
+    let mut fleet = Fixture::new();
+    let operator = |name: &str, key| Command::AddOperator {
+        operator: Operator {
+            name: name.into(),
+            role: OperatorRole::Editor,
+            key: [key; 32],
+            end_ms: u64::MAX,
+            author: String::new(),
+            outgoing: false,
+        },
+        unix_ms: 0,
+    };
+    let authority = |number| Authority { pin: [number; 20], certificate: String::new() };
+    let begin = Turn::Begin {
+        current: authority(1),
+        next: authority(2),
+        author: String::new(),
+        unix_ms: 0,
+    };
+    fleet.run(operator("ada", 1));
+    fleet.run(Command::Authority(begin));
+    fleet.run(operator("bob", 2));
+    fleet.run(Command::Authority(Turn::Sign([2; 20])));
+    fleet.run(operator("eve", 3));
+    let names = |fleet: &Fixture| -> Vec<(String, bool)> {
+        fleet.state.operators().all().map(|one| (one.name.clone(), one.outgoing)).collect()
+    };
+    let all = [("ada".into(), true), ("bob".into(), true), ("eve".into(), false)];
+    assert_eq!(names(&fleet), all);
+    fleet.run(Command::Authority(Turn::Finish([2; 20])));
+    assert_eq!(names(&fleet), all[2..]);
+}

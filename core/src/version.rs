@@ -1,0 +1,103 @@
+//! Feature levels: what a release can read, and what a fleet may use.
+//!
+//! Each release has a feature level. A fleet has a *cluster version*, which is the highest level that its agents write to the log, to snapshots and to
+//! lease datagrams. It is part of the replicated state, and never decreases. Any release of at least that level can run in the fleet.
+//!
+//! | level | release |
+//! |---|---|
+//! | 2 | 0.1.0, commit cc3fc36 |
+//! | 3 | 0.1.0, commit 501dff6 |
+//! | 4 | 0.2.0 |
+//!
+//! Document keys have their levels in [`crate::document::level`], everything else in [`Feature`].
+
+/// The feature level of this release, and the cluster version of a fleet that it creates.
+pub const LEVEL: u32 = 4;
+
+/// The level of the oldest release. What every release reads has this level.
+pub const OLDEST: u32 = 2;
+
+/// The level of a client that does not declare one.
+pub const UNDECLARED: u32 = 3;
+
+/// Something in the replicated state that not every release reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// Document keys of level 3, and the entries for their slow starts and dynamic weights.
+    Level3Keys,
+    /// Drained real servers.
+    Drains,
+    /// Overrides of weight and health.
+    Overrides,
+    /// Changes that are rolled back unless they are confirmed.
+    Rollback,
+    /// Entries that record who asked for them, and under which request ID.
+    Audit,
+    /// The event log.
+    Events,
+    /// Entries and snapshots with deltas in place of whole documents, and batched readiness reports.
+    Deltas,
+    /// A removed node's addresses get no traffic while pools still list them.
+    Vacating,
+    /// The fleet's own CA: join tokens, operators' certificates, rotation.
+    OwnCa,
+    /// A new lease key after a node has left.
+    LeaseKeyRotation,
+    /// Document keys of level 4.
+    Level4Keys,
+}
+
+impl Feature {
+    /// All of them, oldest first.
+    pub const ALL: [Self; 11] = [
+        Self::Level3Keys,
+        Self::Drains,
+        Self::Overrides,
+        Self::Rollback,
+        Self::Audit,
+        Self::Events,
+        Self::Deltas,
+        Self::Vacating,
+        Self::OwnCa,
+        Self::LeaseKeyRotation,
+        Self::Level4Keys,
+    ];
+
+    /// The cluster version that it needs.
+    #[must_use]
+    pub const fn level(self) -> u32 {
+        match self {
+            Self::Level3Keys
+            | Self::Drains
+            | Self::Overrides
+            | Self::Rollback
+            | Self::Audit
+            | Self::Events
+            | Self::Deltas
+            | Self::Vacating
+            | Self::OwnCa
+            | Self::LeaseKeyRotation => 3,
+            Self::Level4Keys => 4,
+        }
+    }
+
+    /// What an operator gains, for `lvsctl upgrade status`. `None`: only a new fleet can have it.
+    #[must_use]
+    pub const fn benefit(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Level3Keys => {
+                "health checks other than TCP, sorry servers, slow start, notifications, publishing, more discovery sources"
+            }
+            Self::Drains => "lvsctl drain",
+            Self::Overrides => "lvsctl override",
+            Self::Rollback => "lvsctl apply --confirm-within",
+            Self::Audit => "the audit log in lvsctl history, and safe retries of changes",
+            Self::Events => "lvsctl events",
+            Self::Deltas => "smaller log entries and snapshots",
+            Self::Vacating => "lvsctl node remove stops traffic to the node",
+            Self::OwnCa => return None,
+            Self::LeaseKeyRotation => "a new lease key after a node is removed",
+            Self::Level4Keys => "fleet.notifications.webhooks[].url_file",
+        })
+    }
+}

@@ -1,0 +1,105 @@
+//! How far an upgrade is.
+
+use lvsmesh_core::document::Value;
+use lvsmesh_proto::v1::{GetUpgradeResponse, NodeVersion};
+
+use super::Align::{Left, Right};
+use super::columns;
+use crate::tree::{map, number, texts};
+
+pub(crate) fn table(status: &GetUpgradeResponse) -> String {
+    let GetUpgradeResponse { cluster_version, latest, nodes, pending } = status;
+    let row = |node: &NodeVersion| {
+        let state = match node.error.as_str() {
+            "" if node.level < *latest => "to be upgraded".to_owned(),
+            "" => "up to date".to_owned(),
+            error => format!("unreachable: {error}"),
+        };
+        let or_dash = |text: &str| if text.is_empty() { "-" } else { text }.to_owned();
+        let level = if node.level == 0 { "-".to_owned() } else { node.level.to_string() };
+        [node.name.clone(), or_dash(&node.version), or_dash(&node.commit), level, state]
+    };
+    let headings =
+        [("NODE", Left), ("VERSION", Left), ("COMMIT", Left), ("LEVEL", Right), ("STATE", Left)];
+    let rows = columns(headings, &nodes.iter().map(row).collect::<Vec<_>>(), "");
+    if cluster_version >= latest {
+        return format!("cluster version {cluster_version}, finalized\n\n{rows}");
+    }
+    let pending: String = pending.iter().map(|line| format!("  {line}\n")).collect();
+    let next = match blockers(status).as_slice() {
+        [] => "run `lvsctl upgrade finalize`; nodes cannot be downgraded afterwards".to_owned(),
+        nodes => {
+            format!("upgrade or start {}, then run `lvsctl upgrade finalize`", nodes.join(", "))
+        }
+    };
+    format!(
+        "cluster version {cluster_version}, not finalized: nodes can be downgraded to a release of feature level {cluster_version}\n\n{rows}\n\
+         available after finalizing to {latest}:\n{pending}\nnext: {next}\n"
+    )
+}
+
+/// Names of the nodes that keep the upgrade from being finalized.
+fn blockers(status: &GetUpgradeResponse) -> Vec<String> {
+    let behind = status.nodes.iter().filter(|node| node.level < status.latest);
+    behind.filter(|_| status.cluster_version < status.latest).map(|it| it.name.clone()).collect()
+}
+
+pub(crate) fn tree(status: &GetUpgradeResponse) -> Value {
+    let node = |node: &NodeVersion| {
+        map([
+            ("name", node.name.as_str().into()),
+            ("version", node.version.as_str().into()),
+            ("commit", node.commit.as_str().into()),
+            ("level", number(node.level)),
+            ("error", node.error.as_str().into()),
+        ])
+    };
+    map([
+        ("cluster_version", number(status.cluster_version)),
+        ("latest", number(status.latest)),
+        ("finalized", Value::Bool(status.cluster_version >= status.latest)),
+        ("blocked_by", texts(&blockers(status))),
+        ("nodes", Value::List(status.nodes.iter().map(node).collect())),
+        ("pending", texts(&status.pending)),
+    ])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_half_upgraded_fleet_says_what_to_do_next() {
+        let node = |name: &str, version: &str, commit: &str, level, error: &str| NodeVersion {
+            name: name.into(),
+            version: version.into(),
+            commit: commit.into(),
+            level,
+            error: error.into(),
+        };
+        let status = GetUpgradeResponse {
+            cluster_version: 3,
+            latest: 4,
+            nodes: vec![
+                node("lvs-1", "0.2.0", "1a2b3c4", 4, ""),
+                node("lvs-2", "0.1.0", "", 3, ""),
+                node("rs-1", "", "", 0, "connection refused"),
+            ],
+            pending: vec!["fleet.notifications.webhooks[].url_file".into()],
+        };
+        let expected = "\
+cluster version 3, not finalized: nodes can be downgraded to a release of feature level 3
+
+NODE   VERSION  COMMIT   LEVEL  STATE
+lvs-1  0.2.0    1a2b3c4      4  up to date
+lvs-2  0.1.0    -            3  to be upgraded
+rs-1   -        -            -  unreachable: connection refused
+
+available after finalizing to 4:
+  fleet.notifications.webhooks[].url_file
+
+next: upgrade or start lvs-2, rs-1, then run `lvsctl upgrade finalize`
+";
+        assert_eq!(table(&status), expected);
+    }
+}

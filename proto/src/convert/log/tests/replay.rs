@@ -1,0 +1,411 @@
+//! Logs that mix every kind of entry. They are about few pools, real servers and nodes, so that the entries meet.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use lvsmesh_core::model::{
+    Check, CheckKind, Discovery, NewServers, Sorry, Vip, Webhook, WebhookUrl,
+};
+use lvsmesh_core::version::OLDEST;
+use proptest::collection::vec;
+use proptest::sample::select;
+use proptest::strategy::{BoxedStrategy, Union};
+use proptest::test_runner::{Config, RngSeed, TestRunner};
+
+use super::*;
+
+const POOLS: [&str; 2] = ["a", "b"];
+
+fn real(last: u8) -> RealServer {
+    RealServer::new([192, 0, 2, last].into(), 80, 2)
+}
+
+/// Node N has the address of real server N.
+fn node(last: u8) -> Candidate {
+    let at = real(last).socket_addr();
+    let roles = [Role::Director, Role::RealServer].into();
+    Candidate { name: format!("n{last}"), roles, addresses: vec![at.ip()], grpc: at, lease: at }
+}
+
+fn last() -> impl Strategy<Value = u8> + Clone {
+    1..4_u8
+}
+
+fn servers() -> impl Strategy<Value = Vec<RealServer>> {
+    proptest::sample::subsequence(vec![real(1), real(2), real(3)], 0..=3)
+}
+
+fn pool(name: &'static str) -> impl Strategy<Value = Pool> {
+    let often = || proptest::bool::weighted(0.8);
+    let switches = (often(), often(), any::<[bool; 3]>(), proptest::bool::weighted(0.2));
+    (servers(), switches).prop_map(
+        move |(servers, (checked, slow, [dynamic, waits, quorum], found))| {
+            let mut pool = Pool::new(name, servers);
+            if found {
+                pool.source = PoolSource::Discovery(Discovery::Push);
+            }
+            let command = Some("probe".to_owned());
+            pool.checks.extend(checked.then(|| Check {
+                command,
+                dynamic,
+                ..Check::new(CheckKind::Command)
+            }));
+            pool.slow_start = slow.then_some(Duration::from_secs(3600));
+            pool.new_servers = if waits && checked { NewServers::Down } else { NewServers::Up };
+            pool.sorry = quorum.then_some(Sorry { pool: None, quorum: 3, hysteresis: 1 });
+            pool
+        },
+    )
+}
+
+fn document() -> impl Strategy<Value = Document> {
+    let parts = (pool(POOLS[0]), option::of(pool(POOLS[1])), 0..3_u16, any::<bool>());
+    parts.prop_map(|(first, second, services, webhook)| {
+        let mut document = Document::default();
+        document.fleet.name = "blue".into();
+        let url = WebhookUrl::File("/etc/chat".into());
+        let webhook = webhook.then_some(Webhook { url, token_file: None, verify: true });
+        document.fleet.notifications.webhooks.extend(webhook);
+        document.vips.push(Vip::new("web", "eth0", 51, vec![[192, 0, 2, 100].into()]));
+        document.pools = [first].into_iter().chain(second).collect();
+        let service = |number| Service::new(&format!("s{number}"), "web", 80 + number, POOLS[0]);
+        document.services = (0..services).map(service).collect();
+        document
+    })
+}
+
+fn places() -> impl Strategy<Value = Vec<Place>> {
+    let place = (last(), option::of(Just(80)), option::weighted(0.3, "s[01]"));
+    vec(
+        place.prop_map(|(last, port, service)| Place {
+            address: real(last).address,
+            port,
+            service,
+        }),
+        1..3,
+    )
+}
+
+fn key() -> impl Strategy<Value = (String, SocketAddr)> {
+    (select(&POOLS[..]), last())
+        .prop_map(|(pool, last)| (pool.to_owned(), real(last).socket_addr()))
+}
+
+/// A command that depends on the state that it is proposed in.
+#[derive(Clone, Debug)]
+enum Step {
+    Plain(Command),
+    Amend(Document),
+    Try(Document),
+    Trial(Fate),
+    Asked(Act, Box<Self>),
+}
+
+impl Step {
+    fn command(self, state: &State) -> Command {
+        match self {
+            Self::Plain(command) => command,
+            Self::Amend(document) => {
+                Command::Amend(attempt(state, &document, 0, String::new()).amend)
+            }
+            Self::Try(document) => Command::Try(attempt(state, &document, 1000, "s0".into())),
+            Self::Trial(fate) => Command::Trial { revision: state.revision(), fate },
+            Self::Asked(act, step) => {
+                Command::Asked { act, command: Some(Box::new(step.command(state))) }
+            }
+        }
+    }
+}
+
+fn about_real_servers() -> Vec<BoxedStrategy<Command>> {
+    let fault = option::of(select(vec![
+        Unhealthy::from("refused"),
+        Unhealthy::FailedOnAgent("refused".into()),
+    ]));
+    let health = (key(), fault).prop_map(|((pool, real_server), fault)| HealthChange {
+        pool,
+        real_server,
+        fault,
+    });
+    let drain = any::<bool>().prop_map(|for_reboot| Drain {
+        author: "ada: ops".into(),
+        unix_ms: 1,
+        message: "new: kernel".into(),
+        for_reboot,
+    });
+    let verdict = select(vec![
+        Verdict::Up,
+        Verdict::Up,
+        Verdict::Down,
+        Verdict::Weight(0),
+        Verdict::Weight(5),
+    ]);
+    let said = (verdict, option::of(0..3_u64)).prop_map(|(verdict, end_ms)| Override {
+        verdict,
+        author: "ada".into(),
+        unix_ms: 1,
+        message: String::new(),
+        end_ms,
+    });
+    let whole = last().prop_map(|last| vec![Place::whole(real(last).address)]);
+    vec![
+        vec(health, 0..5).prop_map(Command::Health).boxed(),
+        (places(), option::of(drain))
+            .prop_map(|(places, drain)| Command::Drain { places, drain })
+            .boxed(),
+        places().prop_map(|places| Command::Rebooted { places }).boxed(),
+        (whole, option::weighted(0.8, said))
+            .prop_map(|(places, said)| Command::Override { places, said })
+            .boxed(),
+        (0..3_u64).prop_map(|unix_ms| Command::EndOverrides { unix_ms }).boxed(),
+        (key(), 0..12_u8)
+            .prop_map(|((pool, real_server), tenths)| {
+                Command::Shares(vec![Share { pool, real_server, tenths }])
+            })
+            .boxed(),
+        (key(), option::of(0..4_u32))
+            .prop_map(|((pool, real_server), weight)| {
+                Command::Ratings(vec![Rating { pool, real_server, weight }])
+            })
+            .boxed(),
+        (key(), status(), servers())
+            .prop_map(|((pool, _), status, real_servers)| {
+                Command::Discovered(Discovered { pool, status, real_servers })
+            })
+            .boxed(),
+        last().prop_map(|last| Command::Admit(node(last))).boxed(),
+        (last(), proptest::bool::weighted(0.8))
+            .prop_map(|(last, vacates)| Command::Remove { name: node(last).name, vacates })
+            .boxed(),
+    ]
+}
+
+fn about_the_fleet() -> Vec<BoxedStrategy<Command>> {
+    let id = || (1..8_u64).prop_map(NodeId);
+    let ready = || {
+        (id(), option::of(text())).prop_map(|(node, fault)| Readiness { node, digest: 1, fault })
+    };
+    let told = || (Just("/etc/chat".to_owned()), 0..9_u64);
+    let facts = prop_oneof![
+        fact(),
+        id().prop_map(|node| Fact::Holds { node, why: String::new() }),
+        id().prop_map(Fact::Silent),
+        id().prop_map(|node| Fact::Differs { node, what: String::new() }),
+        id().prop_map(|node| Fact::Repaired { node, run: 1, count: 2, last: String::new() }),
+        id().prop_map(|node| Fact::Ends { node, end_ms: 3, what: String::new() }),
+        told().prop_map(|(target, upto)| Fact::Sending { target, upto }),
+        told().prop_map(|(target, upto)| Fact::Sent { target, upto }),
+    ];
+    let ca = |pin| Authority { pin: [pin; 20], certificate: "pem".into() };
+    let turns = vec![
+        Turn::Begin { current: ca(1), next: ca(2), author: "ada".into(), unix_ms: 1 },
+        Turn::Without([NodeId(2)].into()),
+        Turn::Sign([2; 20]),
+        Turn::Finish([2; 20]),
+    ];
+    let steps = vec![
+        KeyStep::Offer(KeyName { id: 2, digest: [2; 32] }),
+        KeyStep::Use(2),
+        KeyStep::Retire(2),
+    ];
+    let open = |token| Token {
+        id: "t".into(),
+        roles: node(1).roles,
+        end_ms: 9,
+        names: String::new(),
+        from: None,
+        ..token
+    };
+    let enrol = |last| Enrol {
+        token: "t".into(),
+        candidate: node(last),
+        key: [last; 32],
+        from: None,
+        unix_ms: 0,
+    };
+    let apply = |document| Apply {
+        document,
+        expected_revision: None,
+        author: "ada".into(),
+        message: String::new(),
+        unix_ms: 1,
+    };
+    vec![
+        document().prop_map(move |document| Command::Apply(apply(document))).boxed(),
+        ready().prop_map(Command::Ready).boxed(),
+        vec(ready(), 0..3).prop_map(Command::Reports).boxed(),
+        vec(facts, 0..3).prop_map(Command::Seen).boxed(),
+        select(turns).prop_map(Command::Authority).boxed(),
+        select(steps).prop_map(Command::LeaseKey).boxed(),
+        token()
+            .prop_map(move |token| Command::CreateToken { token: open(token), unix_ms: 0 })
+            .boxed(),
+        Just(Command::RevokeToken { id: "t".into() }).boxed(),
+        last().prop_map(move |last| Command::Enrol(enrol(last))).boxed(),
+        operator()
+            .prop_map(|it| Command::AddOperator {
+                operator: Operator { name: "ada".into(), ..it },
+                unix_ms: 0,
+            })
+            .boxed(),
+        Just(Command::RevokeOperator { which: "ada".into() }).boxed(),
+        Just(Command::Finalize { level: LEVEL }).boxed(),
+    ]
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let step = prop_oneof![
+        20 => Union::new(about_real_servers()).prop_map(Step::Plain),
+        8 => Union::new(about_the_fleet()).prop_map(Step::Plain),
+        2 => document().prop_map(Step::Amend),
+        1 => document().prop_map(Step::Try),
+        1 => fate().prop_map(Step::Trial),
+    ];
+    (option::weighted(0.2, act()), step).prop_map(|(act, step)| match act {
+        Some(act) => Step::Asked(act, Box::new(step)),
+        None => step,
+    })
+}
+
+/// A new kind of entry does not compile until it is counted here, and the test fails until it is generated.
+const fn kind(command: &Command) -> usize {
+    match command {
+        Command::Apply(_) => 0,
+        Command::Amend(_) => 1,
+        Command::Admit(_) => 2,
+        Command::Remove { .. } => 3,
+        Command::Enrol(_) => 4,
+        Command::CreateToken { .. } => 5,
+        Command::RevokeToken { .. } => 6,
+        Command::Ready(_) => 7,
+        Command::Reports(_) => 8,
+        Command::Health(_) => 9,
+        Command::Shares(_) => 10,
+        Command::Ratings(_) => 11,
+        Command::Discovered(_) => 12,
+        Command::Drain { .. } => 13,
+        Command::Rebooted { .. } => 14,
+        Command::Override { .. } => 15,
+        Command::EndOverrides { .. } => 16,
+        Command::Authority(_) => 17,
+        Command::LeaseKey(_) => 18,
+        Command::AddOperator { .. } => 19,
+        Command::RevokeOperator { .. } => 20,
+        Command::Try(_) => 21,
+        Command::Trial { .. } => 22,
+        Command::Seen(_) => 23,
+        Command::Asked { .. } => 24,
+        Command::Finalize { .. } => KINDS - 1,
+    }
+}
+
+const KINDS: usize = 26;
+
+fn fleet(version: u32) -> State {
+    let mut state = State::init("blue", node(1));
+    state.apply(1, Command::Admit(node(2)));
+    state.apply(2, Command::Admit(node(3)));
+    State::from_parts(Parts { version, ..state.parts() }).unwrap()
+}
+
+#[test]
+fn the_state_survives_a_snapshot_after_every_entry_of_a_mixed_log() {
+    let seen = std::cell::RefCell::new(BTreeSet::new());
+    let mut config = Config { failure_persistence: None, ..Config::default() };
+    if config.rng_seed == RngSeed::Random {
+        config.rng_seed = RngSeed::Fixed(28);
+    }
+    let logs = (OLDEST..=LEVEL, document(), vec(step(), 40..80));
+    let result = TestRunner::new(config).run(&logs, |(version, first, steps)| {
+        let mut state = fleet(version);
+        for step in [Step::Amend(first)].into_iter().chain(steps) {
+            let (command, before) = (step.command(&state), state.cluster_version());
+            if !command.is_allowed_at(before) {
+                continue;
+            }
+            seen.borrow_mut().insert(kind(&command));
+            let entry = decode_entry(&encode_entry(&command, "", 1, 1)).unwrap();
+            prop_assert_eq!(&entry.command, &command);
+            let finalizes = command.level() > before;
+            state.apply_at(state.applied() + 1, 7, command);
+            prop_assert!(finalizes || state.cluster_version() == before, "it raised the version");
+
+            let snapshot = encode_snapshot(&state);
+            let level = internal::Snapshot::decode(&*snapshot).unwrap().level;
+            prop_assert!(level <= state.cluster_version(), "a member cannot read level {level}");
+            prop_assert_eq!(decode_snapshot(&snapshot), Ok(state.clone()));
+        }
+        Ok(())
+    });
+    result.unwrap();
+    assert_eq!(seen.into_inner(), (0..KINDS).collect());
+}
+
+/// A server that fails its check is overridden to be up, starts slowly, and its node is removed.
+fn slow_start_of_a_removed_node() -> State {
+    let mut pool = Pool::new("a", vec![real(3)]);
+    pool.checks.push(Check::new(CheckKind::Tcp));
+    pool.slow_start = Some(Duration::from_secs(3600));
+    let mut document = Document { pools: vec![pool], ..Document::default() };
+    document.fleet.name = "blue".into();
+    let (pool, real_server) = ("a".to_owned(), real(3).socket_addr());
+    let (author, message) = (String::new(), String::new());
+    let up = Override { verdict: Verdict::Up, author, unix_ms: 0, message, end_ms: None };
+    let mut state = fleet(3);
+    for command in [
+        Step::Amend(document).command(&state),
+        Command::Health(vec![HealthChange { pool, real_server, fault: Some("refused".into()) }]),
+        Command::Override { places: vec![Place::whole(real(3).address)], said: Some(up) },
+    ] {
+        state.apply(state.applied() + 1, command);
+    }
+    assert_eq!(state.shares().count(), 1);
+    state.apply(state.applied() + 1, Command::Remove { name: node(3).name, vacates: true });
+    state
+}
+
+#[test]
+fn a_slow_start_that_the_previous_release_left_in_a_snapshot_is_dropped() {
+    let state = slow_start_of_a_removed_node();
+    let mut snapshot = internal::Snapshot::decode(&*encode_snapshot(&state)).unwrap();
+    let share = Share { pool: "a".into(), real_server: real(3).socket_addr(), tenths: 1 };
+    snapshot.shares = vec![(&share).into()];
+    assert_eq!(decode_snapshot(&snapshot.encode_to_vec()), Ok(state));
+}
+
+#[test]
+fn hashes_differ_in_the_part_that_differs_and_ignore_wording() {
+    let state = slow_start_of_a_removed_node();
+    let differing = |change: fn(&mut internal::Snapshot)| {
+        let mut snapshot = internal::Snapshot::decode(&*encode_snapshot(&state)).unwrap();
+        change(&mut snapshot);
+        let other = hash_state(&decode_snapshot(&snapshot.encode_to_vec()).unwrap());
+        let parts = hash_state(&state).into_iter().zip(other);
+        parts.filter(|(one, other)| one != other).map(|((name, _), _)| name).collect::<Vec<_>>()
+    };
+    assert_eq!(differing(|it| it.left.clear()), ["removed real servers"]);
+    assert_eq!(differing(|it| it.health.clear()), ["health"]);
+    assert_eq!(differing(|it| it.events[0].reason = "in other words".into()), [""; 0]);
+}
+
+#[test]
+fn what_level_3_stored_as_sentences_is_read_as_types() {
+    let read = |fault: &str| {
+        let (real_server, fault) = ("192.0.2.3:80".to_owned(), Some(fault.to_owned()));
+        let wire = internal::HealthChange { real_server, fault, ..Default::default() };
+        let change = HealthChange::try_from(wire.clone()).unwrap();
+        assert_eq!(internal::HealthChange::from(&change), wire, "written as level 3 wrote it");
+        change.fault.unwrap()
+    };
+    assert_eq!(read("no check has passed yet"), Unhealthy::Unprobed);
+    assert!(matches!(read("http: its agent: refused"), Unhealthy::FailedOnAgent(_)));
+    assert!(matches!(read("refused (4 probes in a row)"), Unhealthy::Failed(_)));
+
+    let mut snapshot = internal::Snapshot::decode(&*encode_snapshot(&fleet(3))).unwrap();
+    let (kind, reason) = ("drained".into(), "drained by operator/ada: kernel: 6.1".into());
+    snapshot.events = vec![crate::v1::Event { number: 1, kind, reason, ..Default::default() }];
+    snapshot.known = Some(internal::Known { last: 1, ..Default::default() });
+    let state = decode_snapshot(&snapshot.encode_to_vec()).unwrap();
+    let event = state.events().all().next().unwrap();
+    assert_eq!((&*event.author, &*event.message), ("operator/ada", "kernel: 6.1"));
+}

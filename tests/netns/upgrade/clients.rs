@@ -1,0 +1,93 @@
+//! Released clients against a new fleet.
+
+use lvsmesh_proto::backup;
+use lvsmesh_tests::Fleet;
+use lvsmesh_tests::ctl::Lvsctl;
+use lvsmesh_tests::document::{Document, RS_1};
+
+use super::{URL_FILE, document, json, release, with_url_file};
+
+fn released(fleet: &Fleet, name: &str) -> Lvsctl {
+    // A node that does not lead, so that the call is forwarded.
+    let endpoints = vec![format!("{}:7400", RS_1.1)];
+    Lvsctl { release: Some(release(name)), endpoints, ..fleet.ctl.clone() }
+}
+
+#[test]
+fn a_new_key_survives_get_and_apply_by_the_previous_client() {
+    let fleet = Fleet::start();
+    let old = released(&fleet, "previous");
+    fleet.apply(&with_url_file(""));
+    let webhooks = || json(&fleet.ctl, &["get"])["fleet"]["notifications"]["webhooks"].clone();
+    let before = webhooks();
+    assert_eq!(before[1]["url_file"], "/etc/lvsmesh/secrets/chat");
+
+    let seen = old.run(&["get"]).succeeded();
+    assert!(seen.contains(&format!("# {URL_FILE} is left out")), "{seen}");
+    assert!(old.apply(&seen, &[]).succeeded().contains("nothing changed"));
+    let changed = old.apply(&seen.replace("weight: 1", "weight: 2"), &[]).succeeded();
+    assert!(changed.contains("1 change") && changed.contains(URL_FILE), "{changed}");
+    let commands: [&[&str]; 4] = [
+        &["realserver", "set", RS_1.0, "--weight", "3", "--confirm-within", "1h"],
+        &["vip", "take", "web"],
+        &["rollback", "1"],
+        &["history"],
+    ];
+    for command in commands {
+        let _done = old.run(command).succeeded();
+        assert_eq!(webhooks(), before, "{command:?}");
+    }
+
+    // A client that knows the key removes it.
+    fleet.apply(&document("", ""));
+    assert!(webhooks().is_null());
+}
+
+#[test]
+fn both_released_clients_save_snapshots_that_are_restored_whole() {
+    let fleet = Fleet::start();
+    let file = fleet.ctl.directory.join("saved");
+    let path = file.to_string_lossy();
+    let saved =
+        || backup::decode(&std::fs::read(&file).expect("it was saved")).expect("it is whole");
+    // The oldest client cannot decode these sources, or this health check. Nothing listens on that port.
+    let sources = [
+        "push: {}",
+        "http: { url: 'http://127.0.0.1:9/' }, hold_back: 1m",
+        "consul: { service: web, url: 'http://127.0.0.1:9' }",
+        "etcd: { prefix: /web/, endpoints: ['http://127.0.0.1:9'] }",
+        "kubernetes: { service: web, url: 'https://127.0.0.1:9' }",
+        "nacos: { service: web, url: 'http://127.0.0.1:9' }",
+    ];
+    let pool = |(number, source)| format!("{{ name: p{number}, discovery: {{ {source} }} }}");
+    let pools: Vec<String> = sources.into_iter().enumerate().map(pool).collect();
+    let documents = [
+        document("", ""),
+        Document { rest: format!("pools: [{}]", pools.join(", ")), ..document("", "") },
+        document("", ", check: { kind: https }, slow_start: 30s"),
+        with_url_file(", check: [{ kind: http }, { kind: tcp }]"),
+    ];
+    for yaml in documents.iter().map(Document::yaml) {
+        let _applied = fleet.ctl.apply(&yaml, &[]).succeeded();
+        let _saved = fleet.ctl.run(&["snapshot", "save", &path]).succeeded();
+        let whole = saved().state;
+        for name in ["oldest", "previous"] {
+            let answer = json(&released(&fleet, name), &["snapshot", "save", &path]);
+            assert_eq!(answer["revision"], whole.revision(), "{name}");
+            let state = saved().state;
+            assert_eq!(state.history(), whole.history(), "{name}");
+            assert!(state.members().eq(whole.members()) && state.cluster_version() == 4, "{name}");
+        }
+        let restored = json(&released(&fleet, "previous"), &["snapshot", "restore", &path]);
+        assert_eq!(
+            restored["unchanged"], true,
+            "the previous client restores all it knows: {yaml}"
+        );
+    }
+
+    let expected = json(&fleet.ctl, &["get"]);
+    let _saved = released(&fleet, "oldest").run(&["snapshot", "save", &path]).succeeded();
+    fleet.apply(&document("", ""));
+    let _restored = fleet.ctl.run(&["snapshot", "restore", &path, "--yes"]).succeeded();
+    assert_eq!(json(&fleet.ctl, &["get"]), expected);
+}

@@ -1,0 +1,191 @@
+//! Upgrades and downgrades, node by node.
+
+use std::time::Duration;
+
+use lvsmesh_tests::ctl::Lvsctl;
+use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
+use lvsmesh_tests::{eventually, pace};
+use nix::sys::signal::Signal;
+use serde_json::Value;
+
+use super::{NODES, URL_FILE, Upgrade, assert_refused, document, json, release, with_url_file};
+
+/// What a fleet has stored, as lvsctl prints it.
+#[derive(Debug)]
+struct Stored {
+    /// With drains and overrides in its comments.
+    document: String,
+    history: Value,
+    events: Vec<Value>,
+}
+
+impl Stored {
+    fn of(ctl: &Lvsctl) -> Self {
+        let events = json(ctl, &["events", "-n", "1000"]).as_array().cloned();
+        Self {
+            document: ctl.run(&["get"]).succeeded(),
+            history: json(ctl, &["history", "-n", "200"]),
+            events: events.expect("a list of events"),
+        }
+    }
+
+    /// Each node in turn has all of it on its own disk. Moves have added events since.
+    fn assert_kept(&self, upgrade: &Upgrade) {
+        let now = Self::of(&upgrade.fleet.ctl);
+        assert_eq!((&now.document, &now.history), (&self.document, &self.history));
+        assert!(now.events.starts_with(&self.events), "{now:#?}");
+        let file = upgrade.fleet.ctl.directory.join("own.snapshot");
+        let file = file.to_string_lossy();
+        for name in NODES {
+            let ctl = upgrade.ctl(name);
+            let _saved = ctl.run(&["snapshot", "save", "--stale", &file]).succeeded();
+            assert_eq!(json(&ctl, &["snapshot", "restore", &file])["unchanged"], true, "{name}");
+        }
+    }
+}
+
+fn assert_replicas_agree(upgrade: &Upgrade) {
+    let examined = upgrade.fleet.ctl.run(&["doctor", "--all"]);
+    assert!(!examined.out.contains("[state]"), "{}", examined.out);
+}
+
+#[test]
+fn a_fleet_is_upgraded_downgraded_upgraded_and_finalized_under_traffic() {
+    let previous = release("previous");
+    let mut upgrade = Upgrade::start(&previous);
+    let ctl = upgrade.fleet.ctl.clone();
+    let run = |command: &[&str]| ctl.run(command).succeeded();
+    run(&["drain", "192.168.3.3:80", "-m", "new kernel: 6.1"]);
+    let planned = upgrade.lost_during(|upgrade| upgrade.lead(LVS_2.0));
+    pace::note(&format!("a planned move before the upgrade: {planned} requests lost"));
+
+    let stored = Stored::of(&ctl);
+    upgrade.install(RS_1.0, None);
+    assert_refused(&upgrade.ctl(RS_1.0).run(&["upgrade", "finalize"]), &["`lvs-1`", "level 4"]);
+    let status = json(&upgrade.ctl(RS_1.0), &["upgrade", "status"]);
+    assert_eq!(status["blocked_by"], serde_json::json!([LVS_1.0, LVS_2.0]), "{status}");
+    upgrade.install(LVS_1.0, None);
+    upgrade.install(LVS_2.0, None);
+    stored.assert_kept(&upgrade);
+
+    // A minute of ordinary work. For the node that joins again, the leader writes a snapshot, and the lease key is replaced.
+    let lost = upgrade.lost_during(|upgrade| {
+        upgrade.fleet.apply(&document(", failback: never", ", slow_start: 30s"));
+        run(&["override", RS_1.0, "--weight", "5"]);
+        run(&["realserver", "add", "192.168.3.9:80", "--pool", "web", "--confirm-within", "1h"]);
+        run(&["confirm"]);
+        let agent = upgrade.fleet.agent_mut(RS_1.0);
+        agent.end(Signal::SIGTERM);
+        agent.lose_disk();
+        agent.join(&format!("{}:7400", LVS_1.1));
+        agent.start();
+        std::thread::sleep(Duration::from_secs(60));
+    });
+    assert_eq!(lost, 0);
+    assert_eq!(upgrade.version_at(LVS_1.0), 3);
+    assert_replicas_agree(&upgrade);
+
+    let stored = Stored::of(&ctl);
+    upgrade.install_everywhere(Some(&previous));
+    stored.assert_kept(&upgrade);
+    upgrade.install_everywhere(None);
+    stored.assert_kept(&upgrade);
+
+    let lost = upgrade.lost_during(|upgrade| {
+        let finalized = json(&upgrade.ctl(RS_1.0), &["upgrade", "finalize"]);
+        assert_eq!(finalized, serde_json::json!({ "from": 3, "to": 4 }));
+        assert_eq!(json(&ctl, &["upgrade", "finalize"]), serde_json::json!({ "from": 4, "to": 4 }));
+        eventually("every node has the new cluster version", Duration::from_secs(20), || {
+            NODES.iter().all(|name| upgrade.version_at(name) == 4).then_some(())
+        });
+    });
+    assert_eq!(lost, 0);
+    assert_eq!(run(&["get"]), stored.document);
+    assert_replicas_agree(&upgrade);
+
+    // Too late to downgrade: the old version exits instead of diverging, and cannot join either.
+    let agent = upgrade.fleet.agent_mut(RS_1.0);
+    agent.end(Signal::SIGTERM);
+    agent.install(Some(&previous));
+    let fails_with = |output: std::process::Output, expected: &str| {
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && message.contains(expected), "{message}");
+    };
+    fails_with(agent.once(&["run"]), "needs feature level 4");
+    agent.lose_disk();
+    fails_with(agent.once(&["join", &format!("{}:7400", LVS_1.1)]), "level 4 is required");
+}
+
+#[test]
+fn a_new_key_is_refused_by_name_until_every_node_knows_it_and_then_raises_the_version() {
+    let mut upgrade = Upgrade::start(&release("previous"));
+    let newer = with_url_file("").yaml();
+    let file = upgrade.fleet.ctl.directory.join("document.yaml");
+    let refused = |upgrade: &Upgrade, asked: &str, old: &str| {
+        let (ctl, parts) = (upgrade.ctl(asked), [URL_FILE, old, "upgrade lvs-agent"]);
+        assert_refused(&ctl.apply(&newer, &[]), &parts);
+        assert_refused(&ctl.apply(&newer, &["--confirm-within", "1h"]), &parts);
+        assert_refused(&ctl.run(&["plan", "-f", &file.to_string_lossy()]), &parts);
+        assert_eq!(upgrade.fleet.converged(), 1, "nothing was changed");
+    };
+    refused(&upgrade, LVS_1.0, "`lvs-1`");
+    // A new agent that would forward to an old leader, an old one that would forward to a new leader, and a new leader with old members.
+    upgrade.install(LVS_2.0, None);
+    upgrade.lead(LVS_1.0);
+    refused(&upgrade, LVS_2.0, "`lvs-1`");
+    upgrade.lead(LVS_2.0);
+    refused(&upgrade, RS_1.0, "`rs-1`");
+    refused(&upgrade, LVS_2.0, "`lvs-1`");
+
+    upgrade.install(LVS_1.0, None);
+    upgrade.install(RS_1.0, None);
+    let ctl = upgrade.ctl(RS_1.0);
+    assert!(ctl.apply(&newer, &["--dry-run"]).out.contains("would be raised from 3 to 4"));
+    assert_eq!(ctl.apply(&newer, &["--expected-revision", "0"]).code, 5);
+    assert_eq!(upgrade.version_at(LVS_2.0), 3, "neither was a change");
+    let applied = ctl.apply(&newer, &[]).succeeded();
+    assert!(applied.contains("raised from 3 to 4") && applied.contains(URL_FILE), "{applied}");
+    assert_eq!(upgrade.version_at(LVS_2.0), 4);
+}
+
+#[test]
+fn a_fleet_of_the_oldest_release_stays_at_its_level_until_a_change_needs_more() {
+    let oldest = release("oldest");
+    let mut upgrade = Upgrade::start(&oldest);
+    let ctl = upgrade.fleet.ctl.clone();
+    let slow = document("", ", slow_start: 30s").yaml();
+    assert_refused(&ctl.apply(&slow, &[]), &["pools[0].slow_start", "level 3"]);
+
+    upgrade.install_everywhere(None);
+    upgrade.fleet.apply(&document(", failback: never", ", min_healthy: 1"));
+    let _undrained = ctl.run(&["undrain", RS_1.0]).succeeded();
+    // The leader looks at every node each ten seconds, and at level 3 would log what it sees.
+    std::thread::sleep(Duration::from_secs(15));
+    assert_eq!(upgrade.version_at(LVS_1.0), 2);
+    upgrade.install_everywhere(Some(&oldest));
+
+    // A new leader removes a listed real server's node. The old member cannot stop its traffic, so nobody does.
+    upgrade.install(LVS_2.0, None);
+    upgrade.lead(LVS_2.0);
+    let removed = json(&upgrade.ctl(LVS_2.0), &["node", "remove", RS_1.0, "--yes"]);
+    assert_eq!(removed["keeps_traffic"], true, "{removed}");
+    let agent = upgrade.fleet.agent_mut(RS_1.0);
+    agent.end(Signal::SIGTERM);
+    agent.lose_disk();
+    agent.join(&format!("{}:7400", LVS_2.1));
+    agent.start();
+    upgrade.fleet.until("three vote again", Duration::from_secs(30), |status| {
+        status.node(RS_1.0).is_some_and(|node| node.reachable && node.raft != "learner")
+    });
+
+    // Level 3 is reached beside the release of that level.
+    assert_refused(&upgrade.ctl(LVS_2.0).run(&["drain", RS_1.0]), &["`drain`", "level 3"]);
+    upgrade.install(RS_1.0, Some(&release("previous")));
+    upgrade.install(LVS_1.0, None);
+    let drained = ctl.run(&["drain", RS_1.0]);
+    assert!(drained.code == 0 && drained.err.contains("raised from 2 to 3"), "{drained:?}");
+    upgrade.fleet.apply(&document("", ", slow_start: 30s"));
+    upgrade.fleet.converged();
+    assert_eq!(upgrade.version_at(LVS_2.0), 3);
+    assert_replicas_agree(&upgrade);
+}
