@@ -126,7 +126,8 @@ impl History {
 fn consecutive(revisions: impl Iterator<Item = u64>) -> Result<(), Inconsistent> {
     let mut before: Option<u64> = None;
     for (count, found) in revisions.enumerate() {
-        let expected = before.map_or(found.max(1), |before| before + 1);
+        // The upper limit leaves room for all later revisions.
+        let expected = before.map_or(found.clamp(1, u64::MAX / 2), |before| before + 1);
         if found != expected || count == HISTORY {
             return Err(Inconsistent::History { expected, found });
         }
@@ -176,5 +177,11 @@ mod tests {
         assert_eq!(History::of(earlier[..1].to_vec(), revision(6, 3)), Err(gap));
         let foreign = History::of(earlier, revision(6, 0));
         assert_eq!(foreign, Err(Inconsistent::Document { revision: 5 }));
+    }
+
+    #[test]
+    fn a_revision_that_cannot_have_a_successor_is_refused() {
+        assert!(consecutive([u64::MAX].into_iter()).is_err());
+        assert!(consecutive([u64::MAX, 0].into_iter()).is_err());
     }
 }

@@ -78,3 +78,9 @@ fn a_script_is_read_as_the_table_that_it_makes() {
     let named = import("r", "-A -t shop.example:80\n", &names());
     assert!(named.report.text().contains("`ipvsadm -Sn`"), "{}", named.report.text());
 }
+
+#[test]
+fn a_mark_without_a_vip_of_its_ip_version_is_reported_as_lost() {
+    let made = import("r", "-A -f 8 -6 -s rr\n-A -u 192.0.2.1:53 -s rr\n", &names());
+    assert!(made.report.has_loss() && made.report.text().contains("none has an IPv6 address"));
+}

@@ -1,0 +1,15 @@
+//! Lease datagrams. Input: a datagram. The authenticator is verified by the caller of the parser, so any value passes here.
+
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+use lvsmesh_core::lease::wire::{MAX_LEN, decode, encode, split};
+
+fuzz_target!(|datagram: &[u8]| {
+    let Ok((header, message)) = decode(datagram) else { return };
+    // Every accepted datagram is the only encoding of its message.
+    let mut buffer = [0; MAX_LEN];
+    let length = encode(&header, &message, &mut buffer);
+    let signed = |bytes| split(bytes).expect("a datagram has an authenticator").0;
+    assert_eq!(signed(&buffer[..length]), signed(datagram));
+});
