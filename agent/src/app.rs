@@ -33,9 +33,9 @@ use systemd::{Signals, notify, watchdog};
 use crate::api::{self, Api};
 use crate::config::Config;
 use crate::duties::{
-    certificate, discovery, failback, handover, health, lease_key, lookout, membership, notices,
-    notifications, order, overrides, publishing, report, rotation, slow_start, standing, takeover,
-    trial,
+    certificate, discovery, failback, handover, health, lease_key, lookout, membership, merge,
+    notices, notifications, order, overrides, publishing, ranking, report, rotation, slow_start,
+    standing, takeover, trial, uplinks,
 };
 use crate::fleet::belonging::{self, Belonging, Inquiry};
 use crate::fleet::context::{Context, FailbackHandle};
@@ -45,6 +45,7 @@ use crate::fleet::portrait::Portrait;
 use crate::fleet::pushed::Pushed;
 use crate::fleet::remarks::Remarks;
 use crate::fleet::roster::Roster;
+use crate::fleet::serving::Serving;
 use crate::fleet::tries::Tries;
 use crate::fleet::undelivered::Undelivered;
 use crate::guard::{self, Guard};
@@ -69,7 +70,7 @@ use crate::wire::tls::Credentials;
 
 /// A guard of an earlier agent has this long to finish.
 const OLD_GUARD: Duration = Duration::from_secs(5);
-/// A leader that stops has this long to hand over.
+/// A leader that stops has this long to hand over, and one of two voters as long to give up its vote.
 const HANDOVER: Duration = Duration::from_secs(4);
 /// What was asked to stop has this long, before it is left to the end of the process.
 const STOP: Duration = Duration::from_secs(3);
@@ -169,6 +170,7 @@ impl Parts {
         let belonging = Belonging::new(raft.clone());
         // Before the lease thread starts: from then on this node campaigns.
         let state = raft.state.borrow().state.clone();
+        credentials.iter().for_each(|credentials| credentials.know_members(state.doors()));
         let place = config.advertise.grpc;
         let copy =
             belonging::precheck(&channels, &identity, incarnation, &state, place, pace.answer);
@@ -198,7 +200,9 @@ impl Parts {
 
         let (shutdown, stop) = watch::channel(false);
         let (report, report_seen) = watch::channel(NodeReport::default());
+        let serving = Serving::new(raft.clone(), lease.tenure.clone());
         let sources = Sources {
+            served: serving.subscribe(),
             raft: raft.clone(),
             lease: lease.clone(),
             report: report_seen.clone(),
@@ -215,6 +219,8 @@ impl Parts {
         });
         let context = Context {
             admission: Arc::default(),
+            serving,
+            resignations: watch::Sender::default(),
             leader: Leader::new(raft.clone(), channels.clone(), pace, belonging.clone()),
             incarnation,
             roster: Roster::default(),
@@ -223,6 +229,7 @@ impl Parts {
             remarks: Remarks::default(),
             opinion: Arc::default(),
             tracked: watch::Sender::new(Tracked::new(config.track.programs.commands.keys())),
+            connected: watch::Sender::default(),
             listeners: Listeners::default(),
             pushed: Pushed::default(),
             pace,
@@ -231,7 +238,7 @@ impl Parts {
             lease,
             report: report_seen,
             channels,
-            owned: OwnerRecord::below(&config.data_dir),
+            owned: OwnerRecord::below(&config.data_dir).or_below(&config.run_dir),
             config: Arc::new(config.clone()),
             differences: differences(config, member.as_ref()),
             credentials: credentials.clone(),
@@ -267,8 +274,8 @@ impl Parts {
         }
         parts.start_tasks(api, page, sources, credentials, transport, kernel, report, seen);
         let stop = || parts.shutdown.subscribe();
-        let raft = parts.context.raft.clone();
-        let slow_starts = slow_start::run(raft.clone(), stop());
+        let serving = parts.context.serving.clone();
+        let slow_starts = slow_start::run(serving.clone(), stop());
         let means = health::Means {
             own: parts.context.identity.id,
             files: open_files(),
@@ -276,8 +283,8 @@ impl Parts {
             channels: parts.context.channels.clone(),
         };
         let shown = parts.context.opinion.clone();
-        let opinions = health::opinion::run(raft.clone(), means.clone(), shown, stop());
-        let probes = health::run(raft, means, stop());
+        let opinions = health::opinion::run(serving.clone(), means.clone(), shown, stop());
+        let probes = health::run(serving, means, stop());
         let script = notices::Ear {
             way: notices::Way::Command(config.notify.clone()),
             pools: config.notify_pools,
@@ -324,6 +331,7 @@ impl Parts {
         let (onward, handed_on) = watch::channel(Applied::default());
         let reconciler = Reconciler {
             own: context.identity.id,
+            interfaces: context.config.interfaces.clone(),
             kernel,
             record: context.owned.clone(),
             applied: handed_on,
@@ -337,12 +345,14 @@ impl Parts {
         let raft = context.raft.clone();
         let mut spawn = Spawner(&mut self.tasks);
         spawn.part("the transport", transport.run(raft.clone(), stop()));
-        let older = seen::run(seen, raft.state.clone(), onward, stop());
+        let older = seen::run(seen, context.serving.subscribe(), onward, stop());
+        spawn.part("the merge of local changes", merge::run(context.clone(), stop()));
         spawn.part("the record of applied entries", older);
         spawn.part("the kernel monitor", reconcile::monitor(links, news, stop()));
         spawn.fallible("the reconciler", reconcile::run(reconciler, stop()));
         let standing = standing::run(
             context.identity.id,
+            context.config.interfaces.clone(),
             raft.clone(),
             context.report.clone(),
             context.lease.clone(),
@@ -361,13 +371,18 @@ impl Parts {
         };
         spawn.part("the membership check", belonging::run(inquiry, stop()));
         let node = context.identity.name.clone();
-        spawn.part("the overrides", overrides::run(context.raft.clone(), node.clone(), stop()));
+        spawn.part("the overrides", overrides::run(context.serving.clone(), node.clone(), stop()));
         spawn.part("the trial", trial::run(context.raft.clone(), node, stop()));
         spawn.part("the report", report::run(context.clone(), stop()));
         spawn.part("the lookout", lookout::run(context.clone(), stop()));
         spawn.part("the notifications", notifications::run(context.clone(), stop()));
         spawn.part("the publishing", publishing::run(context.clone(), stop()));
         spawn.part("the failback", failback::run(context.clone(), stop()));
+        spawn.part("the ranking", ranking::run(context.clone(), stop()));
+        if context.config.roles.contains(&Role::Director) {
+            // Listing routes and addresses blocks.
+            spawn.apart("the uplinks", uplinks::run(context.clone(), stop()));
+        }
         spawn.part("the tracked programs", health::track::run(context.clone(), stop()));
         spawn.part("the order of real servers", order::run(context.clone(), unordered, stop()));
         spawn.part("the certificate", certificate::run(context.clone(), stop()));
@@ -419,6 +434,7 @@ impl Parts {
     /// Hands the lease over while the successor can still be reached, then stops the lease thread, the tasks, the raft thread and the guard.
     async fn stop(mut self) -> Result<(), AppError> {
         handover::before_stop(&self.context, Instant::now() + HANDOVER).await;
+        self.context.resign(Instant::now() + HANDOVER).await;
         self.context.lease.inputs.order(Order::Stop);
         let let_go = join("the lease thread", self.lease).await.is_some();
         self.shutdown.send_replace(true);

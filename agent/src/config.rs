@@ -4,6 +4,7 @@
 
 mod beat;
 mod checks;
+mod interfaces;
 mod log;
 mod page;
 mod section;
@@ -17,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use lvsmesh_core::model::{NodeName, Role, text as words};
+use lvsmesh_core::placement::Interfaces;
 use lvsmesh_proto::text::{NOT_UTF_8, Text, Unreadable, file};
 
 pub use beat::Beat;
@@ -58,6 +60,8 @@ pub struct Config {
     pub roles: BTreeSet<Role>,
     /// At least one; the first is advertised.
     pub addresses: Vec<IpAddr>,
+    /// This machine's names for the interfaces that the document names.
+    pub interfaces: Interfaces,
     /// Identity and Raft log.
     pub data_dir: PathBuf,
     /// For files that need not survive a reboot: a tmpfs.
@@ -228,6 +232,7 @@ impl Config {
         let name = root.required("name", name);
         let roles = root.required("roles", roles);
         let addresses = root.required("addresses", addresses);
+        let interfaces = root.optional("interfaces", interfaces::read).unwrap_or_default();
         let data_dir = root.or("data_dir", "/var/lib/lvsmesh", absolute);
         let run_dir = root.or("run_dir", "/run/lvsmesh", absolute);
         let secrets = root.or("secrets", "/etc/lvsmesh/secrets", absolute);
@@ -283,6 +288,7 @@ impl Config {
             Some(Self {
                 name: name?,
                 roles: roles?,
+                interfaces,
                 data_dir: data_dir?,
                 run_dir: run_dir?,
                 secrets: secrets?,

@@ -99,7 +99,7 @@ impl TestFleet {
 
     pub(crate) fn ready(&mut self, node: NodeId) {
         let digest = place(&self.state, node, false).real_server.digest();
-        self.run(Command::Ready(Readiness { node, digest, fault: None }));
+        self.run(Command::Ready(Readiness { node, digest, fault: None, items: None }));
     }
 
     pub(crate) fn run(&mut self, command: Command) -> Outcome {

@@ -15,12 +15,14 @@ use lvsmesh_agent::setup::bootstrap::Started;
 use lvsmesh_agent::setup::doctor::Examined;
 use lvsmesh_agent::setup::machine::{Machine, MachineError, Said};
 use lvsmesh_agent::setup::{bootstrap, doctor, enrol, leave, recover};
-use lvsmesh_agent::telemetry::Telemetry;
+use lvsmesh_agent::telemetry::{Telemetry, stderr};
 use lvsmesh_agent::wire::token::Ticket;
 use lvsmesh_agent::{app, guard};
 use lvsmesh_core::model::Role;
 use lvsmesh_kernel::chain;
 use serde_json::json;
+use tracing_appender::non_blocking::WorkerGuard;
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
 /// What failed, and what to do about it.
 struct Failure {
@@ -42,8 +44,8 @@ fn main() -> ExitCode {
     let outcome = match arguments.command {
         None => Ok(()),
         Some(Command::Guard { run_dir }) => {
-            // The guard blocks signals before any thread is started, so it has neither runtime nor exporter.
-            guard_log();
+            // The guard waits for signals that other threads must not take, so it has neither runtime nor exporter.
+            let _flushes = guard_log();
             guard::main(&run_dir).map_err(failure(|_| None))
         }
         Some(Command::InFleet { common }) => in_fleet(&common.config),
@@ -124,9 +126,18 @@ fn in_runtime(command: Command) -> Result<(), Failure> {
         .chain([&config.data_dir])
         .cloned()
         .collect();
+    // One-shot commands keep their log lines in order with their output.
+    let queued = matches!(command, Command::Run { .. }).then(stderr::queued);
     let outcome = runtime.block_on(async {
-        let telemetry =
-            Telemetry::start(&config.telemetry, &config.name).map_err(failure(|_| None))?;
+        let telemetry = match &queued {
+            Some((writer, _)) => Telemetry::start_with(
+                &config.telemetry,
+                &config.name,
+                BoxMakeWriter::new(writer.clone()),
+            ),
+            None => Telemetry::start(&config.telemetry, &config.name),
+        };
+        let telemetry = telemetry.map_err(failure(|_| None))?;
         let outcome = execute(command, &mut machine, insecure, &telemetry).await;
         telemetry.shut_down().await;
         outcome
@@ -253,12 +264,14 @@ fn next_machines(config: &Config, invitations: &[Invitation]) -> String {
 }
 
 /// What the guard has to say goes where the agent's log goes.
-fn guard_log() {
+fn guard_log() -> WorkerGuard {
+    let (writer, flushes) = stderr::queued();
     // The only subscriber of this process.
     drop(
         tracing_subscriber::fmt()
-            .with_writer(io::stderr)
+            .with_writer(writer)
             .with_ansi(io::stderr().is_terminal())
             .try_init(),
     );
+    flushes
 }

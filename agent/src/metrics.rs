@@ -45,6 +45,8 @@ pub struct Sources {
     pub traffic: Traffic,
     /// Traces of what was counted last.
     pub exemplars: Exemplars,
+    /// The state that this node serves.
+    pub served: watch::Receiver<crate::raft::Applied>,
     /// This node's name.
     pub node: String,
 }
@@ -111,7 +113,8 @@ const MEASURES: &[Measure] = &[
     gauge("raft.term", "Current Raft term", |s| one(status(s).term)),
     gauge("raft.leader", "1 if this node leads", |s| flag(status(s).leading)),
     gauge("raft.leader_known", "1 if this node knows a leader", |s| flag(status(s).leader.is_some())),
-    gauge("raft.log_failed", "1 if the log failed, so that this node takes no part until its agent is started again", |s| flag(status(s).fault.is_some())),
+    gauge("raft.log_failed", "1 while the log cannot be written, so that this node neither votes nor acknowledges", |s| flag(s.raft.fault().is_some())),
+    counter("log.dropped_lines", "Log lines that were dropped because standard error was blocked", |_| one(crate::telemetry::stderr::dropped_lines())),
     gauge("member", "0 if this machine was told that it is no node of the fleet", |s| flag(s.belonging.outcast().is_none())),
     gauge("raft.commit", "Index of the last committed log entry", |s| one(status(s).commit)),
     gauge("raft.applied", "Index of the last applied log entry", |s| one(status(s).applied)),
@@ -180,8 +183,8 @@ const MEASURES: &[Measure] = &[
     gauge("real_server.active", "Open connections that this director sends to the real server", |s| s.traffic.real_servers(|it| it.active)),
     gauge("real_server.inactive", "Connections to the real server that are about to end, and those of UDP", |s| s.traffic.real_servers(|it| it.inactive)),
     gauge("real_server.weight", "Weight that the real server has in this director's kernel", |s| s.traffic.real_servers(|it| it.weight)),
-    gauge("real_server.up", "1 unless the leader's probes hold the real server for down", |s| real_servers(&s.raft.state.borrow().state)),
-    gauge("service.sorry", "1 while a sorry pool serves in place of the service's own", |s| sorry(&s.raft.state.borrow().state)),
+    gauge("real_server.up", "1 unless the leader's probes hold the real server for down", |s| real_servers(&s.served.borrow().state)),
+    gauge("service.sorry", "1 while a sorry pool serves in place of the service's own", |s| sorry(&s.served.borrow().state)),
     gauge("node.ready", "1 if the node confirmed its realserver side without a fault", |s| nodes(&s.raft.state.borrow().state)),
 ];
 

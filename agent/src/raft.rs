@@ -9,6 +9,7 @@
 //!                           └─▶ transport ═ Peer.Raft ═▶ peers
 //! ```
 
+mod disk;
 mod driver;
 mod error;
 mod handle;
@@ -23,6 +24,7 @@ pub mod transport;
 use std::path::PathBuf;
 use std::thread::JoinHandle;
 
+pub use disk::clear_regressed;
 pub use driver::{Outbound, TellLease};
 pub use error::{BadBatch, ProposeError, RaftError};
 pub use handle::RaftHandle;
@@ -40,8 +42,8 @@ pub struct RaftConfig {
 
 /// Starts Raft: opens the log, restores the state, and starts the thread. The handle has the restored state when this returns.
 ///
-/// The thread ends after [`RaftHandle::shutdown`], or with an error after which it would be unsafe to go on. Then the handle's channels are closed. After
-/// a failed write to the log the thread goes on, but neither votes nor acknowledges: see [`RaftStatus::fault`].
+/// The thread ends after [`RaftHandle::shutdown`], or with an error after which it would be unsafe to go on. Then the handle's channels are closed. A
+/// failed write to the log is retried until it succeeds: see [`RaftHandle::fault`].
 ///
 /// # Errors
 ///
@@ -52,5 +54,6 @@ pub fn spawn(
     outbound: impl Outbound,
 ) -> Result<(RaftHandle, JoinHandle<Result<(), RaftError>>), RaftError> {
     let store = storage::RedbStore::open(&config.log)?;
+    disk::check_not_regressed(&store)?;
     driver::spawn(store, config.priority, driver::Compaction::default(), lease, outbound)
 }

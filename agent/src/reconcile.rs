@@ -18,6 +18,7 @@ mod tests;
 
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::placement::Interfaces;
 use lvsmesh_kernel::Kernel;
 use lvsmesh_kernel::address::Event;
 use memory::Look;
@@ -44,6 +45,8 @@ pub const NEWS: usize = 256;
 pub struct Reconciler<K> {
     /// This node.
     pub own: NodeId,
+    /// Its names for the document's interfaces.
+    pub interfaces: Interfaces,
     /// This machine's kernel.
     pub kernel: K,
     /// The owner record: what of it is ours.
@@ -76,6 +79,7 @@ pub async fn run<K: Kernel>(
 ) -> Result<(), OwnedError> {
     let Reconciler {
         own,
+        interfaces,
         kernel,
         record,
         mut applied,
@@ -86,7 +90,7 @@ pub async fn run<K: Kernel>(
         guard,
         report,
     } = reconciler;
-    let mut rounds = Rounds::new(own, kernel, record, guard)?;
+    let mut rounds = Rounds::new(own, kernel, record, guard)?.with_interfaces(interfaces);
     // So that the first round has the state that was there at the start.
     applied.mark_changed();
     let mut next = Instant::now();
@@ -159,10 +163,11 @@ pub async fn run<K: Kernel>(
         }
         let mut latest = rounds.report().clone();
         latest.warnings.extend(outlook(&mut lease));
-        if latest.ineligible.is_none() {
-            // A holder that cannot claim any VIP gives up the lease, so that another can have it.
-            latest.ineligible.clone_from(&lease.outlook.borrow().unusable);
-        }
+        let groups = &state.state.document().vips;
+        let mut unclaimable = lease.outlook.borrow().unclaimable.clone();
+        // The lease thread may not have the newest document yet.
+        unclaimable.retain(|name, _| groups.iter().any(|vip| vip.name == *name));
+        latest.cannot_claim(unclaimable, groups.len());
         let answering = lease.outlook.borrow().answering.clone();
         let also = answering.into_iter().filter(|vip| !latest.vips_attached.contains(vip));
         let mut answered: Vec<_> = also.chain(latest.vips_attached.iter().copied()).collect();

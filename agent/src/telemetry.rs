@@ -8,6 +8,7 @@ pub mod memory;
 pub mod propagate;
 mod recent;
 mod sampler;
+pub mod stderr;
 
 use std::error::Error;
 use std::io::{self, IsTerminal};
@@ -25,6 +26,7 @@ use opentelemetry_sdk::metrics::{Instrument, SdkMeterProvider, Stream};
 use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider};
 use tracing::{Level, Metadata, Subscriber};
 use tracing_subscriber::filter::filter_fn;
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::{Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -103,13 +105,26 @@ impl Telemetry {
     ///
     /// If the configuration cannot be used, or logging was started before.
     pub fn start(config: &Config, node: &str) -> Result<Self, TelemetryError> {
+        Self::start_with(config, node, BoxMakeWriter::new(io::stderr))
+    }
+
+    /// As [`Self::start`], with log lines going to that writer.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::start`].
+    pub fn start_with(
+        config: &Config,
+        node: &str,
+        writer: BoxMakeWriter,
+    ) -> Result<Self, TelemetryError> {
         let (filter, handle) = reload::Layer::new(EnvFilter::try_new(&config.log)?);
         let telemetry = Self::exporters(config, node, LogFilter(handle))?;
         let tracer = telemetry.tracer();
         let traces =
             tracing_opentelemetry::layer().with_tracer(tracer).with_filter(filter_fn(ours));
         let recent = fmt::layer().with_writer(telemetry.recent.clone()).with_ansi(false);
-        let mut lines = vec![log(config.log_format), recent.boxed()];
+        let mut lines = vec![log(config.log_format, writer), recent.boxed()];
         if let Some(logs) = &telemetry.logs {
             let bridge = OpenTelemetryTracingBridge::new(logs).with_filter(filter_fn(of_ours));
             lines.push(bridge.boxed());
@@ -253,11 +268,11 @@ fn of_ours(metadata: &Metadata<'_>) -> bool {
     metadata.target().starts_with("lvsmesh") || metadata.target().starts_with("lvs_agent")
 }
 
-fn log<S>(format: LogFormat) -> Box<dyn Layer<S> + Send + Sync>
+fn log<S>(format: LogFormat, writer: BoxMakeWriter) -> Box<dyn Layer<S> + Send + Sync>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {
-    let layer = fmt::layer().with_writer(io::stderr).with_ansi(io::stderr().is_terminal());
+    let layer = fmt::layer().with_writer(writer).with_ansi(io::stderr().is_terminal());
     match format {
         LogFormat::Text => layer.boxed(),
         LogFormat::Json => layer.json().boxed(),

@@ -10,6 +10,7 @@ pub mod etcd;
 pub mod incoming;
 pub mod issuer;
 pub mod local;
+mod members;
 pub mod peer;
 pub mod public;
 pub mod seal;

@@ -41,7 +41,8 @@ fn bench(managed: bool) {
             let node = NodeId(node);
             let digest = place(&state, node, false).real_server.digest();
             let index = state.applied() + 1;
-            state.apply(index, Command::Ready(Readiness { node, digest, fault: None }));
+            state
+                .apply(index, Command::Ready(Readiness { node, digest, fault: None, items: None }));
         }
     }
     let director = NodeId(1);

@@ -7,7 +7,7 @@ mod rating;
 mod share;
 mod trial;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 pub use act::Act;
@@ -142,7 +142,6 @@ impl Command {
         match self {
             Self::Admit(_)
             | Self::Remove { vacates: false, .. }
-            | Self::Ready(_)
             | Self::Health(_)
             | Self::Discovered(_) => OLDEST,
             Self::Apply(apply) => level(&apply.document),
@@ -153,7 +152,10 @@ impl Command {
             Self::Drain { .. } | Self::Rebooted { .. } => Feature::Drains.level(),
             Self::Shares(_) | Self::Ratings(_) => Feature::Level3Keys.level(),
             Self::Override { .. } | Self::EndOverrides { .. } => Feature::Overrides.level(),
-            Self::Reports(_) => Feature::Deltas.level(),
+            Self::Ready(report) => report.level(),
+            Self::Reports(reports) => {
+                reports.iter().map(Readiness::level).fold(Feature::Deltas.level(), u32::max)
+            }
             Self::LeaseKey(_) => Feature::LeaseKeyRotation.level(),
             Self::Enrol(_)
             | Self::CreateToken { .. }
@@ -257,6 +259,27 @@ pub struct Readiness {
     pub digest: u64,
     /// `None`: in place and read back. Otherwise why not, in one line.
     pub fault: Option<String>,
+    /// The same for each VIP, tunnel, port, rule and route of the side, by its [key](crate::plan::RealServerSide::items). From cluster version 4 on,
+    /// these decide: a service needs only its own items. `None`: the side counts as a whole.
+    pub items: Option<BTreeMap<u64, Option<String>>>,
+}
+
+impl Readiness {
+    /// Stands in for the first report of a machine that was serving when it joined.
+    #[must_use]
+    pub const fn adopted(node: NodeId) -> Self {
+        Self { node, digest: 0, fault: None, items: None }
+    }
+
+    /// Whether it is [`Self::adopted`].
+    #[must_use]
+    pub fn is_adopted(&self) -> bool {
+        *self == Self::adopted(self.node)
+    }
+
+    fn level(&self) -> u32 {
+        if self.items.is_some() { Feature::ItemReadiness.level() } else { OLDEST }
+    }
 }
 
 /// One real server went up or down.

@@ -47,7 +47,7 @@ impl Ahead {
         let able = next.members().filter(able).map(|member| member.id);
         let reports = able.map(|node| {
             let digest = place(&next, node, false).real_server.digest();
-            Readiness { node, digest, fault: None }
+            Readiness { node, digest, fault: None, items: None }
         });
         let reports: Vec<Readiness> = reports.collect();
         let mut settled = next.clone();

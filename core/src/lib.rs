@@ -39,6 +39,7 @@ pub mod placement;
 pub mod plan;
 pub mod probing;
 pub mod publishing;
+pub mod ranking;
 pub mod state;
 pub mod time;
 pub mod tokens;

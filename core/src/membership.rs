@@ -61,18 +61,37 @@ pub struct Configuration<'a> {
     pub commit: u64,
 }
 
-/// Who ought to vote: the directors with the lowest ids, up to [`MOST_DIRECTORS`], and realservers from the lowest id as long as there are
+/// Members that should not have a vote at the moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Away {
+    /// Silent for so long that they may be dead. Their votes go to live members, if there are any.
+    pub silent: BTreeSet<NodeId>,
+    /// They have announced a clean stop. One of two voters gives its vote up, so that the other keeps a majority.
+    pub stopping: BTreeSet<NodeId>,
+}
+
+/// Who ought to vote if all members are alive: the directors with the lowest ids, up to [`MOST_DIRECTORS`], and realservers from the lowest id as long as there are
 /// fewer than [`FEWEST_VOTERS`]. Empty only if there are no members.
 #[must_use]
 pub fn voters<'a>(members: impl IntoIterator<Item = &'a Member>) -> BTreeSet<NodeId> {
-    let (directors, others): (BTreeMap<NodeId, &Member>, BTreeMap<NodeId, &Member>) = members
-        .into_iter()
-        .map(|member| (member.id, member))
-        .partition(|(_, member)| member.is_director());
-    let mut voters: BTreeSet<NodeId> = directors.into_keys().take(MOST_DIRECTORS).collect();
-    let witnesses = FEWEST_VOTERS.saturating_sub(voters.len());
-    voters.extend(others.into_keys().take(witnesses));
-    voters
+    wanted(members, &BTreeSet::new(), &BTreeSet::new())
+}
+
+/// As [`voters`], with silent members last. A witness keeps its vote when one with a lower id returns: no witness is better than another.
+fn wanted<'a>(
+    members: impl IntoIterator<Item = &'a Member>,
+    silent: &BTreeSet<NodeId>,
+    voting: &BTreeSet<NodeId>,
+) -> BTreeSet<NodeId> {
+    let (mut directors, mut others): (Vec<&Member>, Vec<&Member>) =
+        members.into_iter().partition(|member| member.is_director());
+    directors.sort_by_key(|member| (silent.contains(&member.id), member.id));
+    others.sort_by_key(|member| {
+        (silent.contains(&member.id), !voting.contains(&member.id), member.id)
+    });
+    directors.truncate(MOST_DIRECTORS);
+    others.truncate(FEWEST_VOTERS.saturating_sub(directors.len()));
+    directors.iter().chain(&others).map(|member| member.id).collect()
 }
 
 /// The change that brings Raft's configuration one step closer to the members; `None` if it is there, or must wait for a learner to catch up.
@@ -80,7 +99,7 @@ pub fn voters<'a>(members: impl IntoIterator<Item = &'a Member>) -> BTreeSet<Nod
 /// Adds before it takes away, so that the number of failures that the fleet survives is on no step lower than before and after it:
 ///
 /// 1. members that Raft does not know become learners;
-/// 2. learners that ought to vote, have caught up and are heard from become voters;
+/// 2. learners that ought to vote, have caught up and are heard from become voters; one of two voters that is stopping becomes a learner;
 /// 3. nodes that are no members are removed, learners first, and of the voters first those that are silent. This does not wait for a learner that
 ///    has not caught up: what was removed may be dead, and then it only makes majorities harder to reach;
 /// 4. voters that ought not to vote become learners, once everyone who ought to vote does.
@@ -91,9 +110,11 @@ pub fn voters<'a>(members: impl IntoIterator<Item = &'a Member>) -> BTreeSet<Nod
 pub fn next_change<'a>(
     members: impl IntoIterator<Item = &'a Member>,
     now: Configuration<'_>,
+    away: &Away,
 ) -> Option<Change> {
     let members: Vec<&Member> = members.into_iter().collect();
-    let wanted = voters(members.iter().copied());
+    let wanted = wanted(members.iter().copied(), &away.silent, now.voters);
+    let directs = members.iter().any(|member| member.id == now.leader && member.is_director());
     let members: BTreeSet<NodeId> = members.iter().map(|member| member.id).collect();
 
     if let Some(unknown) =
@@ -101,10 +122,13 @@ pub fn next_change<'a>(
     {
         return Some(Change::AddLearner(*unknown));
     }
-    if let Some(ready) =
-        wanted.iter().find(|id| now.learners.contains(id) && now.has_caught_up(**id))
-    {
+    let mut staying = wanted.difference(&away.stopping);
+    if let Some(ready) = staying.find(|id| now.learners.contains(id) && now.has_caught_up(**id)) {
         return Some(Change::Promote(*ready));
+    }
+    let stopping = now.voters.intersection(&away.stopping).find(|id| **id != now.leader);
+    if let Some(stopping) = stopping.filter(|_| now.voters.len() == 2 && directs) {
+        return Some(Change::Demote(*stopping));
     }
     if let Some(gone) = now.learners.iter().find(|id| !members.contains(id)) {
         return Some(Change::Remove(*gone));
@@ -225,7 +249,39 @@ mod tests {
             heard,
             commit: 100,
         };
-        next_change(&fleet(members), now)
+        next_change(&fleet(members), now, &Away::default())
+    }
+
+    #[test]
+    fn votes_leave_silent_and_stopping_members() {
+        #[rustfmt::skip]
+        let table = [
+            // members              voters          learners    silent  stopping    change
+            ("1d 2d 3r 4r",         "1 2 3",        "4",        "3",    "",         "promote 4"),
+            ("1d 2d 3r 4r",         "1 2 3 4",      "",         "3",    "",         "demote 3"),
+            ("1d 2d 3r 4r",         "1 2 4",        "3",        "",     "",         ""),
+            ("1d 2d 3r 4r",         "1 2 3",        "4",        "3 4",  "",         ""),
+            ("1d 2d 3r 4r",         "1 2 3",        "4",        "2",    "",         ""),
+            ("1d 2d 3d 4d 5d 6d",   "1 2 3 4 5",    "6",        "2",    "",         "promote 6"),
+            ("1d 2d",               "1 2",          "",         "",     "2",        "demote 2"),
+            ("1d 2d",               "1",            "2",        "",     "2",        ""),
+            ("1d 2d",               "1",            "2",        "",     "",         "promote 2"),
+            ("1d 2d 3r",            "1 2 3",        "",         "",     "2",        ""),
+            ("1r 2d",               "1 2",          "",         "",     "2",        ""),
+        ];
+        for (members, voters, learners, silent, stopping, expected) in table {
+            let away = Away { silent: ids(silent), stopping: ids(stopping) };
+            let (voters, learners) = (&ids(voters), &ids(learners));
+            let heard = &(&(voters | learners) - &away.silent);
+            let matched = &heard.iter().map(|id| (*id, 100)).collect();
+            let now =
+                Configuration { voters, learners, leader: NodeId(1), matched, heard, commit: 100 };
+            assert_eq!(
+                next_change(&fleet(members), now, &away),
+                change(expected),
+                "{members}: {away:?}"
+            );
+        }
     }
 
     #[test]
@@ -306,6 +362,7 @@ mod tests {
                     heard: &ids("1 2"),
                     commit: 1000,
                 },
+                &Away::default(),
             )
         };
         assert_eq!(propose(1000 - CAUGHT_UP), Some(Change::Promote(NodeId(2))));
@@ -383,7 +440,7 @@ mod tests {
                 heard: &matched.keys().copied().collect(),
                 commit: 10,
             };
-            let Some(next) = next_change(to, now) else { break };
+            let Some(next) = next_change(to, now, &Away::default()) else { break };
             match next {
                 Change::AddLearner(id) => assert!(!voting.contains(&id) && learning.insert(id)),
                 Change::Promote(id) => assert!(learning.remove(&id) && voting.insert(id)),
@@ -400,7 +457,11 @@ mod tests {
             }
             assert!(voting.contains(&leader), "the leader lost its vote");
         }
-        assert_eq!(voting, voters(to), "from {from:?} to {to:?}");
+        // Any real server will do as a witness.
+        let directors = to.iter().filter(|member| member.is_director()).map(|member| member.id);
+        assert!(directors.into_iter().all(|id| voting.contains(&id)), "from {from:?} to {to:?}");
+        assert!(voting.iter().all(|id| to.iter().any(|member| member.id == *id)), "{to:?}");
+        assert_eq!(voting.len(), voters(to).len(), "from {from:?} to {to:?}");
         let learners: BTreeSet<NodeId> =
             to.iter().map(|member| member.id).filter(|id| !voting.contains(id)).collect();
         assert_eq!(learning, learners, "from {from:?} to {to:?}");

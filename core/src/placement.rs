@@ -8,6 +8,7 @@ mod chain;
 mod director;
 mod explain;
 mod host;
+mod interfaces;
 mod listeners;
 mod lookup;
 mod names;
@@ -25,6 +26,7 @@ pub use chain::{Chain, Link, PoolChains, chains, listens, named, wanted};
 pub use explain::{
     RealServerView, ServiceView, SorryView, explain, listened, on_sorry, quorums, standings,
 };
+pub use interfaces::Interfaces;
 pub use listeners::{Door, doors, socket, takes};
 pub use place::{needs_table, place};
 pub use placer::{Change, Placer};

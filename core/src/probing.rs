@@ -11,7 +11,7 @@ mod wrap;
 
 pub use askers::Delegate;
 pub use easing::Easing;
-pub use opinions::{Differing, Opinion, Opinions, SETTLED, better_placed};
+pub use opinions::{Differing, Opinion, Opinions};
 pub use rounds::{Change, Query, Rounds};
 pub use ways::Way;
 pub use wrap::wrap;

@@ -8,6 +8,7 @@ mod attempt;
 mod events;
 mod history;
 mod inconsistent;
+mod journal;
 mod left;
 mod newcomers;
 mod parts;
@@ -33,6 +34,7 @@ pub use answered::{Answer, Answered};
 pub use events::{EVENTS, Events, Known, Told};
 pub use history::{Earlier, HISTORY, History, Revision};
 pub use inconsistent::Inconsistent;
+pub use journal::{Journal, Pending, is_operators};
 use left::Left;
 use newcomers::{Before, waits};
 pub use parts::Parts;
@@ -53,7 +55,7 @@ use crate::document;
 use crate::events::{Event, Kind};
 use crate::health::Unhealthy;
 use crate::lease_keys::LeaseKeys;
-use crate::model::{Discovery, Document, Member, NodeId, Pool, PoolSource, RealServer};
+use crate::model::{Discovery, Document, Member, NodeId, Pool, PoolSource, RealServer, Role};
 use crate::operators::Operators;
 use crate::tokens::{Bearer, Doors};
 use crate::version::{Feature, LEVEL, OLDEST};
@@ -310,7 +312,23 @@ impl State {
         Rejection::Stale { expected, actual: self.revision(), since: since.cloned().collect() }
     }
 
+    /// Whether a machine that joins gets traffic at the moment, as far as agents are concerned.
+    fn is_serving(&self, candidate: &Candidate) -> bool {
+        let pools = self.document().pools.iter();
+        let mut listed = pools.flat_map(|pool| self.real_servers(pool)).map(|real| real.address);
+        let ready =
+            |member: &Member| self.readiness.get(&member.id).is_some_and(|it| it.fault.is_none());
+        candidate.roles.contains(&Role::RealServer)
+            && listed
+                .any(|address| candidate.addresses.contains(&address) && !self.has_left(address))
+            && self
+                .member_by_name(&candidate.name)
+                .filter(|old| old.is_real_server())
+                .is_none_or(ready)
+    }
+
     fn admit(&mut self, candidate: Candidate) -> NodeId {
+        let adopted = self.version >= Feature::ItemReadiness.level() && self.is_serving(&candidate);
         if let Some(old) = self.member_by_name(&candidate.name).map(|member| member.id) {
             self.depart(old);
         }
@@ -318,6 +336,9 @@ impl State {
         self.next_id += 1;
         let Candidate { name, roles, addresses, grpc, lease } = candidate;
         self.members.insert(id, Member { id, name, roles, addresses, grpc, lease });
+        if adopted {
+            self.readiness.insert(id, Readiness::adopted(id));
+        }
         self.forget_left();
         id
     }

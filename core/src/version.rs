@@ -45,11 +45,13 @@ pub enum Feature {
     LeaseKeyRotation,
     /// Document keys of level 4.
     Level4Keys,
+    /// Readiness by VIP, tunnel and rule; a machine that serves keeps serving when it joins.
+    ItemReadiness,
 }
 
 impl Feature {
     /// All of them, oldest first.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Level3Keys,
         Self::Drains,
         Self::Overrides,
@@ -61,6 +63,7 @@ impl Feature {
         Self::OwnCa,
         Self::LeaseKeyRotation,
         Self::Level4Keys,
+        Self::ItemReadiness,
     ];
 
     /// The cluster version that it needs.
@@ -77,7 +80,7 @@ impl Feature {
             | Self::Vacating
             | Self::OwnCa
             | Self::LeaseKeyRotation => 3,
-            Self::Level4Keys => 4,
+            Self::Level4Keys | Self::ItemReadiness => 4,
         }
     }
 
@@ -98,6 +101,9 @@ impl Feature {
             Self::OwnCa => return None,
             Self::LeaseKeyRotation => "a new lease key after a node is removed",
             Self::Level4Keys => "fleet.notifications.webhooks[].url_file",
+            Self::ItemReadiness => {
+                "a real server's readiness by service, and joining without losing traffic"
+            }
         })
     }
 }

@@ -28,7 +28,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The log of {{ $labels.instance }} failed"
-          description: Its disk is full or broken. The node takes no part until its agent is started again.
+          description: Its disk is full, broken or frozen. The node neither votes nor acknowledges until the disk recovers.
       - alert: LvsmeshNodeDown
         expr: up{job="lvsmesh"} == 0
         for: 1m

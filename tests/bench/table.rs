@@ -402,6 +402,7 @@ fn run_lvsmesh(options: &Options, times: &mut Times) -> BTreeSet<u64> {
             let (_links_to, links) = watch::channel(reconcile::Links::default());
             let (_news_to, news) = mpsc::channel(NEWS);
             let reconciler = Reconciler {
+                interfaces: lvsmesh_core::placement::Interfaces::default(),
                 own: NodeId(1),
                 kernel: Linux::open().unwrap(),
                 record,

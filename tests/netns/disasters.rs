@@ -1,11 +1,10 @@
 //! A majority that is lost for good, and a disk that is full.
 
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use lvsmesh_tests::disk::Small;
 use lvsmesh_tests::document::{Document, FLEET, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::{Fleet, eventually, link, pace};
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sys::signal::Signal;
 
 #[test]
@@ -61,40 +60,6 @@ fn the_vips_come_back_on_the_survivor_and_the_old_majority_does_not_get_them() {
     fleet.held_by(LVS_1.0);
 }
 
-/// A file system of its own in place of a directory, with what was in it.
-struct Small(PathBuf);
-
-impl Small {
-    fn replace(directory: &Path, kilobytes: u64) -> Self {
-        let away = directory.with_extension("away");
-        std::fs::rename(directory, &away).expect("the lab's directory is writable");
-        std::fs::create_dir(directory).expect("the lab's directory is writable");
-        let options = format!("size={kilobytes}k,mode=700");
-        mount(Some("tmpfs"), directory, Some("tmpfs"), MsFlags::empty(), Some(options.as_str()))
-            .expect("root may mount a tmpfs");
-        let small = Self(directory.to_owned());
-        for entry in std::fs::read_dir(&away).expect("it was just moved").flatten() {
-            std::fs::copy(entry.path(), directory.join(entry.file_name()))
-                .expect("what was there fits");
-        }
-        small
-    }
-
-    fn resize(&self, kilobytes: u64) {
-        let options = format!("size={kilobytes}k");
-        let none: Option<&str> = None;
-        mount(none, &self.0, none, MsFlags::MS_REMOUNT, Some(options.as_str()))
-            .expect("root may resize a tmpfs");
-    }
-}
-
-impl Drop for Small {
-    fn drop(&mut self) {
-        // Also while an agent still runs there.
-        let _gone = umount2(&self.0, MntFlags::MNT_DETACH);
-    }
-}
-
 /// The reference deployment and a pool that no service uses, of many real servers of that weight.
 fn bulky(weight: u32) -> Document {
     let mut document = Document::reference("0s");
@@ -147,11 +112,8 @@ fn a_node_whose_disk_is_full_says_so_and_keeps_its_kernel_up_while_the_others_go
     assert_eq!(refused.code, 1, "{}{}", refused.out, refused.err);
     assert!(refused.err.contains("takes no part in the fleet"), "{}", refused.err);
 
-    // Started again with the disk still full it is no worse; with room it catches up.
-    let ended = fleet.agent_mut(RS_1.0).end(Signal::SIGTERM);
-    assert!(!ended.success(), "whoever looks at the unit sees that something is wrong");
+    // With room it catches up, without a restart.
     small.resize(256 * 1024);
-    fleet.agent_mut(RS_1.0).start();
     let revision = fleet.ctl.status().map_or(0, |status| status.revision);
     fleet.until("it has caught up", Duration::from_secs(40), |status| {
         let node = status.node(RS_1.0);

@@ -236,11 +236,9 @@ fn a_wrong_clock_a_slow_disk_and_a_director_without_rights_are_found() {
     finds(&fleet, "a clock that is ahead, and no gate", &set(&ahead));
 
     let namespaces = [LVS_1, LVS_2].map(|(name, _)| fleet.lab.node(name).namespace.clone());
-    for namespace in &namespaces {
-        shell(
-            namespace,
-            "ip link add spare type veth peer name other; ip link set spare up; ip link set other up",
-        );
+    for (namespace, host) in namespaces.iter().zip(11..) {
+        let link = "ip link add spare type veth peer name other; ip link set spare up; ip link set other up";
+        shell(namespace, &format!("{link}; ip address add 10.8.0.{host}/24 dev spare"));
     }
     let vips = "  - { name: more, addresses: [10.8.0.1], interface: spare, vrrp: { vrid: 77 } }\n";
     fleet.apply(&Document { vips: vips.to_owned(), ..Document::vip_alone() });

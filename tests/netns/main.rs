@@ -3,11 +3,13 @@
 //! A document with a VIP and no service floats that VIP on a kernel without IPVS too; with a service, its directors are not eligible there, and
 //! say so. Everything about forwarding is in the `lab` suite.
 
+mod accidents;
 mod beside;
 mod bundle;
 mod certificates;
 mod checks;
 mod commands;
+mod degraded;
 mod disasters;
 mod discovery;
 mod doctor;

@@ -218,12 +218,11 @@ fn a_lease_that_outlives_its_promise_is_caught() {
     lets_two_hold("lease outlives promise", faults);
 }
 
-/// A leader counts on an entry that the node had acknowledged: Raft itself finds that it is not there.
+/// A leader counts on an entry that the node had acknowledged: the node finds that it is not there.
 #[track_caller]
 fn misses_entries(name: &str, forgets: Forgets) {
     let violation = caught(name, Plan { forgets, ..plan(0) });
-    let missing = violation.contains("to_commit") && violation.contains("is out of range");
-    assert!(missing, "{name}: {violation}");
+    assert!(violation.contains("has lost entries"), "{name}: {violation}");
 }
 
 #[test]

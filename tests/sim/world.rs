@@ -380,7 +380,7 @@ impl World {
                 self.raft_input(from, NodeInput::Unreachable(self.machines[to].id));
             }
             Event::LeaseWakes { node, .. } => self.lease_wakes(node)?,
-            Event::RaftWakes { node, .. } => self.raft_wakes(node),
+            Event::RaftWakes { node, .. } => self.raft_wakes(node)?,
             Event::Timer { node, at, .. } => {
                 let agent = self.machines[node].agent.as_mut().expect("checked above");
                 if agent.timer == at {

@@ -117,6 +117,18 @@ impl Agent {
         std::fs::write(self.config(), config).expect("the lab's directory is writable");
     }
 
+    /// Runs without `--insecure` although it has no certificates: for a fleet with its own CA.
+    #[must_use]
+    pub fn with_own_ca(self) -> Self {
+        Self { secure: true, ..self }
+    }
+
+    /// The endpoint of its local socket.
+    #[must_use]
+    pub fn socket(&self) -> String {
+        format!("unix:{}", self.run.join("control.sock").display())
+    }
+
     /// From its next start on, runs the programs of that directory; `None`: those of this build.
     pub fn install(&mut self, release: Option<&Path>) {
         self.release = release.map(Path::to_owned);

@@ -1,7 +1,7 @@
 //! Machines on one switch.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -217,6 +217,35 @@ impl Lab {
         );
     }
 
+    /// Gives every machine that interface on a network of its own, with the last byte of its address in that /24. In the switch the bridge is
+    /// `br-INTERFACE`, and a machine's port `INTERFACE-MACHINE`.
+    pub fn add_network(&self, interface: &str, [a, b, c]: [u8; 3]) {
+        let mut script = format!("ip link add br-{interface} up type bridge\n");
+        for Node { name, namespace, .. } in &self.nodes {
+            let place = namespace.with_descriptor(|file| {
+                format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd())
+            });
+            script += &format!(
+                "ip link add {interface}-{name} up master br-{interface} type veth peer name {interface} netns {place}\n"
+            );
+        }
+        self.at_switch(&script);
+        for Node { name, address, .. } in &self.nodes {
+            let last = address.octets()[3];
+            self.on(name, &format!("ip address add {a}.{b}.{c}.{last}/24 dev {interface}; ip link set {interface} up"));
+        }
+    }
+
+    /// Runs a shell script on a machine, and expects success.
+    pub fn on(&self, node: &str, script: &str) {
+        shell(&self.node(node).namespace, script);
+    }
+
+    /// The same in the switch.
+    pub fn at_switch(&self, script: &str) {
+        shell(&self.switch, script);
+    }
+
     /// Starts recording ARP and VRRP frames as they enter the switch.
     #[must_use]
     pub fn capture(&self) -> Capture {
@@ -297,6 +326,12 @@ fn quiet(namespace: &Namespace, ipv6: bool) {
             }
         }
     });
+}
+
+fn shell(namespace: &Namespace, script: &str) {
+    let output = namespace.inside(|| Command::new("sh").args(["-ec", script]).output());
+    let output = output.expect("there is a shell");
+    assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
 fn print_logs(root: &Path) {

@@ -3,6 +3,7 @@
 //! ```text
 //!   Lab      namespaces, a switch between them, links that can be cut        netns, link, lab
 //!   Fleet    agents, certificates, lvsctl, on the nodes of a lab             pki, agent, ctl, fleet
+//!   Cluster  a fleet or a keepalived pair on three networks, and accidents    cluster, disk, accidents
 //!   Site     machines that boot, with the package on them                     machine, site
 //!   peers    keepalived, FRR, tshark, a name server, an OTLP receiver, a browser          process, peers, browser
 //!   load     pages and their clients, open connections, one datagram a millisecond  pages, connections, probe
@@ -15,11 +16,14 @@
 //!
 //! The programs under test are the ones beside the test program (`target/debug/lvs-agent`, `lvsctl`): build the workspace first.
 
+pub mod accidents;
 pub mod agent;
 pub mod browser;
 pub mod capture;
+pub mod cluster;
 pub mod connections;
 pub mod ctl;
+pub mod disk;
 pub mod document;
 pub mod fleet;
 pub mod lab;

@@ -1,7 +1,7 @@
 //! `lvsctl snapshot save`: the state in the form of a backup, as a stream.
 
 use std::pin::Pin;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use futures_util::{Stream, StreamExt as _, stream};
 use lvsmesh_proto::backup;
@@ -28,6 +28,7 @@ pub(super) async fn save(
     if stale {
         return Ok(pieces(&here(context, errand, true)));
     }
+    let started = Instant::now();
     let answer = context.leader.call(
         errand,
         || async {
@@ -40,7 +41,14 @@ pub(super) async fn save(
             Ok(answer.into_inner().boxed() as Pieces)
         },
     );
-    answer.await
+    answer.await.map_err(|error| {
+        // A read changes nothing, so there is nothing to confirm.
+        if matches!(error, CallError::Unconfirmed { .. }) {
+            CallError::NoQuorum { waited_ms: started.elapsed().as_millis() }
+        } else {
+            error
+        }
+    })
 }
 
 fn here(context: &Context, errand: &Errand, stale: bool) -> Vec<u8> {

@@ -28,8 +28,7 @@ pub(super) async fn drain(
     let message = request.into_inner();
     check_message(&message.message)?;
     context
-        .leader
-        .call(
+        .call_steering(
             &errand,
             || drain_here(context, &message, &errand),
             async |channels, address| {
@@ -49,7 +48,7 @@ async fn drain_here(
     errand: &Errand,
 ) -> Result<v1::DrainResponse, CallError> {
     let author = errand.author.as_str();
-    let state = context.applied();
+    let state = context.serving.state();
     let mut places = asked(&state, request)?;
     let for_reboot = request.for_reboot;
     let meant = meant(&state, &places, request)?;
@@ -79,7 +78,7 @@ async fn drain_here(
         true => Command::Rebooted { places },
         false => Command::Drain { places, drain },
     };
-    context.propose_for(errand, act(request), command).await?;
+    answer.warnings.extend(context.steer(errand, act(request), command).await?);
     tracing::info!(
         what = request.what,
         service = request.service,

@@ -19,6 +19,7 @@ use crate::fleet::answers::listing;
 use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
 use crate::fleet::leader::Errand;
+use crate::fleet::steering::served;
 
 /// As many names are told where none is near the one asked for.
 const NAMES: usize = 10;
@@ -37,9 +38,11 @@ pub(super) async fn explain(
 ) -> Result<v1::ExplainResponse, CallError> {
     let errand = Errand::from_call(&request, "", true);
     let v1::ExplainRequest { service, real_server } = request.into_inner();
-    let state = context.applied();
-    let pools = chosen(&state, &service, &real_server)?;
+    // Refuses an unknown name without asking any node.
+    chosen(&context.applied(), &service, &real_server)?;
     let answers = context.answers().await;
+    let state = served(context.applied(), &answers);
+    let pools = chosen(&state, &service, &real_server)?;
     let holds = |member: &Member| matches!(answers.get(&member.id), Some(Ok(said)) if said.holding);
     let holder = state.members().find(|member| holds(member));
     let directors = state.members().filter(|member| member.is_director()).map(async |member| {

@@ -38,7 +38,7 @@ fn lacking(state: &State, answers: &Answers, document: &Document) -> Vec<String>
         let (verb, interface) = (if names.len() == 1 { "has" } else { "have" }, &vip.interface);
         (!names.is_empty()).then(|| {
             format!(
-                "vips[{index}].interface: {} {verb} no interface `{interface}` and cannot hold any VIP until there is one",
+                "vips[{index}].interface: {} {verb} no interface `{interface}` and cannot serve this group until there is one",
                 names.join(", ")
             )
         })

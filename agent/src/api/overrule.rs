@@ -30,8 +30,7 @@ pub(super) async fn set(
     let message = request.into_inner();
     let verdict = verdict(&message)?;
     context
-        .leader
-        .call(
+        .call_steering(
             &errand,
             || set_here(context, &message, verdict, &errand),
             async |channels, address| {
@@ -51,7 +50,7 @@ async fn set_here(
     verdict: Option<Verdict>,
     errand: &Errand,
 ) -> Result<v1::SetOverrideResponse, CallError> {
-    let state = context.applied();
+    let state = context.serving.state();
     let what = &request.what;
     let places = places(&state, what)?;
     let known = |real: &_| verdict.is_some() || state.overridden(real).is_some();
@@ -76,12 +75,12 @@ async fn set_here(
         end_ms,
     });
     let act = act(request, verdict);
-    context.propose_for(errand, act, Command::Override { places, said }).await?;
+    let local = context.steer(errand, act, Command::Override { places, said }).await?;
     tracing::info!(what, ?verdict, author = errand.author, "override");
     Ok(v1::SetOverrideResponse {
         real_servers: meant.iter().map(SocketAddr::to_string).collect(),
         end_unix_ms: end_ms.unwrap_or_default(),
-        warnings: raised.into_iter().collect(),
+        warnings: raised.into_iter().chain(local).collect(),
     })
 }
 

@@ -17,7 +17,7 @@ use super::table::failed;
 use super::{certificates, enrol, foresee, trace};
 use crate::doctor::replicas;
 use crate::duties::health::{Allowed, agent};
-use crate::duties::{failback, order};
+use crate::duties::{failback, merge, order};
 use crate::fleet::belonging::OutcastKind;
 use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
@@ -220,6 +220,25 @@ impl Peer for PeerService {
             }
         };
         Ok(Response::new(wire::GreetResponse { verdict: verdict.into(), reason }))
+    }
+
+    async fn merge(
+        &self,
+        request: Request<wire::MergeRequest>,
+    ) -> Result<Response<wire::MergeResponse>, Status> {
+        self.context.check_sender(request.extensions().get::<Caller>(), request.get_ref().from)?;
+        merge::accept(&self.context, request.get_ref()).await?;
+        Ok(Response::new(wire::MergeResponse {}))
+    }
+
+    async fn resign(
+        &self,
+        request: Request<wire::ResignRequest>,
+    ) -> Result<Response<wire::ResignResponse>, Status> {
+        self.context.check_sender(request.extensions().get::<Caller>(), request.get_ref().id)?;
+        let deadline = Errand::from_call(&request, "", true).deadline;
+        self.context.accept_resignation(request.into_inner(), deadline).await?;
+        Ok(Response::new(wire::ResignResponse {}))
     }
 
     async fn announce(

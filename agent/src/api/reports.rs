@@ -100,7 +100,7 @@ mod tests {
         let (reports, entries) = (Reports::default(), Arc::new(Mutex::new(Vec::new())));
         let report = async |node| {
             let entries = Arc::clone(&entries);
-            let readiness = Readiness { node: NodeId(node), digest: 0, fault: None };
+            let readiness = Readiness { node: NodeId(node), digest: 0, fault: None, items: None };
             let propose = move |command| {
                 let Command::Reports(reports) = command else { panic!("{command:?}") };
                 entries.lock().unwrap().push(reports.len());

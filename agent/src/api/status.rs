@@ -3,6 +3,7 @@
 //! *In*: the replicated state, Raft's view, and what each member said of itself. *Out*: [`v1::StatusResponse`]. Pure: the asking is in
 //! [`crate::fleet::answers`].
 
+mod directors;
 mod past;
 mod warnings;
 
@@ -12,7 +13,7 @@ use lvsmesh_core::command::{Drain, Override, Place, SourceStatus, Verdict};
 use lvsmesh_core::document::advice_on_voters;
 use lvsmesh_core::model::{Document, Member, NodeId, PoolSource};
 use lvsmesh_core::placement::{self, RealServerView, ServiceView};
-use lvsmesh_core::probing::Opinion;
+use lvsmesh_core::ranking::Fitness;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_proto::internal::v1::SelfResponse;
@@ -21,7 +22,7 @@ use lvsmesh_proto::v1;
 pub(super) use self::past::past_status;
 use self::warnings::{Warnings, Weight};
 use super::certificates;
-use crate::fleet::answers::{Answers, listing, node_status};
+use crate::fleet::answers::{Answers, heard, holder, listing, node_status};
 use crate::fleet::belonging::Outcast;
 use crate::node::identity::Identity;
 use crate::raft::RaftStatus;
@@ -120,17 +121,6 @@ fn believed_leader(answers: &Answers) -> Option<NodeId> {
         .map(|(_, answer)| NodeId(answer.raft_leader))
 }
 
-fn heard(answers: &Answers) -> impl Iterator<Item = (NodeId, &SelfResponse)> {
-    answers.iter().filter_map(|(id, answer)| Some((*id, answer.as_ref().ok()?)))
-}
-
-/// The node that says that it holds. Should there be several, one with a lease comes before others, and the newest tenure before older ones.
-fn holder(answers: &Answers) -> Option<(NodeId, &SelfResponse)> {
-    heard(answers)
-        .filter(|(_, answer)| answer.holding)
-        .max_by_key(|(_, answer)| (answer.unleased.is_empty(), answer.epoch))
-}
-
 fn vips(state: &State, answers: &Answers) -> Vec<v1::VipStatus> {
     let holder = holder(answers);
     let name = |id: NodeId| state.member(id).map(|member| member.name.clone());
@@ -138,7 +128,8 @@ fn vips(state: &State, answers: &Answers) -> Vec<v1::VipStatus> {
         let addresses = vip.addresses.iter().map(ToString::to_string).collect::<Vec<_>>();
         let has =
             |answer: &SelfResponse| answer.vips_attached.iter().any(|on| addresses.contains(on));
-        let silent = holder.is_some_and(|(_, answer)| !has(answer));
+        let down = |answer| Fitness::from(answer).unclaimable.contains_key(&vip.name);
+        let silent = holder.is_some_and(|(_, answer)| !has(answer) || down(answer));
         let also_on = heard(answers)
             .filter(|(id, _)| holder.is_none_or(|(holder, _)| holder != *id))
             .filter(|(_, answer)| has(answer))
@@ -322,6 +313,7 @@ fn warnings(
             ));
         }
     }
+    directors::of_groups(&mut lines, state, answers, &status.vips);
     for member in state.members() {
         let (name, address) = (&member.name, member.grpc);
         // A silent one is asked on the spot.
@@ -330,6 +322,12 @@ fn warnings(
             Some(Ok(_)) => {}
             Some(Err(reason)) => {
                 lines.push(format!("node {name} ({address}) does not answer: {reason}"));
+                if member.is_director()
+                    && raft.voters.len() == 1
+                    && raft.learners.contains(&member.id)
+                {
+                    lines.push(format!("director {name} has no vote while its agent is stopped, and gets it back when it returns; it cannot take over without {}", status.leader));
+                }
             }
             None => lines.push(format!("node {name} ({address}) was not asked")),
         }
@@ -346,23 +344,7 @@ fn warnings(
             },
         ),
     );
-    for (id, answer) in heard(answers) {
-        let Some(member) = state.member(id) else { continue };
-        if member.is_director() && !answer.eligible {
-            lines.follow(Weight::Trouble, format!("lvsctl doctor {}", member.name));
-            lines.push(format!(
-                "director {} cannot hold VIPs: {}",
-                member.name, answer.ineligible_reason
-            ));
-        }
-    }
-    for (id, answer) in heard(answers) {
-        let told = answer.opinion.clone().and_then(|opinion| Opinion::from(opinion).told());
-        if let Some((member, told)) = state.member(id).zip(told) {
-            lines.follow(Weight::Trouble, format!("lvsctl doctor {}", member.name));
-            lines.push(format!("director {} {told}", member.name));
-        }
-    }
+    directors::of_directors(&mut lines, state, answers);
     lines.follow(Weight::Trouble, "lvsctl ipvs list --all");
     lines.extend(differing(state, answers));
     lines.follow(Weight::Note, "lvsctl ca status");

@@ -15,6 +15,7 @@ use super::on_trial;
 use super::status::{cast_out, discount_outdated, fleet_status};
 use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
+use crate::fleet::steering::served;
 use crate::raft::Applied;
 use crate::wire::issuer::{Fingerprint, fingerprint_of};
 use crate::wire::peer::{Caller, PeerKind};
@@ -27,7 +28,7 @@ pub(super) async fn look(context: &Context) -> StatusResponse {
     let asked_in = context.applied();
     let answers = context.answers().await;
     let raft = context.raft.status.borrow().clone();
-    let state = context.applied();
+    let state = served(context.applied(), &answers);
     let mut status = fleet_status(&state, &raft, &answers, &context.identity.name);
     discount_outdated(&mut status, &asked_in, &state);
     status.trial = on_trial::standing(&state, unix_ms());

@@ -9,6 +9,7 @@ use lvsmesh_core::doctor::times::{Drift, Offset};
 use lvsmesh_core::doctor::{self, Check, Finding, Purpose, Severity};
 use lvsmesh_core::model::{Document, Member};
 use lvsmesh_core::placement;
+use lvsmesh_core::ranking::disconnected;
 use lvsmesh_core::state::State;
 use tokio::task::JoinSet;
 
@@ -51,10 +52,9 @@ impl Context {
         findings.extend(self.belonging.outcast().map(|outcast| {
             Finding::fault(Check::Membership, outcast.reason.clone(), outcast.hint())
         }));
-        let log = self.raft.status.borrow().fault.clone();
-        findings.extend(log.map(|fault| {
+        findings.extend(self.raft.fault().map(|fault| {
             let what = format!("the log failed, and this node takes no part in the fleet: {fault}");
-            Finding::fault(Check::Log, what, "check the disk, then `systemctl restart lvs-agent`")
+            Finding::fault(Check::Log, what, "check the disk; the agent recovers by itself")
         }));
         // Whatever else it is: where the status has a complaint, a doctor has one, too.
         let unfit = [
@@ -69,9 +69,29 @@ impl Context {
                 findings.push(Finding::fault(Check::Kernel, what, remedy));
             }
         }
+        findings.extend(self.uplinks(known));
         findings.extend(diverged);
         doctor::sort(&mut findings);
         findings
+    }
+
+    /// VIP groups that this node could not serve. `explained`: another finding may be the cause.
+    fn uplinks(&self, explained: bool) -> Vec<Finding> {
+        let fitness = self.fitness();
+        let eligible = self.report.borrow().ineligible.is_none();
+        let unclaimable =
+            fitness.unclaimable.values().filter(|_| eligible && !explained).map(|why| {
+                Finding::fault(
+                    Check::Interface,
+                    why,
+                    "`ip address` shows the interface; the other VIP groups are not affected",
+                )
+            });
+        let silent = fitness.connected.iter().filter(|(_, connected)| !**connected).map(|(group, _)| {
+            let remedy = "check the switch port and its VLAN; if the gateway is down for all directors, nothing moves";
+            Finding::warning(Check::Interface, disconnected(group), remedy)
+        });
+        unclaimable.chain(silent).collect()
     }
 
     fn purpose(&self, state: &State, member: Option<&Member>, outlook: &Outlook) -> Purpose {
@@ -82,7 +102,9 @@ impl Context {
             roles: member.map(|member| member.roles.clone()).unwrap_or_default(),
             addresses: member.map(|member| member.addresses.clone()).unwrap_or_default(),
             // Before the first document nothing says what it will be needed for.
-            plan: (state.revision() > 0).then(|| placement::place(state, self.identity.id, true)),
+            plan: (state.revision() > 0).then(|| {
+                self.config.interfaces.plan(placement::place(state, self.identity.id, true))
+            }),
             held: outlook.attached.clone(),
             probed: if member.is_some_and(Member::is_director) { probed } else { 0 },
         }

@@ -24,12 +24,9 @@ use crate::wire::tls::Credentials;
 use crate::wire::token::Pin;
 
 /// Wall time may jump, and a machine may sleep: the clock is looked at again after this.
-const LOOK: Duration = Duration::from_secs(60);
+const LOOK: Duration = Duration::from_secs(5);
 /// A director that has no key asks for it this often.
 const HURRY: Duration = Duration::from_secs(1);
-
-/// A node that hears no leader looks this often whether the fleet has replaced its authority without it.
-const LONELY: Duration = Duration::from_secs(5);
 
 /// Runs until `shutdown` turns true.
 pub async fn run(context: Context, mut shutdown: watch::Receiver<bool>) {
@@ -37,12 +34,27 @@ pub async fn run(context: Context, mut shutdown: watch::Receiver<bool>) {
         let (Some(keys), Some(credentials)) = (&context.keys, &context.credentials) else {
             return std::future::pending().await;
         };
-        tend(&context, keys, credentials).await;
+        tokio::join!(tend(&context, keys, credentials), follow_members(&context, credentials));
     };
     tokio::select! {
         biased;
         _ = shutdown.wait_for(|stop| *stop) => {}
         () = work => {}
+    }
+}
+
+async fn follow_members(context: &Context, credentials: &Credentials) {
+    let mut applied = context.raft.state.clone();
+    loop {
+        let state = Arc::clone(&applied.borrow_and_update().state);
+        credentials.know_members(state.doors());
+        if applied
+            .wait_for(|next| next.state.doors().keys().ne(state.doors().keys()))
+            .await
+            .is_err()
+        {
+            return;
+        }
     }
 }
 
@@ -68,10 +80,16 @@ async fn tend(context: &Context, keys: &Keys, credentials: &Credentials) {
             trouble = left_behind(context, keys).await;
         }
         let mut pause = LOOK;
-        if outdated || SystemTime::now() >= due {
+        let now = SystemTime::now();
+        if outdated || now >= due || ending.is_premature(now) {
             match renew(context, keys, credentials).await {
                 Ok(()) => {
                     tracing::info!("this node's certificate was renewed; open connections go on");
+                    let (new, now) = (credentials.ending(), SystemTime::now());
+                    if new.is_premature(now) || now >= new.renewal(0) {
+                        // This clock and the issuer's disagree, so the next certificate would be no better.
+                        sleep(new.pause()).await;
+                    }
                     continue;
                 }
                 Err(error) => {
@@ -92,7 +110,8 @@ async fn tend(context: &Context, keys: &Keys, credentials: &Credentials) {
         if lacks.is_some() || own(context).is_none() {
             pause = pause.min(HURRY);
         } else if context.raft.status.borrow().leader.is_none() {
-            pause = pause.min(LONELY);
+            // The fleet may have replaced its authority without this node.
+            pause = pause.min(LOOK);
         }
         let left = due.duration_since(SystemTime::now()).unwrap_or(pause);
         let agreed = state.authorities();

@@ -101,7 +101,7 @@ impl Guide {
             .zip(answers)
             .map(|(member, answer)| Seen { member, answer })
             .collect();
-        let sights: Vec<Sight> = seen.iter().map(Seen::sight).collect();
+        let sights: Vec<Sight> = seen.iter().map(|seen| seen.sight(context)).collect();
         let synchronised = state.document().fleet.ipvs.sync.is_some();
         let now = raw_now();
         let verdict = self.machine.look(now, policy, epoch, &sights, synchronised);
@@ -183,11 +183,15 @@ struct Seen {
 }
 
 impl Seen {
-    fn sight(&self) -> Sight {
+    fn sight(&self, context: &Context) -> Sight {
         Sight {
             node: self.member.id,
             run: self.answer.as_ref().map_or(0, |answer| answer.incarnation),
-            fit: self.answer.as_ref().map_err(Clone::clone).and_then(handover::sound),
+            fit: self
+                .answer
+                .as_ref()
+                .map_err(Clone::clone)
+                .and_then(|answer| handover::sound(context, answer)),
         }
     }
 

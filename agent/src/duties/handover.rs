@@ -4,12 +4,14 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use lvsmesh_core::command::Command;
 use lvsmesh_core::events::Fact;
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::placement;
-use lvsmesh_core::probing::Opinion;
+use lvsmesh_core::ranking::{self, Criterion, Deficit, Fitness};
+use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_proto::internal::v1::{AnnounceRequest, SelfResponse};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
@@ -54,8 +56,8 @@ pub enum Wish<'a> {
     Failback,
     /// The holder itself, which is cut off from real servers that the target reaches. The target does not give the VIPs back by itself either.
     Reach,
-    /// The holder itself, on which a tracked program fails; with the reason. `fleet.failback` says whether the VIPs come back.
-    Track(&'a str),
+    /// The holder itself, which is worse than the target for this reason. `fleet.failback` says whether the VIPs come back.
+    Ranking(&'a str),
 }
 
 impl Wish<'_> {
@@ -65,7 +67,7 @@ impl Wish<'_> {
             Self::Operator(errand) => format!("{} asked for it", errand.author),
             Self::Failback => format!("{target} is back, and `fleet.failback` prefers it"),
             Self::Reach => format!("{target} reaches most real servers, and the holder did not"),
-            Self::Track(why) => why.to_owned(),
+            Self::Ranking(why) => why.to_owned(),
         }
     }
 }
@@ -163,7 +165,7 @@ pub(crate) async fn stand_down(context: &Context, successor: NodeId) {
 
 /// Tells the target that an operator wants it to hold. A target that does not get the message also holds, but may give the VIPs back.
 async fn announce(context: &Context, target: &Member, wish: Wish<'_>) {
-    if matches!(wish, Wish::Failback | Wish::Track(_)) {
+    if matches!(wish, Wish::Failback | Wish::Ranking(_)) {
         return;
     }
     if target.id == context.identity.id {
@@ -200,40 +202,48 @@ async fn named(context: &Context, name: &str) -> Result<Member, CallError> {
     if !answer.doubt.is_empty() && context.tracked.borrow().doubt().is_none() {
         return Err(unfit(answer.doubt));
     }
-    Ok(member)
+    match deficit(context, &answer) {
+        // An operator may know that the real servers are about to be reachable from there.
+        Some(it) if it.criterion != Criterion::RealServers => Err(unfit(it.reason)),
+        Some(_) | None => Ok(member),
+    }
 }
 
-/// The most preferred other director that could hold, and against which nothing speaks.
-pub(crate) async fn sound_successor(context: &Context) -> Option<Member> {
-    let member = best(context).await.ok()?;
-    sound(&fit(context, &member).await.ok()?).is_ok().then_some(member)
-}
-
-/// The most preferred other director that could hold.
+/// The best other director that could hold.
 async fn best(context: &Context) -> Result<Member, CallError> {
-    let state = context.raft.state.borrow().state.clone();
-    let mut others = state
-        .members()
-        .filter(|member| member.is_director() && member.id != context.identity.id)
-        .cloned()
-        .collect::<Vec<_>>();
-    others.sort_by_key(|member| placement::standing(&state, member.id).0);
-    let (mut reasons, mut unsound) = (Vec::new(), None);
-    for member in others {
-        match fit(context, &member).await {
-            // Better than none.
-            Ok(answer) if sound(&answer).is_err() => {
-                unsound.get_or_insert(member);
-            }
-            Ok(_) => return Ok(member),
-            Err(reason) => reasons.push(format!("{}: {reason}", member.name)),
-        }
+    let state = context.applied();
+    let others =
+        state.members().filter(|member| member.is_director() && member.id != context.identity.id);
+    let answers = join_all(others.map(async |member| (member, fit(context, member).await))).await;
+    let able = answers.iter().filter_map(|(member, answer)| Some((*member, answer.as_ref().ok()?)));
+    if let Some((member, _)) = ranked(&state, able).first() {
+        return Ok((*member).clone());
     }
-    if let Some(member) = unsound {
-        return Ok(member);
-    }
+    let reasons = answers.iter().filter_map(|(member, answer)| {
+        Some(format!("{}: {}", member.name, answer.as_ref().err()?))
+    });
+    let reasons: Vec<String> = reasons.collect();
     let reason = if reasons.is_empty() { "there is none".to_owned() } else { reasons.join("; ") };
     Err(CallError::NobodyFit { reason })
+}
+
+/// Directors by fitness, the best first; equally good ones by preference.
+pub(crate) fn ranked<'a, 'b>(
+    state: &State,
+    answers: impl Iterator<Item = (&'a Member, &'b SelfResponse)>,
+) -> Vec<(&'a Member, Fitness)> {
+    let mut directors: Vec<_> =
+        answers.map(|(member, answer)| (member, Fitness::from(answer))).collect();
+    directors.sort_by_key(|(member, _)| placement::standing(state, member.id).0);
+    ranking::rank(&mut directors, state.document().vips.len());
+    directors
+}
+
+/// Why that director is worse than this node, if this node holds.
+fn deficit(context: &Context, answer: &SelfResponse) -> Option<Deficit> {
+    let holds = *context.lease.tenure.borrow() != Tenure::None;
+    let groups = context.applied().document().vips.len();
+    Fitness::from(answer).deficit(&context.fitness(), groups).filter(|_| holds)
 }
 
 /// A voter with the newest log, whether it may hold or not.
@@ -267,24 +277,24 @@ pub(crate) async fn fit(context: &Context, member: &Member) -> Result<SelfRespon
     }
 }
 
-/// Whether a director passes its tracked programs and reaches the real servers, as far as it knows.
+/// Whether the VIPs may go back to a director: it passes its tracked programs, and is no worse than this node.
 ///
 /// # Errors
 ///
-/// What it says if a program does not pass, or if it misses half of the real servers or more.
-pub(crate) fn sound(answer: &SelfResponse) -> Result<(), String> {
+/// What speaks against it.
+pub(crate) fn sound(context: &Context, answer: &SelfResponse) -> Result<(), String> {
     if !answer.doubt.is_empty() {
         return Err(answer.doubt.clone());
     }
-    let opinion = answer.opinion.clone().map(Opinion::from).unwrap_or_default();
-    match opinion.told() {
-        Some(told) if opinion.is_cut_off() => Err(format!("it {told}")),
-        Some(_) | None => Ok(()),
-    }
+    deficit(context, answer).map_or(Ok(()), |deficit| Err(deficit.reason))
 }
 
 /// Waits until the target's log has everything that is committed. It could not be elected before, and nobody would hold meanwhile.
 async fn catch_up(context: &Context, target: &Member, until: Instant) -> Result<(), CallError> {
+    if context.raft.fault().is_some() {
+        // This node sends no entries, and what it knows of the target's log is old.
+        return Ok(());
+    }
     let mut status = context.raft.status.clone();
     let goal = status.borrow().commit;
     let caught_up = status.wait_for(|status| {

@@ -1,4 +1,4 @@
-//! Checks real servers, on the leader. How each kind of check probes is in `health/probe.rs`.
+//! Checks real servers, on the leader, or on a holder without one. How each kind of check probes is in `health/probe.rs`.
 //!
 //! *In*: the pools that ask for checks, and the results of probes. *Out*: [`Command::Health`] with the real servers that went up or down, and
 //! [`Command::Ratings`] with weights that checks give.
@@ -31,7 +31,8 @@ pub use self::checks::Means;
 pub use self::command::Allowed;
 use self::under_way::UnderWay;
 use super::leading::{self, Proposer};
-use crate::raft::{Applied, RaftHandle};
+use crate::fleet::serving::Serving;
+use crate::raft::Applied;
 
 /// Changes are gathered for this long: real servers of one machine fail together.
 const GATHER: Duration = Duration::from_millis(20);
@@ -39,9 +40,9 @@ const GATHER: Duration = Duration::from_millis(20);
 /// After a proposal that was not accepted.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// Probes the pools that ask for it while this node leads, and proposes what changed, until `shutdown` turns true.
-pub async fn run(raft: RaftHandle, means: Means, shutdown: watch::Receiver<bool>) {
-    leading::run(raft, shutdown, |proposer, state| {
+/// Probes the pools that ask for it while this node leads or holds, and proposes what changed, until `shutdown` turns true.
+pub async fn run(serving: Serving, means: Means, shutdown: watch::Receiver<bool>) {
+    leading::serve(serving, shutdown, |proposer, state| {
         let rounds = Rounds::with_room(means.most());
         lead(proposer, state, Checks::new(means.clone(), rounds), means.most())
     })

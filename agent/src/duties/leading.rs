@@ -5,6 +5,7 @@ use std::future::Future;
 use lvsmesh_core::command::Command;
 use tokio::sync::watch;
 
+use crate::fleet::serving::Serving;
 use crate::raft::{Applied, RaftHandle, RaftStatus};
 
 /// Where observations go.
@@ -17,6 +18,36 @@ impl Proposer for RaftHandle {
     async fn propose(&self, command: Command) -> Result<(), String> {
         let outcome = Self::propose(self, command).await;
         outcome.map(|_| ()).map_err(|error| error.to_string())
+    }
+}
+
+impl Proposer for Serving {
+    async fn propose(&self, command: Command) -> Result<(), String> {
+        self.submit(command).await.map_err(|error| error.to_string())
+    }
+}
+
+/// Runs `duty` on the served state while this node leads or holds, until `shutdown` turns true. A holder that gains or loses its quorum goes on.
+pub(super) async fn serve<F: Future<Output = ()>>(
+    serving: Serving,
+    mut shutdown: watch::Receiver<bool>,
+    duty: impl Fn(Serving, watch::Receiver<Applied>) -> F,
+) {
+    let work = async {
+        loop {
+            serving.until_in_charge(true).await;
+            serving.refresh();
+            tokio::select! {
+                biased;
+                () = serving.until_in_charge(false) => {}
+                () = duty(serving.clone(), serving.subscribe()) => return,
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = shutdown.wait_for(|stop| *stop) => {}
+        () = work => {}
     }
 }
 

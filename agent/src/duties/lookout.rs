@@ -8,16 +8,14 @@ use std::time::Duration;
 use lvsmesh_core::command::Command;
 use lvsmesh_core::events::{Fact, Leads, Look, Lookout};
 use lvsmesh_core::model::{Member, NodeId};
-use lvsmesh_core::probing::{Opinion, SETTLED, better_placed};
+use lvsmesh_core::probing::Opinion;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
-use lvsmesh_kernel::chain;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use lvsmesh_proto::internal::v1::SelfResponse;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::handover::{self, Wish};
 use crate::fleet::context::Context;
 use crate::lease::Tenure;
 use crate::raft::RaftStatus;
@@ -26,11 +24,6 @@ use crate::raft::RaftStatus;
 const LOOK: Duration = Duration::from_secs(1);
 /// Between two questions to every node.
 const ASK: Duration = Duration::from_secs(10);
-/// Between two attempts to give the VIPs to a director that reaches more.
-const PAUSE: Duration = Duration::from_secs(300);
-/// Such a move takes no longer, or has failed.
-const MOVE: Duration = Duration::from_secs(10);
-
 /// Runs until `shutdown` turns true.
 pub async fn run(context: Context, mut shutdown: watch::Receiver<bool>) {
     tokio::select! {
@@ -46,7 +39,6 @@ async fn keep(context: &Context) {
     let mut looks = interval(LOOK);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut asked = Instant::now();
-    let mut way = Way::default();
     loop {
         tokio::select! {
             changed = tenure.changed() => if changed.is_err() { return },
@@ -54,7 +46,8 @@ async fn keep(context: &Context) {
         }
         let status = context.raft.status.borrow().clone();
         let holds = matches!(*tenure.borrow_and_update(), Tenure::Holding { .. });
-        let leads = leads(&status);
+        // The status of a node that cannot write does not change, though another may lead by now.
+        let leads = if context.raft.fault().is_some() { Leads::Other } else { leads(&status) };
         let facts = lookout.look(&Look {
             now: raw_now(),
             unix_ms: unix_ms(),
@@ -64,24 +57,36 @@ async fn keep(context: &Context) {
             heard: &status.heard,
         });
         tell(context, facts).await;
-        way.leads(leads == Leads::Own);
+        if holds && leads != Leads::Own {
+            let ask = asked.elapsed() >= ASK;
+            if ask {
+                asked = Instant::now();
+            }
+            without_quorum(context, ask).await;
+        }
         if leads == Leads::Own && asked.elapsed() >= ASK {
             asked = Instant::now();
             let answers = context.answers().await;
             let answers = answers.into_iter().filter_map(|(id, answer)| Some((id, answer.ok()?)));
-            let answers: Vec<(NodeId, SelfResponse)> = answers.collect();
-            let opinions = answers.iter().map(|(id, answer)| (*id, opinion(answer)));
-            let opinions: Vec<(NodeId, Opinion)> = opinions.collect();
-            let answers = answers.into_iter();
             tell(context, answers.flat_map(|(id, answer)| said(id, answer)).collect()).await;
-            way.give(context, &opinions).await;
         }
+    }
+}
+
+/// What a holder without a quorum reports: that it holds, and with `ask`, which nodes answer.
+async fn without_quorum(context: &Context, ask: bool) {
+    tell(context, vec![Fact::Holds { node: context.identity.id, why: String::new() }]).await;
+    if ask {
+        let answers = context.answers().await.into_iter();
+        let facts = answers
+            .map(|(id, answer)| if answer.is_ok() { Fact::Answers(id) } else { Fact::Silent(id) });
+        tell(context, facts.collect()).await;
     }
 }
 
 /// Puts what is news into the log. What is not committed is news the next time as well.
 async fn tell(context: &Context, mut facts: Vec<Fact>) {
-    let state = context.applied();
+    let state = context.serving.state();
     facts.retain(|fact| state.is_news(fact));
     if facts.is_empty() || !state.allows(Feature::Events) {
         return;
@@ -102,43 +107,8 @@ async fn tell(context: &Context, mut facts: Vec<Fact>) {
             | Fact::Sent { .. } => {}
         }
     }
-    if let Err(error) = context.raft.propose(Command::Seen(facts)).await {
+    if let Err(error) = context.serving.submit(Command::Seen(facts)).await {
         tracing::debug!(%error, "what this leader sees was not committed, trying again");
-    }
-}
-
-/// Gives the VIPs to another director if this one alone is cut off from most real servers.
-#[derive(Debug, Default)]
-struct Way {
-    /// Since when this node leads.
-    since: Option<Instant>,
-    /// When it last tried.
-    tried: Option<Instant>,
-}
-
-impl Way {
-    fn leads(&mut self, leads: bool) {
-        self.since = if leads { self.since.or_else(|| Some(Instant::now())) } else { None };
-    }
-
-    async fn give(&mut self, context: &Context, opinions: &[(NodeId, Opinion)]) {
-        let settled = self.since.is_some_and(|since| since.elapsed() >= SETTLED);
-        let tried = self.tried.is_some_and(|tried| tried.elapsed() < PAUSE);
-        let holds = matches!(*context.lease.tenure.borrow(), Tenure::Holding { .. });
-        let leased = context.lease.outlook.borrow().unleased.is_none();
-        let better = better_placed(opinions.iter().map(|(node, opinion)| (*node, opinion)));
-        let state = context.applied();
-        let to = better.filter(|_| settled && !tried && holds && leased);
-        let Some(to) = to.and_then(|to| state.member(to)) else { return };
-        self.tried = Some(Instant::now());
-        let name = &to.name;
-        tracing::warn!(
-            to = name,
-            "this machine is cut off from most real servers, and gives the VIPs away"
-        );
-        if let Err(error) = handover::to(context, name, Instant::now() + MOVE, Wish::Reach).await {
-            tracing::warn!(to = name, error = chain(&error), "the VIPs could not be given away");
-        }
     }
 }
 

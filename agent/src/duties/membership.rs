@@ -1,57 +1,96 @@
 //! Keeps Raft's voters and learners in step with the fleet's members, one change at a time, on the leader.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lvsmesh_core::membership::{self, Change};
+use lvsmesh_core::membership::{self, Away, Change};
+use lvsmesh_core::model::NodeId;
 use lvsmesh_kernel::chain;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::handover;
 use crate::fleet::context::Context;
-use crate::raft::RaftHandle;
+use crate::raft::RaftStatus;
 
 /// After a refused change, and while a learner catches up without the status changing.
 const RETRY: Duration = Duration::from_millis(500);
 
+/// A voter that the leader has not heard from for so long may lose its vote to another member. Longer than a restart of its agent.
+const SILENCE: Duration = Duration::from_secs(10);
+
 /// Runs until `shutdown` turns true.
 pub async fn run(context: Context, mut shutdown: watch::Receiver<bool>) {
-    let raft = context.raft.clone();
-    let mut status = raft.status.clone();
-    let mut applied = raft.state.clone();
+    tokio::select! {
+        biased;
+        _ = shutdown.wait_for(|stop| *stop) => {}
+        () = keep(&context) => {}
+    }
+}
+
+async fn keep(context: &Context) {
+    let (mut statuses, mut applied) = (context.raft.status.clone(), context.raft.state.clone());
+    let mut resignations = context.resignations.subscribe();
+    let mut silent_since = BTreeMap::new();
     loop {
+        forget_returned(context).await;
         // What changes from here on wakes the wait below.
-        status.mark_unchanged();
-        applied.mark_unchanged();
-        let due = due(&raft);
-        let done = match due {
-            None => true,
-            Some(change) => {
-                tokio::select! {
-                    biased;
-                    _ = shutdown.wait_for(|stop| *stop) => return,
-                    done = perform(&context, change) => done,
-                }
+        let status = statuses.borrow_and_update().clone();
+        let state = applied.borrow_and_update().state.clone();
+        let stopping = resignations.borrow_and_update().keys().copied().collect();
+        let away = Away { silent: silent(&status, &mut silent_since), stopping };
+        // Before a new leader has committed an entry, it may know an old configuration.
+        let due = status
+            .settled
+            .then(|| membership::next_change(state.members(), status.configuration(), &away));
+        if let Some(change) = due.flatten() {
+            if !perform(context, change).await {
+                sleep(RETRY).await;
             }
-        };
+            continue;
+        }
+        context.resignations.send_if_modified(|all| {
+            let gone = all
+                .iter_mut()
+                .filter(|(id, it)| !it.done && status.settled && !status.voters.contains(id));
+            gone.map(|(_, it)| it.done = true).count() > 0
+        });
+        let waits = !silent_since.is_empty() || !away.stopping.is_empty();
         tokio::select! {
-            biased;
-            _ = shutdown.wait_for(|stop| *stop) => return,
-            () = sleep(RETRY), if !done => {}
-            changed = status.changed(), if done => if changed.is_err() { return },
-            changed = applied.changed(), if done => if changed.is_err() { return },
+            () = sleep(RETRY), if waits => {}
+            changed = statuses.changed() => if changed.is_err() { return },
+            changed = applied.changed() => if changed.is_err() { return },
+            _ = resignations.changed() => {}
         }
     }
 }
 
-fn due(raft: &RaftHandle) -> Option<Change> {
-    let status = raft.status.borrow().clone();
-    // Before a new leader has committed an entry, it may know an old configuration.
-    if !status.settled {
-        return None;
+/// Members that this leader has not heard from for [`SILENCE`].
+fn silent(status: &RaftStatus, since: &mut BTreeMap<NodeId, Instant>) -> BTreeSet<NodeId> {
+    let unheard = status
+        .voters
+        .union(&status.learners)
+        .filter(|id| status.settled && !status.heard.contains(id));
+    *since = unheard.map(|id| (*id, since.get(id).copied().unwrap_or_else(Instant::now))).collect();
+    since.iter().filter(|(_, since)| since.elapsed() >= SILENCE).map(|(id, _)| *id).collect()
+}
+
+/// Forgets the resignations of nodes whose agents have been restarted, or that have left.
+async fn forget_returned(context: &Context) {
+    let resigned = context.resignations.borrow().clone();
+    for (id, resignation) in resigned.into_iter().filter(|(_, it)| it.done) {
+        let heard = context.raft.status.borrow().heard.contains(&id);
+        let over = match context.applied().member(id) {
+            Some(member) if heard => {
+                context.ask(member).await.is_ok_and(|it| it.incarnation != resignation.incarnation)
+            }
+            Some(_) => false,
+            None => true,
+        };
+        context.resignations.send_if_modified(|all| {
+            over && all.get(&id) == Some(&resignation) && all.remove(&id).is_some()
+        });
     }
-    let state = raft.state.borrow().state.clone();
-    membership::next_change(state.members(), status.configuration())
 }
 
 async fn perform(context: &Context, change: Change) -> bool {

@@ -91,7 +91,7 @@ async fn follow(teller: &mut Teller, ear: &Ear, context: &Context, told: &mut To
     // What is left to tell of real servers, the next one last, until the state changes.
     let (mut told_standings, mut standings) = (ToldStandings::default(), None);
     let (mut tenure, mut outlook) = (context.lease.tenure.clone(), context.lease.outlook.clone());
-    let (mut state, mut report) = (context.raft.state.clone(), context.report.clone());
+    let (mut state, mut report) = (context.serving.subscribe(), context.report.clone());
     let mut tracked = context.tracked.subscribe();
     // Until the kernel was looked at, a node that could hold looks like one that could not.
     drop(timeout(START, report.wait_for(|report| report.ineligible.is_none())).await);
@@ -152,21 +152,21 @@ async fn follow(teller: &mut Teller, ear: &Ear, context: &Context, told: &mut To
 
 /// The groups that this machine may hold.
 fn vips(context: &Context) -> Vec<Vip> {
-    let state = context.applied();
+    let state = context.serving.state();
     let director = state.member(context.identity.id).is_some_and(Member::is_director);
     if director { state.document().vips.clone() } else { Vec::new() }
 }
 
 /// The services that this machine may forward.
 fn quorums(context: &Context) -> Vec<Quorum> {
-    let state = context.applied();
+    let state = context.serving.state();
     let director = state.member(context.identity.id).is_some_and(Member::is_director);
     if director { placement::quorums(&state) } else { Vec::new() }
 }
 
 /// The real servers that this machine may forward to.
 fn real_servers(context: &Context) -> Vec<Standing> {
-    let state = context.applied();
+    let state = context.serving.state();
     let director = state.member(context.identity.id).is_some_and(Member::is_director);
     if director { placement::standings(&state) } else { Vec::new() }
 }

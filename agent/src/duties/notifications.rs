@@ -1,4 +1,4 @@
-//! Tells people and programs what happens, as `fleet.notifications` says, on the leader.
+//! Tells people and programs what happens, as `fleet.notifications` says, on the leader, or on a holder without one.
 //!
 //! *In*: the events of the replicated state, and how far each target was told. *Out*: mail, posts, and [`Command::Seen`] with what has arrived.
 //! [`lvsmesh_core::events::Rhythm`] says when. Each target has a task of its own, and nobody waits for any of them.
@@ -33,8 +33,8 @@ const AGAIN: Duration = Duration::from_millis(500);
 pub async fn run(context: Context, shutdown: watch::Receiver<bool>) {
     let undelivered = &context.undelivered;
     let secrets = Secrets::below(&context.config.secrets);
-    leading::run(context.raft.clone(), shutdown, |raft, state| {
-        lead(raft, state, undelivered.clone(), secrets.clone())
+    leading::serve(context.serving.clone(), shutdown, |serving, state| {
+        lead(serving, state, undelivered.clone(), secrets.clone())
     })
     .await;
 }

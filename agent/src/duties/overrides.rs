@@ -11,7 +11,8 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::leading::{self, Proposer};
-use crate::raft::{Applied, RaftHandle};
+use crate::fleet::serving::Serving;
+use crate::raft::Applied;
 
 /// The wall clock may be set meanwhile, so it is looked at again after this at the latest.
 const LOOK: Duration = Duration::from_secs(5);
@@ -20,9 +21,11 @@ const LOOK: Duration = Duration::from_secs(5);
 const AGAIN: Duration = Duration::from_millis(500);
 
 /// Works while this node, which has that name, leads; until `shutdown` turns true.
-pub async fn run(raft: RaftHandle, node: String, shutdown: watch::Receiver<bool>) {
-    leading::run(raft, shutdown, |proposer, state| lead(proposer, state, node.clone(), unix_ms))
-        .await;
+pub async fn run(serving: Serving, node: String, shutdown: watch::Receiver<bool>) {
+    leading::serve(serving, shutdown, |proposer, state| {
+        lead(proposer, state, node.clone(), unix_ms)
+    })
+    .await;
 }
 
 /// Returns when the state will never change again.

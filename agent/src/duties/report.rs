@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Readiness};
+use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::ReportRequest;
 use tokio::sync::watch;
@@ -64,8 +65,13 @@ fn due(context: &Context) -> Option<Readiness> {
     if report.digest == 0 {
         return None;
     }
+    // A node that has just joined knows the members and no document. An empty report would take its traffic away.
+    if state.applied() == 0 || (report.revision == 0 && state.revision() > 0) {
+        return None;
+    }
+    let items = state.allows(Feature::ItemReadiness).then(|| report.items.clone());
     let readiness =
-        Readiness { node, digest: report.digest, fault: report.real_server_fault.clone() };
+        Readiness { node, digest: report.digest, fault: report.real_server_fault.clone(), items };
     (state.readiness(node) != Some(&readiness)).then_some(readiness)
 }
 

@@ -11,11 +11,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::leading::{self, Proposer};
-use crate::raft::{Applied, RaftHandle};
+use crate::fleet::serving::Serving;
+use crate::raft::Applied;
 
-/// Runs while this node leads, until `shutdown` turns true.
-pub async fn run(raft: RaftHandle, shutdown: watch::Receiver<bool>) {
-    leading::run(raft, shutdown, lead).await;
+/// Runs while this node leads or holds, until `shutdown` turns true.
+pub async fn run(serving: Serving, shutdown: watch::Receiver<bool>) {
+    leading::serve(serving, shutdown, lead).await;
 }
 
 async fn lead<P: Proposer>(proposer: P, mut state: watch::Receiver<Applied>) {

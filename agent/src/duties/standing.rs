@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use lvsmesh_core::lease::{Input, Standing};
 use lvsmesh_core::model::{Member, NodeId, Vip};
-use lvsmesh_core::placement::standing;
+use lvsmesh_core::placement::{Interfaces, standing};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::fallback::Policy;
 use tokio::sync::watch;
@@ -35,6 +35,7 @@ struct View {
     standing: Standing,
     priority: i64,
     vips: Vec<Vip>,
+    down: BTreeSet<String>,
     peers: BTreeMap<NodeId, SocketAddr>,
     members: BTreeSet<IpAddr>,
     directors: Vec<BTreeSet<IpAddr>>,
@@ -46,6 +47,7 @@ struct View {
 /// The lease thread gets the standing, the VIP groups and the members' addresses; Raft gets the priority.
 pub async fn run(
     own: NodeId,
+    interfaces: Interfaces,
     raft: RaftHandle,
     report: watch::Receiver<NodeReport>,
     lease: LeaseHandle,
@@ -53,7 +55,7 @@ pub async fn run(
 ) {
     let (state, status) = (raft.state.clone(), raft.status.clone());
     let LeaseHandle { inputs, outlook, .. } = lease;
-    let follow = follow(own, state, status, report, outlook, inputs, |priority| {
+    let follow = follow((own, &interfaces), state, status, report, outlook, inputs, |priority| {
         raft.set_priority(priority);
     });
     tokio::select! {
@@ -64,7 +66,7 @@ pub async fn run(
 }
 
 async fn follow(
-    own: NodeId,
+    (own, interfaces): (NodeId, &Interfaces),
     mut state: watch::Receiver<crate::raft::Applied>,
     mut status: watch::Receiver<RaftStatus>,
     mut report: watch::Receiver<NodeReport>,
@@ -73,17 +75,12 @@ async fn follow(
     set_priority: impl Fn(i64),
 ) {
     let mut told: Option<View> = None;
-    let mut silenced = false;
     loop {
         let (voters, holds) =
             (status.borrow().voters.clone(), outlook.borrow_and_update().unleased.is_some());
         let mut next =
             view(&state.borrow_and_update().state, own, &report.borrow_and_update(), &voters);
-        if silenced {
-            // A node with a failed log never votes again, so a holder must not choose it as its successor.
-            next.standing.eligible = false;
-            next.priority = priority(next.standing);
-        }
+        next.vips = interfaces.vips(&next.vips);
         if holds {
             next.priority = HOLDS;
         }
@@ -104,6 +101,9 @@ async fn follow(
         if before.is_none_or(|before| before.vips != next.vips) {
             lease.order(Order::Vips(next.vips.clone()));
         }
+        if before.map_or(!next.down.is_empty(), |before| before.down != next.down) {
+            lease.order(Order::Down(next.down.clone()));
+        }
         if before.is_none_or(|before| before.priority != next.priority) {
             set_priority(next.priority);
         }
@@ -116,12 +116,7 @@ async fn follow(
             changed = state.changed() => if changed.is_err() { return },
             changed = report.changed() => if changed.is_err() { return },
             changed = outlook.changed() => if changed.is_err() { return },
-            changed = status.wait_for(|status| {
-                status.voters != voters || (status.fault.is_some() && !silenced)
-            }) => match changed {
-                Ok(status) => silenced = status.fault.is_some(),
-                Err(_) => return,
-            },
+            changed = status.wait_for(|status| status.voters != voters) => if changed.is_err() { return },
         }
     }
 }
@@ -157,6 +152,7 @@ fn view(state: &State, own: NodeId, report: &NodeReport, voters: &BTreeSet<NodeI
         standing,
         priority: priority(standing),
         vips: if director { state.document().vips.clone() } else { vec![] },
+        down: report.unclaimable.keys().cloned().collect(),
         // A removed node counts until Raft's configuration no longer has it.
         peers: state
             .departed()
@@ -235,9 +231,11 @@ mod tests {
         let (inputs, orders) = queue().unwrap();
         let priorities = RefCell::new(vec![]);
         let (outlooks, outlook) = watch::channel(Outlook::default());
-        let follow = follow(LVS_1, seen, status, reports_seen, outlook, inputs, |priority| {
-            priorities.borrow_mut().push(priority);
-        });
+        let interfaces = Interfaces::default();
+        let follow =
+            follow((LVS_1, &interfaces), seen, status, reports_seen, outlook, inputs, |priority| {
+                priorities.borrow_mut().push(priority);
+            });
         let steps = async {
             let heard = || -> Vec<Order> { orders.queue.try_iter().collect() };
             tokio::task::yield_now().await;
@@ -291,15 +289,6 @@ mod tests {
             statuses.send_modify(|status| status.commit += 1);
             tokio::task::yield_now().await;
             assert!(heard().is_empty(), "nothing that matters here");
-            statuses.send_modify(|status| status.fault = Some("disk full".to_owned()));
-            tokio::task::yield_now().await;
-            let fourth = heard();
-            let [Order::Input(Input::Standing(standing))] = fourth.as_slice() else {
-                panic!("{fourth:?}");
-            };
-            assert!(!standing.eligible, "its log failed");
-            statuses.send_modify(|status| status.fault = None);
-            tokio::task::yield_now().await;
             outlooks.send_modify(|outlook| outlook.unleased = Some(Unleased::Sticky));
             tokio::task::yield_now().await;
             outlooks.send_modify(|outlook| outlook.unleased = None);
@@ -310,6 +299,6 @@ mod tests {
             () = follow => panic!("it ended"),
             () = steps => {}
         }
-        assert_eq!(*priorities.borrow(), [100, -1000, 100, -1000, 1000, -1000]);
+        assert_eq!(*priorities.borrow(), [100, -1000, 100, 1000, 100]);
     }
 }

@@ -185,7 +185,7 @@ mod tests {
         let unready = |fleet: &mut TestFleet| {
             for node in [LVS_2, WEB_1] {
                 let fault = Some("VIP 192.168.3.100 is not on lo".to_owned());
-                fleet.run(Command::Ready(Readiness { node, digest: 0, fault }));
+                fleet.run(Command::Ready(Readiness { node, digest: 0, fault, items: None }));
             }
         };
         let mut node = Node::with(TestFleet::new(), true, unready);

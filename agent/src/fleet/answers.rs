@@ -5,23 +5,42 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::model::{Member, NodeId, Role};
-use lvsmesh_core::placement::Door;
+use lvsmesh_core::placement::{Door, Interfaces};
 use lvsmesh_core::plan::ServiceKey;
+use lvsmesh_core::probing::Opinion;
+use lvsmesh_core::ranking::{Fitness, Programs, disconnected};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;
-use lvsmesh_proto::internal::v1::{Ends, HashedService, SelfRequest, SelfResponse};
+use lvsmesh_proto::convert::encode_entry_at;
+use lvsmesh_proto::internal::v1::{
+    self as internal, Ends, HashedService, SelfRequest, SelfResponse,
+};
 use lvsmesh_proto::v1;
 use nix::net::if_::{Interface, if_nameindex};
 use tokio::task::JoinSet;
 
 use super::context::Context;
+use super::serving;
 use crate::lease::{Tenure, Unleased};
 use crate::node::keys::Keys;
 use crate::raft::RaftStatus;
+use crate::reconcile::NodeReport;
 use crate::wire::channels::one_line;
 
 /// Each member's status, or why it did not answer.
 pub type Answers = BTreeMap<NodeId, Result<SelfResponse, String>>;
+
+/// The members that answered.
+pub(crate) fn heard(answers: &Answers) -> impl Iterator<Item = (NodeId, &SelfResponse)> {
+    answers.iter().filter_map(|(id, answer)| Some((*id, answer.as_ref().ok()?)))
+}
+
+/// The node that says that it holds. Should there be several, one with a lease comes before others, and the newest tenure before older ones.
+pub(crate) fn holder(answers: &Answers) -> Option<(NodeId, &SelfResponse)> {
+    heard(answers)
+        .filter(|(_, answer)| answer.holding)
+        .max_by_key(|(_, answer)| (answer.unleased.is_empty(), answer.epoch))
+}
 
 impl Context {
     /// This node's status.
@@ -39,6 +58,11 @@ impl Context {
         let outlook = self.lease.outlook.borrow().clone();
         let unleased = outlook.unleased.filter(|_| holding);
         let tracked = self.tracked.borrow().clone();
+        let log = self.raft.fault();
+        let uncommitted = self.serving.net();
+        let local = self.serving.is_local().then(|| serving::uncommitted(&uncommitted));
+        let fitness = self.fitness();
+        let unserved = unserved(&fitness, &report);
         let member = applied.member(self.identity.id);
         let unheard = self.listeners.unheard(&applied, self.identity.id);
         let unheard: Vec<String> = unheard.iter().map(door).collect();
@@ -48,7 +72,9 @@ impl Context {
             converged: report.converged_on(&applied),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             warnings: [
-                failed_log(&status),
+                log.iter().map(|fault| failed_log(fault)).collect(),
+                local.into_iter().collect(),
+                unserved,
                 report.warnings,
                 tracked.fault().into_iter().collect(),
                 self.copies(&applied),
@@ -56,7 +82,7 @@ impl Context {
                 self.ending(),
                 deaf(&unheard),
                 if status.leading { self.remarks.shown() } else { vec![] },
-                if status.settled { self.undelivered.untold() } else { Vec::new() },
+                if self.serving.is_in_charge() { self.undelivered.untold() } else { Vec::new() },
                 self.unpublished.unpublished(),
             ]
             .concat(),
@@ -88,8 +114,8 @@ impl Context {
                 .collect(),
             raft_term: status.term,
             raft_leader: status.leader.map_or(0, |id| id.0),
-            eligible: report.ineligible.is_none() && status.fault.is_none(),
-            ineligible_reason: status.fault.or(report.ineligible).unwrap_or_default(),
+            eligible: report.ineligible.is_none() && log.is_none(),
+            ineligible_reason: log.or(report.ineligible).unwrap_or_default(),
             commit: status.commit,
             applied: status.applied,
             incarnation: self.incarnation,
@@ -103,11 +129,37 @@ impl Context {
             ending: self.ends(),
             opinion: (!status.leading).then(|| (&*self.opinion.borrow()).into()),
             unheard,
+            uncommitted: uncommitted
+                .iter()
+                .map(|command| encode_entry_at(0, command, "", 0, 0))
+                .collect(),
+            unadvertised: outlook.unadvertised.into_iter().collect(),
+            fitness: Some(internal::Fitness {
+                unclaimable: fitness.unclaimable.into_iter().collect(),
+                connected: fitness.connected.into_iter().collect(),
+                starting: fitness.programs == Programs::Unknown,
+                log: fitness.log,
+            }),
             doubt: tracked.doubt().unwrap_or_default(),
             interfaces: member
                 .filter(|own| own.is_director())
-                .map_or_else(Vec::new, |_| interfaces()),
+                .map_or_else(Vec::new, |_| interfaces(&self.config.interfaces)),
         }
+    }
+
+    /// What this node is ranked by.
+    pub(crate) fn fitness(&self) -> Fitness {
+        let tracked = self.tracked.borrow().clone();
+        let leading = self.raft.status.borrow().leading;
+        let unclaimable = self.report.borrow().unclaimable.clone();
+        let connected = self.connected.borrow().clone();
+        let programs = match tracked.fault() {
+            Some(fault) => Programs::Fail(fault),
+            None if tracked.doubt().is_some() => Programs::Unknown,
+            None => Programs::Pass,
+        };
+        let real_servers = if leading { Opinion::default() } else { self.opinion.borrow().clone() };
+        Fitness { unclaimable, connected, programs, real_servers, log: self.raft.fault() }
     }
 
     /// Certificates that end soon.
@@ -234,14 +286,23 @@ pub(crate) fn node_status(
     }
 }
 
-/// The warning that this node's log has failed, if it has.
-fn failed_log(status: &RaftStatus) -> Vec<String> {
-    let line = |fault: &String| {
-        format!(
-            "its log failed, so that it neither votes nor acknowledges; check the disk and start the agent again: {fault}"
-        )
-    };
-    status.fault.iter().map(line).collect()
+/// Warnings about VIP groups that this node could not serve, unless the report has them already.
+fn unserved(fitness: &Fitness, report: &NodeReport) -> Vec<String> {
+    let unclaimable = fitness.unclaimable.values();
+    let unclaimable =
+        unclaimable.filter(|why| report.ineligible.is_none() && !report.warnings.contains(why));
+    let silent = fitness
+        .connected
+        .iter()
+        .filter(|(group, connected)| !**connected && !fitness.unclaimable.contains_key(*group));
+    unclaimable.cloned().chain(silent.map(|(group, _)| disconnected(group))).collect()
+}
+
+/// The warning that this node's log cannot be written.
+fn failed_log(fault: &str) -> String {
+    format!(
+        "its log failed, so that it neither votes nor acknowledges until the disk recovers: {fault}"
+    )
 }
 
 /// `tcp 192.0.2.9:25`, as an operator would name a service.
@@ -274,11 +335,16 @@ fn deaf(unheard: &[String]) -> Vec<String> {
     }
 }
 
-/// Names of this machine's network interfaces; none if the kernel does not tell.
-fn interfaces() -> Vec<String> {
-    let all = if_nameindex();
+/// The interface names that a document can use on this machine; none if the kernel does not tell.
+fn interfaces(names: &Interfaces) -> Vec<String> {
     let name = |one: &Interface| one.name().to_string_lossy().into_owned();
-    all.map(|all| all.iter().map(name).collect()).unwrap_or_default()
+    let own: Vec<String> =
+        if_nameindex().map(|all| all.iter().map(name).collect()).unwrap_or_default();
+    let usable = own
+        .iter()
+        .chain(names.0.keys())
+        .filter(|name| own.iter().any(|it| it == names.local(name)));
+    usable.cloned().collect()
 }
 
 fn millis(span: Duration) -> u64 {

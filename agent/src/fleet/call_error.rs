@@ -428,7 +428,7 @@ impl CallError {
             Self::NoIpvs { hint, .. } => hint.clone(),
             Self::NoMember(outcast) => Some(outcast.hint().to_owned()),
             Self::NoLog { .. } => Some(
-                "ask another agent with --endpoint; check the disk here, then start this agent again".to_owned(),
+                "ask another agent with --endpoint; check the disk here: this agent recovers by itself".to_owned(),
             ),
         }
     }

@@ -1,5 +1,6 @@
 //! What the handlers of a call and the duties need of the agent's other parts.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,9 @@ use super::pace::Pace;
 use super::portrait::Portrait;
 use super::pushed::Pushed;
 use super::remarks::Remarks;
+use super::resignations::Resignations;
 use super::roster::Roster;
+use super::serving::Serving;
 use super::tries::Tries;
 use super::undelivered::Undelivered;
 use crate::config::Config;
@@ -44,6 +47,8 @@ pub struct Context {
     pub identity: Arc<Identity>,
     /// The way into Raft, and what it publishes.
     pub raft: RaftHandle,
+    /// The state that this node serves.
+    pub serving: Serving,
     /// The lease thread.
     pub lease: LeaseHandle,
     /// The reconciler's last report.
@@ -63,6 +68,8 @@ pub struct Context {
     pub roster: Roster,
     /// Whether this machine is a node of the fleet.
     pub belonging: Belonging,
+    /// Voters that are stopping.
+    pub resignations: Resignations,
     /// What a failback waits for, and the way to delay it.
     pub failback: FailbackHandle,
     /// What sources of pools say that cannot be used.
@@ -71,6 +78,8 @@ pub struct Context {
     pub opinion: Arc<watch::Sender<Opinion>>,
     /// What this director's tracked programs say.
     pub tracked: watch::Sender<Tracked>,
+    /// By VIP group, whether its gateway or an arbiter answers.
+    pub connected: watch::Sender<BTreeMap<String, bool>>,
     /// Whether programs listen where clients' packets arrive.
     pub listeners: Listeners,
     /// What clients say of pools that they fill.

@@ -232,11 +232,11 @@ impl Leader {
             if let Some(outcast) = self.belonging.outcast() {
                 return Err(end(CallError::NoMember(outcast), unconfirmed));
             }
+            if let Some(fault) = self.raft.fault() {
+                return Err(end(CallError::NoLog { fault }, unconfirmed));
+            }
             let (leader, leading, backed) = {
                 let view = view.borrow_and_update();
-                if let Some(fault) = &view.fault {
-                    return Err(end(CallError::NoLog { fault: fault.clone() }, unconfirmed));
-                }
                 (view.leader, view.leading, view.backed)
             };
             let answer = if leading && !backed {
@@ -301,9 +301,10 @@ impl Leader {
     fn unanswered(&self, error: ProposeError) -> CallError {
         match error {
             // Nothing happened: it is tried again.
-            ProposeError::NotLeader { .. } | ProposeError::Busy | ProposeError::Configuration => {
-                CallError::NotLeader
-            }
+            ProposeError::NotLeader { .. }
+            | ProposeError::Busy
+            | ProposeError::Configuration
+            | ProposeError::Disk => CallError::NotLeader,
             ProposeError::NotFinalized { .. } => {
                 CallError::Internal { doing: "propose the change", reason: error.to_string() }
             }
@@ -312,8 +313,6 @@ impl Leader {
                 let status = self.raft.status.borrow();
                 CallError::Unconfirmed { quorum: status.settled && status.backed }
             }
-            // The next round finds the reason in Raft's status.
-            ProposeError::Disk => CallError::Unconfirmed { quorum: true },
             // The raft thread has ended, perhaps after it had sent the entry to others.
             ProposeError::Stopped => CallError::Unconfirmed { quorum: true },
         }
@@ -325,7 +324,7 @@ impl Leader {
 }
 
 /// What another agent's refusal means for the caller.
-fn refusal(status: Status) -> CallError {
+pub(super) fn refusal(status: Status) -> CallError {
     // It no longer leads, or is out of the fleet: it has done nothing, and another node leads or soon will.
     let elsewhere =
         matches!(reason(&status), Some(trailer::NOT_LEADER | trailer::NO_MEMBER | trailer::NO_LOG));

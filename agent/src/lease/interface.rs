@@ -59,7 +59,7 @@ pub(super) fn resolve(
     let over_ipv6 = vip.is_ipv6_only();
     let link_local = vip.vrrp.peers == Peers::Multicast;
     let (mut mac, mut source) = (None, None);
-    for entry in listed.filter(|entry| entry.interface_name == name) {
+    for entry in listed.filter(|entry| device(&entry.interface_name) == name) {
         let Some(address) = entry.address else { continue };
         if let Some(link) = address.as_link_addr() {
             mac = mac.or(link.addr());
@@ -96,6 +96,11 @@ pub(super) fn resolve(
         Policy::Sticky | Policy::Vrrp => vip.arbiters.clone(),
     };
     Ok(Interface { index, mac, source, netmask, router, arbiters })
+}
+
+/// The interface of an entry of getifaddrs(3), which has an address's label in the name's place: `eth0:1`.
+pub(crate) fn device(label: &str) -> &str {
+    label.split(':').next().unwrap_or_default()
 }
 
 /// Whether the interface forwards IPv6 (`forwarding`, ip-sysctl.rst). Where that cannot be read there is no IPv6.

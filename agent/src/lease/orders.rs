@@ -42,6 +42,8 @@ pub enum Order {
     Directors(Vec<BTreeSet<IpAddr>>),
     /// What this node may do without a quorum.
     WithoutQuorum(WithoutQuorum),
+    /// VIP groups that this node cannot serve at the moment. It takes none of them without a lease.
+    Down(BTreeSet<String>),
     /// The kernel now keeps the lease's end on that interface, or cannot.
     Gate {
         /// Index of the interface.

@@ -1,6 +1,6 @@
 //! What the lease thread publishes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use lvsmesh_core::vrrp::fallback::Policy;
@@ -63,8 +63,10 @@ pub struct Foreign {
 pub struct Outlook {
     /// Why groups cannot be claimed, one line each: a missing interface, for example.
     pub faults: Vec<String>,
-    /// Set if no group can be claimed: the reason for each.
-    pub unusable: Option<String>,
+    /// Groups that cannot be claimed, each with the reason.
+    pub unclaimable: BTreeMap<String, String>,
+    /// Groups with multicast adverts of which none was heard for three intervals.
+    pub unadvertised: BTreeSet<String>,
     /// Foreign masters that are heard now.
     pub foreign: Vec<Foreign>,
     /// VIPs that the thread has put on their interfaces. It takes a VIP out of here *before* it removes it from the interface.

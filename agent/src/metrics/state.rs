@@ -39,7 +39,9 @@ pub(super) fn nodes(state: &State) -> Vec<Sample> {
         .members()
         .filter(|member| member.is_real_server())
         .flat_map(|member| {
-            let ready = state.readiness(member.id).is_some_and(|said| said.fault.is_none());
+            let ready = state
+                .readiness(member.id)
+                .is_some_and(|said| said.fault.is_none() && !said.is_adopted());
             labelled(&[("node_name", &member.name)], f64::from(u8::from(ready)))
         })
         .collect()

@@ -17,6 +17,9 @@ use serde::{Deserialize, Serialize};
 /// Name of the record below the data directory.
 pub const FILE: &str = "owned.json";
 
+/// Its name below the run directory.
+const SPARE: &str = "owned.spare.json";
+
 /// The form that this version writes.
 const VERSION: u32 = 1;
 
@@ -24,6 +27,8 @@ const VERSION: u32 = 1;
 #[derive(Clone, Debug)]
 pub struct OwnerRecord {
     path: PathBuf,
+    /// Takes the record while the disk does not; newer than that one whenever it exists.
+    spare: Option<PathBuf>,
 }
 
 /// Why the record could not be read or written.
@@ -78,7 +83,13 @@ impl OwnerRecord {
     /// The record below a data directory, which must exist by the first [`Self::store`].
     #[must_use]
     pub fn below(data_dir: &Path) -> Self {
-        Self { path: data_dir.join(FILE) }
+        Self { path: data_dir.join(FILE), spare: None }
+    }
+
+    /// Falls back to the run directory while the data directory cannot be written. That lasts until a reboot, as the kernel's state does.
+    #[must_use]
+    pub fn or_below(self, run_dir: &Path) -> Self {
+        Self { spare: Some(run_dir.join(SPARE)), ..self }
     }
 
     /// Reads what is ours; nothing if there is no record.
@@ -87,15 +98,16 @@ impl OwnerRecord {
     ///
     /// If there is a record that cannot be read, is damaged, or is of a later form.
     pub fn load(&self) -> Result<Owned, OwnedError> {
-        let bytes = match fs::read(&self.path) {
+        let path = self.spare.as_ref().filter(|spare| spare.exists()).unwrap_or(&self.path);
+        let bytes = match fs::read(path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Owned::default()),
-            Err(source) => return Err(OwnedError::Read { path: self.path.clone(), source }),
+            Err(source) => return Err(OwnedError::Read { path: path.clone(), source }),
         };
-        let damaged = |source| OwnedError::Damaged { path: self.path.clone(), source };
+        let damaged = |source| OwnedError::Damaged { path: path.clone(), source };
         let version: Version = serde_json::from_slice(&bytes).map_err(damaged)?;
         if version.version > VERSION {
-            return Err(OwnedError::Newer { path: self.path.clone(), found: version.version });
+            return Err(OwnedError::Newer { path: path.clone(), found: version.version });
         }
         let record: Record = serde_json::from_slice(&bytes).map_err(damaged)?;
         Ok(record.into())
@@ -107,19 +119,24 @@ impl OwnerRecord {
     ///
     /// If the file or its directory cannot be written. The old record is then still there.
     pub fn store(&self, owned: &Owned) -> Result<(), OwnedError> {
-        self.replace(owned).map_err(|source| OwnedError::Write { path: self.path.clone(), source })
+        let stored = match (Self::replace(&self.path, owned), &self.spare) {
+            (Ok(()), Some(spare)) if spare.exists() => fs::remove_file(spare),
+            (Err(error), Some(spare)) => Self::replace(spare, owned).or(Err(error)),
+            (result, _) => result,
+        };
+        stored.map_err(|source| OwnedError::Write { path: self.path.clone(), source })
     }
 
-    fn replace(&self, owned: &Owned) -> io::Result<()> {
+    fn replace(path: &Path, owned: &Owned) -> io::Result<()> {
         let mut text = serde_json::to_vec_pretty(&Record::from(owned))?;
         text.push(b'\n');
-        let beside = self.path.with_extension("json.new");
+        let beside = path.with_extension("json.new");
         let mut file = File::create(&beside)?;
         file.write_all(&text)?;
         file.sync_all()?;
-        fs::rename(&beside, &self.path)?;
+        fs::rename(&beside, path)?;
         // The rename is only durable with its directory.
-        let directory = self.path.parent().unwrap_or_else(|| Path::new("."));
+        let directory = path.parent().unwrap_or_else(|| Path::new("."));
         File::open(directory)?.sync_all()
     }
 }
@@ -520,5 +537,19 @@ mod tests {
         let record = OwnerRecord::below(&directory.path().join("absent"));
         let error = record.store(&everything()).unwrap_err();
         assert!(error.to_string().contains("absent/owned.json"), "{error}");
+    }
+
+    #[test]
+    fn the_run_directory_takes_the_record_while_the_disk_does_not() {
+        let (disk, run) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let data = disk.path().join("data");
+        let record = OwnerRecord::below(&data).or_below(run.path());
+        let owned = Owned { marks: true, ..Owned::default() };
+        record.store(&owned).unwrap();
+        assert_eq!(record.load().unwrap(), owned);
+
+        fs::create_dir(&data).unwrap();
+        record.store(&Owned::default()).unwrap();
+        assert_eq!(record.load().unwrap(), Owned::default(), "the spare is outdated");
     }
 }

@@ -16,11 +16,11 @@ use std::time::{Duration, Instant};
 use lvsmesh_core::command::Outcome;
 use lvsmesh_core::lease::{Input, RaftView};
 use lvsmesh_core::model::NodeId;
-use lvsmesh_kernel::chain;
 use lvsmesh_kernel::raw::favour;
 use raft::eraftpb::Message;
 use tokio::sync::{oneshot, watch};
 
+use super::disk::{self, Writes};
 use super::error::{ProposeError, RaftError};
 use super::handle::RaftHandle;
 use super::inbox::{Directive, Job, Outlet, inbox};
@@ -88,6 +88,7 @@ struct Driver<S: LogStore, O> {
     told: Told,
     compaction: Compaction,
     heard: Arc<AtomicU64>,
+    writes: Arc<Writes>,
     /// This node is not a member any more.
     retired: bool,
 }
@@ -129,11 +130,13 @@ where
         told: Told::default(),
         compaction,
         heard: Arc::default(),
+        writes: Arc::default(),
         retired: false,
     };
     driver.replay(effects)?;
-    let heard = Arc::clone(&driver.heard);
-    let handle = RaftHandle::new(state_seen, status_seen, voted_before, inbox, heard);
+    let (heard, writes) = (Arc::clone(&driver.heard), Arc::clone(&driver.writes));
+    driver.node.retry_writes(Arc::clone(&writes).retrying(driver.status.clone()));
+    let handle = RaftHandle::new(state_seen, status_seen, voted_before, inbox, heard, writes);
     let thread = std::thread::Builder::new()
         .name("raft".to_owned())
         .spawn(move || {
@@ -153,10 +156,9 @@ fn may_have_voted<S: LogStore>(store: &S) -> Result<bool, RaftError> {
 
 impl<S: LogStore, O: Outbound> Driver<S, O> {
     fn run(mut self) -> Result<(), RaftError> {
-        let mut result = self.rounds();
-        if let Err(RaftError::Store(error)) = result {
-            self.mute(&error);
-            result = Err(error.into());
+        let result = self.rounds();
+        if matches!(result, Err(RaftError::Store(StoreError::Regressed { .. }))) {
+            disk::mark_regressed(self.node.store());
         }
         match &result {
             Ok(()) => tracing::debug!("raft thread ends"),
@@ -165,49 +167,6 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
         }
         let closed = self.node.close();
         result.and(closed.map_err(RaftError::from))
-    }
-
-    /// Runs after the log has failed. Votes, acknowledgements and proposals are refused, because none of them could be recorded. The lease is given up, so
-    /// that another node can have it. The applied state stays published, so that the reconciler goes on.
-    fn mute(&mut self, error: &StoreError) {
-        let fault = chain(error);
-        tracing::error!(
-            error = fault,
-            hint = error.hint(),
-            "the log failed: this node neither votes nor acknowledges until its agent is started again; its kernel is kept up"
-        );
-        (self.lease)(Input::Abdicate { successor: None });
-        let view = self.node.view();
-        let silent = RaftStatus {
-            leader: None,
-            leading: false,
-            settled: false,
-            backed: false,
-            heard: BTreeSet::new(),
-            fault: Some(fault),
-            matched: BTreeMap::new(),
-            ..view.clone()
-        };
-        self.tell_lease(&silent);
-        self.status.send_replace(silent);
-        for (_, waiter) in std::mem::take(&mut self.waiting) {
-            waiter.answer(Answer::Failed(ProposeError::Disk));
-        }
-        while let Ok(job) = self.outlet.queue.recv() {
-            match job {
-                Job::Stop => return,
-                Job::Messages(messages) => self.outlet.took(messages.len()),
-                // A caller that gave up does not want to know.
-                Job::Propose { reply, .. } => drop(reply.send(Err(ProposeError::Disk))),
-                Job::Change { reply, .. } => drop(reply.send(Err(ProposeError::Disk))),
-                Job::Retire => {
-                    self.retired = true;
-                    let silent = self.status.borrow().clone();
-                    self.tell_lease(&silent);
-                }
-                Job::Directive(_) | Job::Priority(_) | Job::Unreachable(_) => {}
-            }
-        }
     }
 
     fn rounds(&mut self) -> Result<(), RaftError> {
@@ -238,7 +197,7 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
                 next_tick = (next_tick + TICK * ticks).max(now);
                 self.waiting.retain(|_, waiter| !waiter.has_gone());
             }
-            self.node.flush(&mut effects)?;
+            self.writes.timed(|| self.node.flush(&mut effects))?;
             self.carry_out(std::mem::take(&mut effects))?;
             self.compact_if_due()?;
             if !running {
@@ -411,8 +370,8 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
         let index = self.node.view().applied;
         let data = self.machine.snapshot(index);
         tracing::debug!(index, bytes = data.len(), "snapshot stored");
-        let effects =
-            self.node.step(NodeInput::Snapshot { index, data, keep: self.compaction.keep })?;
+        let snapshot = NodeInput::Snapshot { index, data, keep: self.compaction.keep };
+        let effects = self.writes.timed(|| self.node.step(snapshot))?;
         self.carry_out(effects)
     }
 }

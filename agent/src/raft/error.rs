@@ -79,8 +79,8 @@ pub enum ProposeError {
         /// How long was waited.
         after: Duration,
     },
-    /// The log cannot be written any more. Nobody knows whether it happened, if it was proposed before.
-    #[error("this node's log failed")]
+    /// The log cannot be written at the moment. Nothing happened.
+    #[error("this node's log cannot be written")]
     Disk,
     /// The raft thread has ended. Nobody knows whether it happened.
     #[error("the agent is stopping")]

@@ -16,6 +16,7 @@ use raft::eraftpb::Message;
 use tokio::sync::{Notify, oneshot, watch};
 use tracing::{Instrument, info_span};
 
+use super::disk::Writes;
 use super::error::{BadBatch, ProposeError};
 use super::inbox::{Directive, Inbox, Job};
 use super::status::{Applied, RaftStatus};
@@ -39,6 +40,7 @@ pub struct RaftHandle {
     pub voted_before: bool,
     inbox: Inbox,
     heard: Arc<AtomicU64>,
+    writes: Arc<Writes>,
     doubted: Arc<Notify>,
     introduced: Arc<watch::Sender<BTreeMap<NodeId, SocketAddr>>>,
 }
@@ -51,9 +53,26 @@ impl RaftHandle {
         voted_before: bool,
         inbox: Inbox,
         heard: Arc<AtomicU64>,
+        writes: Arc<Writes>,
     ) -> Self {
         let introduced = Arc::new(watch::Sender::default());
-        Self { state, status, voted_before, inbox, heard, doubted: Arc::default(), introduced }
+        Self {
+            state,
+            status,
+            voted_before,
+            inbox,
+            heard,
+            writes,
+            doubted: Arc::default(),
+            introduced,
+        }
+    }
+
+    /// Why the log cannot be written at the moment, in one line: a write has failed, or hangs.
+    #[must_use]
+    pub fn fault(&self) -> Option<String> {
+        let failed = self.status.borrow().fault.clone();
+        failed.or_else(|| self.writes.fault())
     }
 
     /// Proposes a command, if this node leads, and waits until it is applied here.
@@ -64,17 +83,32 @@ impl RaftHandle {
     ///
     /// Dropping the future does not withdraw the proposal.
     pub async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
+        self.propose_at(unix_ms(), command).await
+    }
+
+    /// As [`Self::propose`], for something that happened at that time, in milliseconds since 1970.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::propose`].
+    pub async fn propose_at(
+        &self,
+        unix_ms: u64,
+        command: Command,
+    ) -> Result<Outcome, ProposeError> {
         // Every entry passes here, so no task can end the time in which the fleet may be downgraded.
         let cluster_version = self.state.borrow().state.cluster_version();
         if !command.is_allowed_at(cluster_version) {
             return Err(ProposeError::NotFinalized { needed: command.level(), cluster_version });
         }
+        if self.fault().is_some() {
+            return Err(ProposeError::Disk);
+        }
         let ask = async {
             let (reply, answer) = oneshot::channel();
             let traceparent = propagate::current_traceparent();
             let (proposer, request) = self.inbox.next_request();
-            let data =
-                convert::encode_entry_at(unix_ms(), &command, &traceparent, proposer, request);
+            let data = convert::encode_entry_at(unix_ms, &command, &traceparent, proposer, request);
             self.inbox.put(Job::Propose { request, data, reply });
             patiently(answer).await
         };
@@ -165,6 +199,7 @@ impl RaftHandle {
 
     /// Ends the raft thread after what is queued before this.
     pub fn shutdown(&self) {
+        self.writes.stop();
         self.inbox.put(Job::Stop);
     }
 }

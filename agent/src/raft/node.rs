@@ -14,6 +14,7 @@
 //! What happens to one `Ready`, in this order: the leader's messages go out; snapshot, entries and hard state become durable in one write; only
 //! then a follower's or candidate's messages go out (they are promises about what is durable); committed entries become effects.
 
+mod candidacy;
 mod gate;
 mod interface;
 mod kind;
@@ -75,6 +76,9 @@ const MAX_APPLY_BYTES: u64 = 1 << 20;
 /// Role, term, leader, commit index, applied index, number of configuration changes.
 type Seen = Option<(StateRole, u64, u64, u64, u64, u64)>;
 
+/// Told of each failed attempt to write, and with `None` when the write has succeeded after all. It waits, and returns whether to try again.
+pub type OnFailure = Box<dyn FnMut(Option<&StoreError>) -> bool + Send>;
+
 /// One Raft node.
 pub struct Node<S: LogStore> {
     raw: RawNode<S>,
@@ -100,6 +104,9 @@ pub struct Node<S: LogStore> {
     /// The term whose leadership is being handed over.
     leaving: Option<u64>,
     given_up: bool,
+    /// The leader has shown that the log lacks entries that this node had acknowledged.
+    regressed: bool,
+    on_failure: OnFailure,
 }
 
 impl<S: LogStore> std::fmt::Debug for Node<S> {
@@ -151,9 +158,16 @@ impl<S: LogStore> Node<S> {
             unsaved_since: None,
             leaving: None,
             given_up: false,
+            regressed: false,
+            on_failure: Box::new(|_| false),
         };
         node.flush(&mut effects)?;
         Ok((node, effects))
+    }
+
+    /// Has failed writes retried. To Raft that is one slow write: nothing that depends on it is sent before it has succeeded.
+    pub fn retry_writes(&mut self, on_failure: OnFailure) {
+        self.on_failure = on_failure;
     }
 
     /// Takes one input to its end: [`Node::feed`], then [`Node::flush`].
@@ -195,7 +209,10 @@ impl<S: LogStore> Node<S> {
         if self.given_up {
             return Err(StoreError::GivenUp { path: self.raw.store().path().to_owned() });
         }
-        let result = self.try_flush(effects);
+        let result = match self.regressed {
+            true => Err(StoreError::Regressed { path: self.raw.store().path().to_owned() }),
+            false => self.try_flush(effects),
+        };
         self.given_up = result.is_err();
         result
     }
@@ -270,6 +287,12 @@ impl<S: LogStore> Node<S> {
         let kind = message.get_msg_type();
         let (from, term) = (message.from, message.term);
         let asked = (message.log_term, message.index);
+        // A heartbeat's commit index is at most what its receiver has acknowledged.
+        self.regressed |= kind == MessageType::MsgHeartbeat && message.commit > self.last_log().1;
+        if self.regressed {
+            return;
+        }
+        let unanswered = candidacy::is_unanswered(&self.raw.raft, &message);
         if self.raw.raft.prs().get(from).is_some() {
             self.answered.insert(from, self.ticks);
         }
@@ -285,6 +308,9 @@ impl<S: LogStore> Node<S> {
         if is_from_leader(kind) && self.raw.raft.term == term && self.raw.raft.leader_id == from {
             self.heard = self.ticks;
             effects.push(NodeEffect::LeaderHeard);
+        }
+        if unanswered {
+            self.hup();
         }
         let rejected = self.rejections() > rejected_before;
         if kind == MessageType::MsgRequestPreVote && rejected && asked < self.last_log() {
@@ -305,6 +331,8 @@ impl<S: LogStore> Node<S> {
     fn campaign(&mut self, effects: &mut Vec<NodeEffect>) {
         if self.raw.raft.prs().is_singleton() {
             self.campaign_through_gate(effects);
+        } else if self.raw.raft.state == StateRole::Candidate {
+            candidacy::probe(&mut self.raw.raft);
         } else {
             self.hup();
         }
@@ -527,9 +555,28 @@ impl<S: LogStore> Node<S> {
         if batch.snapshot.is_none() {
             batch.applied = Some(self.raw.raft.raft_log.applied());
         }
-        self.raw.mut_store().write(&batch)?;
+        self.durably(|store| store.write(&batch))?;
         self.unsaved_since = None;
         Ok(())
+    }
+
+    /// Repeats a write until it succeeds, or until `on_failure` gives up.
+    fn durably(
+        &mut self,
+        write: impl Fn(&mut S) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let store = self.raw.mut_store();
+        let Err(mut error) = write(store) else { return Ok(()) };
+        while (self.on_failure)(Some(&error)) {
+            match store.reopen().and_then(|()| write(store)) {
+                Ok(()) => {
+                    (self.on_failure)(None);
+                    return Ok(());
+                }
+                Err(again) => error = again,
+            }
+        }
+        Err(error)
     }
 
     fn apply(
@@ -599,7 +646,7 @@ impl<S: LogStore> Node<S> {
             conf_state,
             ..Batch::default()
         };
-        self.raw.mut_store().write(&batch)?;
+        self.durably(|store| store.write(&batch))?;
         self.configurations += 1;
         Ok(taken)
     }
@@ -613,7 +660,7 @@ impl<S: LogStore> Node<S> {
         meta.index = index;
         meta.term = raft.raft_log.term(index).map_err(unreadable)?;
         meta.set_conf_state(raft.prs().conf().to_conf_state());
-        self.raw.mut_store().compact(&snapshot, keep)?;
+        self.durably(|store| store.compact(&snapshot, keep))?;
         if self.leads() {
             // These followers asked for a snapshot before it was there.
             for id in self.behind(index, keep) {

@@ -21,6 +21,7 @@ pub const FIRST_NODE: NodeId = NodeId(1);
 ///
 /// If there is a log of some node already, or it cannot be written.
 pub fn found(log: &Path, fleet: &str, first: Candidate, doors: Doors) -> Result<(), StoreError> {
+    super::clear_regressed(log);
     found_as(&mut RedbStore::open(log)?, State::init(fleet, first).with_doors(doors))
 }
 
@@ -41,6 +42,7 @@ pub fn seed(fleet: &str, members: Vec<Member>) -> Result<State, Inconsistent> {
 ///
 /// If there is a log of some node already, or it cannot be written.
 pub fn join(log: &Path, id: NodeId, seed: &State) -> Result<(), StoreError> {
+    super::clear_regressed(log);
     join_in(&mut RedbStore::open(log)?, id, seed)
 }
 

@@ -41,7 +41,7 @@ pub struct RaftStatus {
     pub commit: u64,
     /// Applied index.
     pub applied: u64,
-    /// Why the log can no longer be written, in one line. The node then neither votes nor acknowledges until its agent is restarted; its state stays.
+    /// Why the last write to the log failed, in one line. Until a retry succeeds the node neither votes nor acknowledges, and the other fields do not change.
     pub fault: Option<String>,
     /// On the leader: from which voters and learners it has heard lately, itself included.
     pub heard: BTreeSet<NodeId>,

@@ -5,14 +5,15 @@
 //! Crash rules, on which `node` builds:
 //!
 //! 1. When [`LogStore::write`] returns `Ok`, all of the batch survives a power cut; after a crash within it, all of it is there or none.
-//! 2. When it returns an error, nothing is known about the batch. The node stops: a disk that failed one `fsync` may have dropped the pages
-//!    that the next one would report as written.
+//! 2. When it returns an error, nothing is known about the batch. A disk that failed one `fsync` may have dropped the pages that the next one
+//!    would report as written, so the batch may be written again only after [`LogStore::reopen`].
 //! 3. `applied`, the configuration and the entries that led to it move together, so a node never replays a configuration change.
 //! 4. A store that cannot be read as a whole is not opened. A voter that has lost a part of it could vote twice in one term.
 
 mod memory;
 mod outline;
 mod redb;
+mod reserve;
 #[cfg(test)]
 mod tests;
 
@@ -74,7 +75,7 @@ pub trait LogStore: Storage {
     ///
     /// # Errors
     ///
-    /// Only if the device fails; the node must not go on with this store.
+    /// Only if the device fails; the store is then unusable until [`LogStore::reopen`] succeeds.
     ///
     /// # Panics
     ///
@@ -92,6 +93,13 @@ pub trait LogStore: Storage {
     ///
     /// If the log does not reach the snapshot.
     fn compact(&mut self, snapshot: &Snapshot, keep: u64) -> Result<(), StoreError>;
+
+    /// After a failed write: drops all cached data and reads the store from the device again. It then has all of that write or none of it.
+    ///
+    /// # Errors
+    ///
+    /// If the device still fails, or has lost an earlier write.
+    fn reopen(&mut self) -> Result<(), StoreError>;
 
     /// The stored snapshot, with its data; `None` if there is none.
     ///
@@ -124,6 +132,9 @@ pub enum StoreError {
         /// What is wrong with it.
         fault: String,
     },
+    /// The leader has an acknowledgement from this node for entries that the log lacks.
+    #[error("the log {path} has lost entries that this node had acknowledged, as after a restore from an older image", path = path.display())]
+    Regressed { path: PathBuf },
     /// Another process has it open.
     #[error("the log {path} is in use by another process", path = path.display())]
     InUse { path: PathBuf },
@@ -152,6 +163,11 @@ impl StoreError {
                  healthy node: it comes back under its name, with a new id",
                 path.parent().unwrap_or(path).display()
             )),
+            Self::Regressed { .. } => Some(
+                "this node could vote twice in one term; run `lvs-agent leave`, then `lvs-agent join ADDRESS` with the address of a healthy node: it \
+                 comes back under its name, with a new id"
+                    .to_owned(),
+            ),
             Self::InUse { .. } => {
                 Some("another lvs-agent runs on this data directory; stop it first".to_owned())
             }

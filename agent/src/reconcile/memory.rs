@@ -34,6 +34,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// At most this part of the time is spent on looking: a list of a thousand services takes a while to read on a slow machine.
 const EASE: u32 = 50;
 
+/// However slow a look was, drift is repaired after this.
+const LONGEST_PAUSE: Duration = Duration::from_secs(10);
+
 /// What is known of the table.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
@@ -64,7 +67,7 @@ impl Memory {
 
     /// How long to wait before the next regular look.
     pub(super) fn pause(&self) -> Duration {
-        INTERVAL.max(self.took * EASE)
+        (self.took * EASE).clamp(INTERVAL, LONGEST_PAUSE)
     }
 
     /// What the kernel has, as far as it is known. Without a table if that is unknown, or there is none.

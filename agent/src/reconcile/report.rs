@@ -26,8 +26,12 @@ pub struct NodeReport {
     pub digest: u64,
     /// `None`: the realserver side is in place and was read back. Otherwise why not, in one line.
     pub real_server_fault: Option<String>,
+    /// The same for each item of the side, as in [`Readiness::items`].
+    pub items: BTreeMap<u64, Option<String>>,
     /// Why this node cannot become holder, in one line; `None`: it can.
     pub ineligible: Option<String>,
+    /// VIP groups that this node cannot claim, each with the reason. It is ineligible only if that is all of them.
+    pub unclaimable: BTreeMap<String, String>,
     /// Services in the kernel that are not ours.
     pub foreign: Vec<ServiceKey>,
     /// VIP addresses of the document that are on a VIP's interface here, or that the lease thread answers for, in order.
@@ -58,7 +62,9 @@ impl Default for NodeReport {
             converged: false,
             digest: 0,
             real_server_fault: Some(why.to_owned()),
+            items: BTreeMap::new(),
             ineligible: Some(why.to_owned()),
+            unclaimable: BTreeMap::new(),
             foreign: vec![],
             vips_attached: vec![],
             hashed: BTreeMap::new(),
@@ -81,6 +87,20 @@ impl NodeReport {
         self.converged
             && self.revision == state.revision()
             && self.readiness.iter().eq(state.all_readiness())
+    }
+
+    /// Adds VIP groups that cannot be claimed, of so many in all.
+    pub(super) fn cannot_claim(
+        &mut self,
+        faults: impl IntoIterator<Item = (String, String)>,
+        groups: usize,
+    ) {
+        for (group, fault) in faults {
+            self.unclaimable.entry(group).or_insert(fault);
+        }
+        if groups > 0 && self.unclaimable.len() >= groups && self.ineligible.is_none() {
+            self.ineligible = Some(shortened(self.unclaimable.values()).join("; "));
+        }
     }
 
     /// Updates the report's entries about these services; the others stay.

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::doctor::{Check, Finding};
 use lvsmesh_core::model::{Member, NodeId, Vip, text};
-use lvsmesh_core::placement::{Change, Placer, needs_table};
+use lvsmesh_core::placement::{Change, Interfaces, Placer, needs_table};
 use lvsmesh_core::plan::{
     Action, Destination, Extent, NodePlan, Observed, Op, Owned, Plan, ServiceKey, TableAction,
     diff_within, director_fault, real_server_fault,
@@ -100,6 +100,10 @@ impl<K: Kernel> Rounds<K> {
         })
     }
 
+    pub(super) fn with_interfaces(self, interfaces: Interfaces) -> Self {
+        Self { placer: self.placer.with_interfaces(interfaces), ..self }
+    }
+
     pub(super) fn report(&self) -> &NodeReport {
         &self.report
     }
@@ -185,6 +189,7 @@ impl<K: Kernel> Rounds<K> {
             self.report.converged = false;
             self.report.ineligible = Some(why.to_owned());
             self.report.real_server_fault = Some(why.to_owned());
+            self.report.items.clear();
             return false;
         };
         self.place(applied, tenure != Tenure::None);
@@ -323,17 +328,27 @@ impl<K: Kernel> Rounds<K> {
             left.ops.is_empty() && left.withheld.is_empty() && (plan.table.is_empty() || !no_ipvs);
         report.digest = plan.real_server.digest();
         report.real_server_fault = real_server_fault(&observed, &plan.real_server);
+        // Items are looked at one by one only if something is wrong.
+        let whole = report.real_server_fault.is_none();
+        let fault = |item| if whole { None } else { real_server_fault(&observed, &item) };
+        report.items =
+            plan.real_server.items().into_iter().map(|(key, item)| (key, fault(item))).collect();
         report.vips_attached = attached(&observed, &plan.vips);
         report.look_at_services(&extent, &observed, plan, left.foreign);
         report.warnings.extend(left.withheld);
         let ipvs = no_ipvs.then(|| explain(&ipvs_missing()));
         report.warnings.extend(ipvs.clone());
         report.ineligible = if member.is_director() {
-            ipvs.or_else(|| plan.vips.iter().find_map(|vip| interface_fault(vip, links)))
-                .or_else(|| director_fault(&observed, &plan.director))
+            ipvs.or_else(|| director_fault(&observed, &plan.director))
         } else {
             Some("this node is no director".to_owned())
         };
+        let down = plan
+            .vips
+            .iter()
+            .filter_map(|vip| Some((vip.name.clone(), interface_fault(vip, links)?)));
+        report.unclaimable.clear();
+        report.cannot_claim(down, plan.vips.len());
         self.memory.keep(observed);
         self.pending = Change::none();
         let left = left.ops.into_iter().map(|op| op.action).collect();

@@ -443,6 +443,7 @@ impl Loop {
         let (report, report_seen) = watch::channel(NodeReport::default());
         let (shutdown, shutdown_seen) = watch::channel(false);
         let reconciler = Reconciler {
+            interfaces: Interfaces::default(),
             own,
             kernel: kernel.clone(),
             record: OwnerRecord::below(directory.path()),

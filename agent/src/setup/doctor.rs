@@ -49,7 +49,9 @@ pub async fn examine(path: &Path, said: &Said) -> Examined {
     };
     let mut runs = false;
     match recover::last_state(&config) {
-        Ok((own, state)) => purpose.plan = Some(placement::place(&state, own, true)),
+        Ok((own, state)) => {
+            purpose.plan = Some(config.interfaces.plan(placement::place(&state, own, true)));
+        }
         // In no fleet yet, or it has heard nothing of it.
         Err(RecoverError::Identity(IdentityError::Absent { .. }) | RecoverError::Empty) => {}
         Err(RecoverError::Running { .. }) => runs = true,

@@ -70,7 +70,11 @@ async fn clear(
         Err(_) => None,
     };
     let mut kernel = Linux::open()?;
-    let left = reconcile::teardown(&mut kernel, &OwnerRecord::below(&config.data_dir)).await?;
+    let left = reconcile::teardown(
+        &mut kernel,
+        &OwnerRecord::below(&config.data_dir).or_below(&config.run_dir),
+    )
+    .await?;
     if !left.is_empty() {
         return Err(BootstrapError::Left(left));
     }
@@ -98,7 +102,7 @@ async fn tell(config: &Config, insecure: bool, findings: &Findings, fault: &str)
     };
     let channels = Channels::new(connector);
     let fault = Some(fault.to_owned());
-    let readiness = Readiness { node: findings.id, digest: 0, fault };
+    let readiness = Readiness { node: findings.id, digest: 0, fault, items: None };
     let mut failures = Vec::new();
     for member in findings.members.iter().filter(|member| member.id != findings.id) {
         let message =

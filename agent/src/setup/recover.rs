@@ -186,6 +186,7 @@ impl Disk {
             StoreError::InUse { .. } => RecoverError::Running { dir: config.data_dir.clone() },
             error @ (StoreError::Io { .. }
             | StoreError::Damaged { .. }
+            | StoreError::Regressed { .. }
             | StoreError::Vacant { .. }
             | StoreError::Occupied { .. }
             | StoreError::GivenUp { .. }) => error.into(),
@@ -305,6 +306,7 @@ pub async fn force_new_fleet(
     identity.lease_key = LeaseKey { id, secret };
     identity.epoch = forced.epoch;
     identity.store(&config.data_dir)?;
+    crate::raft::clear_regressed(store.path());
 
     let term = findings.term + TERM_STEP;
     let mut snapshot = Snapshot { data: convert::encode_snapshot(&alone), ..Snapshot::default() };

@@ -20,17 +20,21 @@ pub struct Ending {
     notice: u64,
     /// Seconds from its beginning to its end.
     lifetime: u64,
+    /// When the node's own certificate becomes valid, in seconds since 1970.
+    begins: u64,
 }
 
 impl Ending {
     /// Of a certificate with its intermediates, and of the authorities, of which the last to end counts: a new one stands beside the old for a while.
     pub(super) fn of(chain: &[impl AsRef<[u8]>], authorities: &[impl AsRef<[u8]>]) -> Self {
         let own = chain.iter().filter_map(|der| Self::read("cert", der.as_ref()));
+        let begins = own.clone().next().map_or(0, |leaf| leaf.begins);
         let own = own.min_by_key(|ending| ending.at);
         let authority = authorities.iter().filter_map(|der| Self::read("ca", der.as_ref()));
         let authority = authority.max_by_key(|ending| ending.at);
-        let never = Self { file: "cert", at: u64::MAX, notice: 0, lifetime: 0 };
-        own.into_iter().chain(authority).min_by_key(|ending| ending.at).unwrap_or(never)
+        let never = Self { file: "cert", at: u64::MAX, notice: 0, lifetime: 0, begins };
+        let first = own.into_iter().chain(authority).min_by_key(|ending| ending.at);
+        Self { begins, ..first.unwrap_or(never) }
     }
 
     fn read(file: &'static str, der: &[u8]) -> Option<Self> {
@@ -40,7 +44,7 @@ impl Ending {
             |time: x509_parser::time::ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0);
         let (from, at) = (seconds(validity.not_before), seconds(validity.not_after));
         let lifetime = at.saturating_sub(from);
-        Some(Self { file, at, notice: NOTICE.min(lifetime / 3), lifetime })
+        Some(Self { file, at, notice: NOTICE.min(lifetime / 3), lifetime, begins: from })
     }
 
     /// What to tell people at that moment, if it is time. `given`: the fleet makes the certificates, and should have renewed this one by now.
@@ -56,14 +60,29 @@ impl Ending {
                 "no director has renewed it, and the agent's log says why",
             ),
         };
+        let refusing = if given { "clients" } else { "other agents and clients" };
+        if now < self.begins {
+            let what = format!(
+                "this node's certificate is not valid for another {}: {refusing} may refuse this node",
+                rough(self.begins - now)
+            );
+            let remedy = "check the clock here and where the certificate was issued";
+            return Some(Finding::fault(Check::Certificate, what, remedy));
+        }
         if now >= self.at {
             let ago = rough(now - self.at);
-            let what = format!("{what} ended {ago} ago: other agents and clients refuse this node");
+            let what = format!("{what} ended {ago} ago: {refusing} refuse this node");
             return Some(Finding::fault(Check::Certificate, what, remedy));
         }
         let left = self.at - now;
         let what = || format!("{what} ends in {}", rough(left));
         (left <= self.notice).then(|| Finding::warning(Check::Certificate, what(), remedy))
+    }
+
+    /// Whether the certificate is not valid yet, because this clock or its issuer's was wrong.
+    #[must_use]
+    pub fn is_premature(&self, now: SystemTime) -> bool {
+        now < UNIX_EPOCH + Duration::from_secs(self.begins)
     }
 
     /// How long to wait after a renewal has failed.
@@ -97,8 +116,9 @@ mod tests {
 
     #[test]
     fn the_end_is_told_early_enough_for_the_lifetime() {
-        let month = Ending { file: "cert", at: 100 * DAY, notice: 30 * DAY, lifetime: 90 * DAY };
-        let day = Ending { file: "ca", at: 100 * DAY, notice: DAY / 3, lifetime: DAY };
+        let month =
+            Ending { file: "cert", at: 100 * DAY, notice: 30 * DAY, lifetime: 90 * DAY, begins: 0 };
+        let day = Ending { file: "ca", at: 100 * DAY, notice: DAY / 3, lifetime: DAY, begins: 0 };
         #[rustfmt::skip]
         let cases = [
             (month, 69 * DAY,               None),
@@ -123,7 +143,8 @@ mod tests {
     }
     #[test]
     fn a_certificate_is_renewed_after_half_its_life_and_well_before_its_end() {
-        let ending = Ending { file: "cert", at: 100 * DAY, notice: 0, lifetime: 40 * DAY };
+        let ending =
+            Ending { file: "cert", at: 100 * DAY, notice: 0, lifetime: 40 * DAY, begins: 0 };
         let day = |part| ending.renewal(part).duration_since(UNIX_EPOCH).unwrap().as_secs() / DAY;
         assert_eq!((day(0), day(255)), (80, 90));
         assert!((80..90).contains(&day(100)));

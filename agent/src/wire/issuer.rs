@@ -17,8 +17,7 @@ use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 use sha2::{Digest as _, Sha256};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use super::peer::role_uri;
-use super::tls::SERVER_NAME;
+use super::peer::{SERVER_NAME, role_uri};
 use super::token::Pin;
 
 /// The authority lives for ten years.

@@ -6,6 +6,10 @@ use lvsmesh_core::operators::OperatorRole;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+/// The DNS name in every node's certificate. Nodes are reached by address, and addresses change; this says only "an agent of lvsmesh", and the
+/// fleet's own certificate authority says of which fleet.
+pub const SERVER_NAME: &str = "lvsmesh";
+
 /// Before the role of an operator, in a URI of its own: versions that know no roles pass it over and still read the name.
 const ROLE: &str = "lvsmesh:role/";
 /// What begins a URI that is meant for lvsmesh.

@@ -8,6 +8,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use lvsmesh_core::doctor::Finding;
+use lvsmesh_core::tokens::Doors;
+use rustls::client::WebPkiServerVerifier;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -18,13 +21,12 @@ use x509_parser::pem::Pem;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::ending::Ending;
+use super::members::{MemberKeys, Verifier};
+pub use super::peer::SERVER_NAME;
 use super::peer::{Peer, PeerError, PeerKind, San, names};
 use super::shown::Shown;
 use crate::config::TlsFiles;
 
-/// The DNS name in every node's certificate. Nodes are reached by address, and addresses change; this says only "an agent of lvsmesh", and the
-/// fleet's own certificate authority says of which fleet.
-pub const SERVER_NAME: &str = "lvsmesh";
 /// gRPC goes over HTTP/2.
 pub(super) const ALPN: &[u8] = b"h2";
 
@@ -89,6 +91,7 @@ pub struct Credentials {
     pub own: Peer,
     files: TlsFiles,
     origin: Origin,
+    members: MemberKeys,
     current: watch::Sender<Arc<Material>>,
 }
 
@@ -135,9 +138,15 @@ impl Credentials {
     }
 
     fn of(origin: Origin, files: &TlsFiles, name: &str) -> Result<Self, TlsError> {
-        let (own, material) = Contents::read(files)?.check(files, name, origin)?;
+        let members = MemberKeys::default();
+        let (own, material) = Contents::read(files)?.check(files, name, origin, &members)?;
         let current = watch::Sender::new(Arc::new(material));
-        Ok(Self { own, files: files.clone(), origin, current })
+        Ok(Self { own, files: files.clone(), origin, members, current })
+    }
+
+    /// Takes the keys of the current members, whose certificates are accepted whatever the wall clock says. Only a fleet with its own CA records keys.
+    pub fn know_members(&self, doors: &Doors) {
+        self.members.replace(doors.keys().map(|(_, key)| *key).collect());
     }
 
     /// Reads the files again. Connections that are open stay as they are; new ones are made with what is there now. Returns whether anything is new.
@@ -150,7 +159,8 @@ impl Credentials {
         if contents.digest() == self.current.borrow().digest {
             return Ok(false);
         }
-        let (own, material) = contents.check(&self.files, &self.own.name, self.origin)?;
+        let (own, material) =
+            contents.check(&self.files, &self.own.name, self.origin, &self.members)?;
         if own.fleet != self.own.fleet {
             let (path, fleet) = (self.files.cert.clone(), self.own.fleet.clone());
             return Err(TlsError::OtherFleet { path, found: own.fleet, fleet });
@@ -251,6 +261,7 @@ impl Contents {
         files: &TlsFiles,
         name: &str,
         origin: Origin,
+        members: &MemberKeys,
     ) -> Result<(Peer, Material), TlsError> {
         let own = own(&self.cert, name, &files.cert)?;
         let unusable = |reason: String| TlsError::Unusable { reason: explained(reason) };
@@ -272,12 +283,22 @@ impl Contents {
             .build()
             .map_err(|error| unusable(format!("tls.ca holds no authority: {error}")))?;
         let mut server = ServerConfig::builder()
-            .with_client_cert_verifier(verifier)
+            .with_client_cert_verifier(Arc::new(Verifier {
+                inner: verifier,
+                members: members.clone(),
+            }))
             .with_single_cert(chain.clone(), key.clone_key())
             .map_err(text)?;
         server.alpn_protocols = vec![ALPN.to_vec()];
+        let inner: Arc<dyn ServerCertVerifier> = WebPkiServerVerifier::builder(roots)
+            .build()
+            .map_err(|error| unusable(format!("tls.ca holds no authority: {error}")))?;
         let mut client = ClientConfig::builder()
-            .with_root_certificates(roots)
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(Verifier {
+                inner,
+                members: members.clone(),
+            }))
             .with_client_auth_cert(chain.clone(), key)
             .map_err(text)?;
         client.alpn_protocols = vec![ALPN.to_vec()];

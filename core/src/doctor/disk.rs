@@ -51,7 +51,7 @@ impl Disk {
         if let Some(free) = self.free.filter(|free| *free < ENOUGH) {
             let what = format!("{} MiB are free at {path}", free / MIB);
             let remedy = format!(
-                "make room, {} MiB at least: when the disk is full, the agent takes no part in the fleet until it is started again",
+                "make room, {} MiB at least: on a full disk the log has only its reserve, and large changes fail",
                 ENOUGH / MIB
             );
             findings.push(match free < LEAST {

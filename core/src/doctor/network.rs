@@ -119,7 +119,7 @@ pub(super) fn judge_vips(
             None => findings.push(Finding::fault(
                 Check::Interface,
                 format!("this machine has no interface {name}, on which vips/{group} is to be"),
-                "name another in `vips[].interface`, the same on every director, or give this one's that name; `ip link` lists them",
+                "name another in `vips[].interface`, or give this machine's name for it in `interfaces` of agent.toml; `ip link` lists them",
             )),
         }
     }

@@ -44,7 +44,7 @@ pub fn advice_on_voters(document: &Document, voters: usize, directors: usize) ->
     }
     match (document.fleet.no_quorum, voters, directors) {
         (NoQuorum::Strict, 2, _) => Some(
-            "fleet.no_quorum: two voters have no majority when one fails, and under `strict` nobody then answers for the VIPs; add a third voter, or write `auto`"
+            "fleet.no_quorum: two voters have no majority when one fails, and under `strict` nobody then answers for the VIPs (a clean stop is no failure); add a third voter, or write `auto`"
                 .to_owned(),
         ),
         // With more directors `auto` is `strict`.

@@ -47,7 +47,7 @@ pub fn simulate(
     run(&mut state, Command::Apply(apply));
     let report = |member: &Member| {
         let digest = place(&state, member.id, false).real_server.digest();
-        Readiness { node: member.id, digest, fault: None }
+        Readiness { node: member.id, digest, fault: None, items: None }
     };
     let reports = state.members().filter(|member| member.is_real_server()).map(report).collect();
     run(&mut state, Command::Reports(reports));

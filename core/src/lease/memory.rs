@@ -164,6 +164,8 @@ pub(super) struct Pace {
     pub(super) heard: Duration,
     /// This node has come late to a campaign since the last promise, and has waited once more.
     pub(super) listened: bool,
+    /// Tenures in a row that had a lease and were given up because their first entry was not committed in time.
+    pub(super) unsettled: u8,
 }
 
 /// Where a node stands between follower and holder.

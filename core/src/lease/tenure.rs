@@ -15,6 +15,9 @@ use crate::time::Mono;
 /// wakes it late, would go on for ever.
 const DELAYS: u8 = 3;
 
+/// A leader that gave up waiting for slow disks to commit its first entry waits twice as long the next time, up to so many times.
+const MOST_DOUBLINGS: u8 = 6;
+
 impl Lease {
     /// Starts a tenure if Raft has made this node the leader of a term in which it may hold.
     pub(super) fn begin_tenure(&mut self, now: Mono) {
@@ -130,6 +133,9 @@ impl Lease {
         let epoch = tenure.term;
         if tenure.is_hopeless(now) {
             self.adapting.expired(epoch);
+            if tenure.phase == Phase::Asking && tenure.until.is_some() {
+                self.pace.unsettled = (self.pace.unsettled + 1).min(MOST_DOUBLINGS);
+            }
             // A leader that is not promised anything must also stop asking: one that can send but not receive would otherwise keep renewing
             // promises for ever while it holds nothing.
             self.end_tenure(now, Loss::Expired, None, out);
@@ -141,6 +147,7 @@ impl Lease {
         let Some(until) = tenure.until else { return };
         if tenure.phase == Phase::Asking && self.raft.settled {
             tenure.phase = Phase::Preparing { ready: false };
+            self.pace.unsettled = 0;
             out.push(Effect::Prepare { epoch });
         } else if tenure.phase == (Phase::Preparing { ready: true })
             && until.remaining(now) > tenure.asked.span.claim_slack()
@@ -165,7 +172,7 @@ impl Lease {
         let enough = end.filter(|until| *until > now.after(least));
         let before = std::mem::replace(&mut tenure.until, enough);
         if before.is_none() && enough.is_some() {
-            tenure.give_up_at = now.after(timing.patience);
+            tenure.give_up_at = now.after(timing.patience * (1 << self.pace.unsettled));
         }
         let ran_out = before.is_some() && enough.is_none();
         let lateness = now.since(tenure.beat_at);

@@ -324,8 +324,16 @@ fn check(
 
 /// Whether its machine is set up.
 fn agent(state: &State, obstacle: Option<&Obstacle>, node: Option<&NodeName>) -> Link {
+    let is_adopted = |node: &str| {
+        let report = state.member_by_name(node).and_then(|member| state.readiness(member.id));
+        report.is_some_and(|report| report.is_adopted())
+    };
     let Some(Obstacle { what, cure }) = obstacle else {
         return match node {
+            Some(node) if is_adopted(node) => Link::fine(
+                "agent",
+                format!("{node} has not reported yet, and serves as before it joined"),
+            ),
             Some(node) => Link::fine("agent", format!("{node} is ready")),
             None => Link::fine("agent", "none: nobody vouches for the machine's addresses"),
         };

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use super::director::director_side;
 use super::host;
+use super::interfaces::Interfaces;
 use super::lookup::Lookup;
 use super::names::ByName;
 use super::place::place_all;
@@ -23,12 +24,14 @@ use crate::state::State;
 #[derive(Clone, Debug)]
 pub struct Placer {
     own: NodeId,
+    interfaces: Interfaces,
     last: Option<Last>,
 }
 
 /// What the last placing was made from, and what it gave.
 #[derive(Clone, Debug)]
 struct Last {
+    interfaces: Interfaces,
     state: Arc<State>,
     holding: bool,
     plan: Arc<NodePlan>,
@@ -77,7 +80,13 @@ impl Placer {
     /// For that node; nothing is placed yet.
     #[must_use]
     pub const fn new(own: NodeId) -> Self {
-        Self { own, last: None }
+        Self { own, interfaces: Interfaces(BTreeMap::new()), last: None }
+    }
+
+    /// Makes plans with this machine's names for interfaces.
+    #[must_use]
+    pub fn with_interfaces(self, interfaces: Interfaces) -> Self {
+        Self { interfaces, last: None, ..self }
     }
 
     /// The plan as of the last [`Self::update`]; an empty one before the first. A caller that keeps it makes the next update copy it.
@@ -94,7 +103,7 @@ impl Placer {
             return change;
         }
         let mut lookup = Lookup::new(state);
-        let plan = Arc::new(place_all(&mut lookup, self.own, holding));
+        let plan = Arc::new(self.interfaces.plan(place_all(&mut lookup, self.own, holding)));
         let routing = host::routing(state, &lookup.names);
         let (sides, reported) = lookup.findings();
         let unconfirmed = reported.into_iter().filter(|(_, current)| !current);
@@ -108,7 +117,15 @@ impl Placer {
             },
         );
         let state = Arc::clone(state);
-        self.last = Some(Last { state, holding, plan, sides, routing, unconfirmed });
+        self.last = Some(Last {
+            interfaces: self.interfaces.clone(),
+            state,
+            holding,
+            plan,
+            sides,
+            routing,
+            unconfirmed,
+        });
         change
     }
 }
@@ -242,6 +259,7 @@ impl Last {
         plan.revision = state.revision();
         if director {
             let director = director_side(state, holding, &plan.real_server, &self.routing);
+            let director = self.interfaces.director(director);
             others |= plan.director != director;
             plan.director = director;
         }

@@ -195,7 +195,7 @@ fn unfit(service: &Service, forwarding: Forwarding, real_server: &RealServer) ->
 
 /// Why the node is not ready to answer for the VIP as that real server; `None`: it is.
 ///
-/// A report about an earlier revision still vouches for what this revision asks for as well: what was in place stays in place.
+/// Only the items that this service needs count. A report without items that is about an earlier revision still vouches for what this revision asks for as well: what was in place stays in place.
 /// Without this, adding a VIP would empty every pool until each node has reported again.
 fn unready(
     lookup: &mut Lookup<'_>,
@@ -212,15 +212,29 @@ fn unready(
     let Some(report) = lookup.state.readiness(node.id) else {
         return Some(Cure::Time.of(format!("{name}: no readiness report yet")));
     };
-    if let Some(fault) = &report.fault {
+    let (fault, vouched) = match &report.items {
+        Some(items) => {
+            let needed: Vec<_> = share.items().iter().map(|(key, _)| items.get(key)).collect();
+            (
+                needed.iter().flatten().find_map(|fault| fault.as_ref()),
+                needed.iter().all(Option::is_some),
+            )
+        }
+        None if report.is_adopted() => (None, true),
+        None => (
+            report.fault.as_ref(),
+            report.fault.is_none()
+                && match lookup.reported(node, report.digest) {
+                    Reported::Current => true,
+                    Reported::Earlier(side) => side.covers(&share),
+                    Reported::Unknown => false,
+                },
+        ),
+    };
+    if let Some(fault) = fault {
         return Some(Cure::Machine.of(format!("{name}: {fault}")));
     }
     let revision = lookup.state.revision();
-    let vouched = match lookup.reported(node, report.digest) {
-        Reported::Current => true,
-        Reported::Earlier(side) => side.covers(&share),
-        Reported::Unknown => false,
-    };
     (!vouched).then(|| Cure::Time.of(format!("{name}: revision {revision} not confirmed yet")))
 }
 

@@ -6,6 +6,7 @@ mod host;
 mod listeners;
 mod overrides;
 mod placer;
+mod readiness;
 mod sorry;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -141,7 +142,12 @@ impl Fleet3 {
     /// The node reports about the side that it has been given.
     fn confirm(&mut self, node: NodeId, fault: Option<&str>) {
         let digest = place(&self.state, node, false).real_server.digest();
-        self.run(Command::Ready(Readiness { node, digest, fault: fault.map(Into::into) }));
+        self.run(Command::Ready(Readiness {
+            node,
+            digest,
+            fault: fault.map(Into::into),
+            items: None,
+        }));
     }
 
     fn check(&mut self, last: u8, fault: Option<&str>) {
@@ -471,10 +477,11 @@ fn each_family_of_a_group_has_its_services_and_a_link_local_address_has_none() {
     let mut document = reference();
     document.vips[0].addresses.push(v6(0x100));
     document.pools[0] = pool("web", &[rs(3, 3), RealServer::new(v6(4), 80, 2)]);
-    let mut fleet = Fleet3::ready(document.clone());
+    let mut fleet = Fleet3::ready(reference());
     let both =
         Candidate { addresses: vec![ip(4), v6(4)], ..candidate("web-2", 4, &[Role::RealServer]) };
     fleet.run(Command::Admit(both));
+    fleet.apply(document.clone());
     let web_2 = NodeId(4);
     let table = |fleet: &Fleet3| -> Vec<(String, u32, Vec<String>)> {
         let table = place(&fleet.state, LVS_1, true).table;

@@ -99,6 +99,50 @@ impl RealServerSide {
         hash.0
     }
 
+    /// The side's independent parts: each VIP, each IP version of a tunnel, each port, rule and route. A part comes with what else it needs, and with
+    /// a key that is the same in every side that has it. Keys are part of log entries.
+    #[must_use]
+    pub fn items(&self) -> Vec<(u64, Self)> {
+        let of = |paths: Paths| Self { paths, ..Self::default() };
+        let mut items = Vec::new();
+        let mut add = |bare: Self, complete: &dyn Fn(&mut Self)| {
+            let (key, mut item) = (bare.digest(), bare);
+            complete(&mut item);
+            items.push((key, item));
+        };
+        for address in &self.addresses {
+            let bare = Self { addresses: [*address].into(), ..Self::default() };
+            add(bare, &|item| {
+                if address.is_ipv4() {
+                    item.sysctls.clone_from(&self.sysctls);
+                }
+            });
+        }
+        let Paths { tunnels, ports, rules, routes } = &self.paths;
+        for (name, tunnel) in tunnels {
+            let versions = [Tunnel { ipv6: false, ..*tunnel }, Tunnel { ipv4: false, ..*tunnel }];
+            for one in versions.into_iter().filter(|one| one.ipv4 || one.ipv6) {
+                add(
+                    of(Paths { tunnels: [(name.clone(), one)].into(), ..Paths::default() }),
+                    &|_| {},
+                );
+            }
+        }
+        for port in ports {
+            add(of(Paths { ports: [*port].into(), ..Paths::default() }), &|_| {});
+        }
+        for rule in rules {
+            let leads = routes.iter().filter(|route| route.table == rule.table);
+            add(of(Paths { rules: [*rule].into(), ..Paths::default() }), &|item| {
+                item.paths.routes.extend(leads.clone());
+            });
+        }
+        for route in routes {
+            add(of(Paths { routes: [*route].into(), ..Paths::default() }), &|_| {});
+        }
+        items
+    }
+
     /// Whether everything that `part` needs is in it, sysctls aside, which follow from the addresses.
     pub(crate) fn covers(&self, part: &Self) -> bool {
         self.addresses.is_superset(&part.addresses) && self.paths.covers(&part.paths)

@@ -4,11 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use super::rounds::Rounds;
 use crate::health::Unhealthy;
-use crate::model::NodeId;
 use crate::time::Mono;
 
 /// What one director makes of the real servers; each counts once, whatever the pools.
@@ -63,9 +61,6 @@ impl Opinions {
     }
 }
 
-/// A leader gives the VIPs to a director that reaches more than itself only after it has led for so long: its own first probes have decided by then.
-pub const SETTLED: Duration = Duration::from_secs(60);
-
 impl Opinion {
     /// What differs, in one line about that director; nothing if it finds what the fleet knows.
     #[must_use]
@@ -96,14 +91,4 @@ impl Opinion {
     pub const fn finds_leader_cut_off(&self) -> bool {
         self.reached.count > self.missed.count && self.reached.count * 2 >= self.probed
     }
-}
-
-/// The director that a leader should give the VIPs to because it reaches real servers that the leader does not.
-#[must_use]
-pub fn better_placed<'a>(opinions: impl Iterator<Item = (NodeId, &'a Opinion)>) -> Option<NodeId> {
-    let better = opinions.filter(|(_, opinion)| opinion.finds_leader_cut_off());
-    let gain = |opinion: &Opinion| opinion.reached.count - opinion.missed.count;
-    // Of equals the first.
-    let best = better.min_by_key(|(node, opinion)| (usize::MAX - gain(opinion), *node));
-    best.map(|(node, _)| node)
 }

@@ -519,28 +519,3 @@ impl Standby {
         self.opinions.look(&self.rounds, site.now)
     }
 }
-
-#[test]
-fn a_leader_that_alone_misses_half_of_the_real_servers_gives_the_vips_away() {
-    let opinion = |reached, missed| {
-        let differing = |count| Differing { count, first: String::new() };
-        Opinion { probed: 10, missed: differing(missed), reached: differing(reached) }
-    };
-    #[rustfmt::skip]
-    let cases = [
-        // what two others reach, and miss     who is better placed
-        ([(0, 0), (0, 0)],                     None),
-        ([(4, 0), (4, 0)],                     None),
-        ([(5, 0), (4, 0)],                     Some(2)),
-        ([(5, 0), (7, 0)],                     Some(3)),
-        ([(6, 0), (7, 2)],                     Some(2)),
-        ([(5, 5), (0, 9)],                     None),
-        ([(5, 0), (5, 0)],                     Some(2)),
-    ];
-    for (others, expected) in cases {
-        let opinions = others.map(|(reached, missed)| opinion(reached, missed));
-        let nodes = opinions.iter().zip(2..).map(|(opinion, id)| (model::NodeId(id), opinion));
-        assert_eq!(better_placed(nodes), expected.map(model::NodeId), "{others:?}");
-    }
-    assert!(!Opinion::default().finds_leader_cut_off() && !Opinion::default().is_cut_off());
-}

@@ -26,6 +26,11 @@ impl State {
     /// As [`Self::apply`].
     pub fn apply_at(&mut self, index: u64, unix_ms: u64, command: Command) -> Outcome {
         self.skip(index);
+        self.apply_locally(unix_ms, command)
+    }
+
+    /// Applies a command that is not in the log. The result is one node's view, and must never be stored or replicated.
+    pub fn apply_locally(&mut self, unix_ms: u64, command: Command) -> Outcome {
         let (had_events, weighed) = (self.keeps_events(), Weighed::after(&command));
         let outcome = self.perform(command, unix_ms);
         self.short = self.weighed();

@@ -233,7 +233,7 @@ fn the_last_200_revisions_are_remembered() {
 #[test]
 fn a_name_that_joins_again_gets_an_id_that_was_never_used() {
     let mut fleet = Fixture::new();
-    fleet.run(Command::Ready(Readiness { node: NodeId(2), digest: 7, fault: None }));
+    fleet.run(Command::Ready(Readiness { node: NodeId(2), digest: 7, fault: None, items: None }));
     assert!(fleet.state.readiness(NodeId(2)).is_some());
 
     let mut again = candidate("b", 9);
@@ -252,7 +252,7 @@ fn a_name_that_joins_again_gets_an_id_that_was_never_used() {
 #[test]
 fn removing_takes_the_readiness_along_but_never_the_last_voter() {
     let mut fleet = Fixture::new();
-    fleet.run(Command::Ready(Readiness { node: NodeId(1), digest: 7, fault: None }));
+    fleet.run(Command::Ready(Readiness { node: NodeId(1), digest: 7, fault: None, items: None }));
 
     let unknown = Rejection::UnknownNode { name: "z".into() };
     assert_eq!(
@@ -271,7 +271,7 @@ fn removing_takes_the_readiness_along_but_never_the_last_voter() {
     );
     assert_eq!(fleet.state.members().len(), 1);
 
-    fleet.run(Command::Ready(Readiness { node: NodeId(1), digest: 8, fault: None }));
+    fleet.run(Command::Ready(Readiness { node: NodeId(1), digest: 8, fault: None, items: None }));
     assert!(fleet.state.readiness(NodeId(1)).is_none(), "a removed node has nothing to say");
     let departed = fleet.state.departed().map(|member| member.id).collect::<Vec<_>>();
     assert_eq!(departed, [NodeId(1)], "it must be reached until it is told");
@@ -461,7 +461,7 @@ fn contradicting_members_are_refused_and_stray_observations_dropped() {
     }
     #[rustfmt::skip]
     let cases: [(&str, Damage); 3] = [
-        ("readiness of a stranger",     |p| p.readiness.push(Readiness { node: NodeId(7), digest: 0, fault: None })),
+        ("readiness of a stranger",     |p| p.readiness.push(Readiness { node: NodeId(7), digest: 0, fault: None, items: None })),
         ("health of a stranger",        |p| p.health.push(HealthChange { pool: "other".into(), ..p.health[0].clone() })),
         ("a source for a listed pool",  |p| p.discovered.push(Discovered {
                                             pool: "web".into(), status: SourceStatus::Synced, real_servers: vec![] })),
@@ -499,7 +499,7 @@ fn any_command() -> impl Strategy<Value = Command> {
         2 => (name(), 1u8..9).prop_map(|(name, last)| Command::Admit(candidate(name, last))),
         2 => name().prop_map(|name| Command::Remove { name: name.into(), vacates: true }),
         1 => (1u64..9, any::<u64>()).prop_map(|(node, digest)| {
-            Command::Ready(Readiness { node: NodeId(node), digest, fault: None })
+            Command::Ready(Readiness { node: NodeId(node), digest, fault: None, items: None })
         }),
         2 => (1u8..5).prop_map(down),
         2 => servers().prop_map(|servers| found(&servers, SourceStatus::Synced)),

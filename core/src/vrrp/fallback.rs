@@ -4,8 +4,8 @@
 //! the clock. *Out*: whether this node holds the group without a lease. Under [`Policy::Strict`] it never does.
 //!
 //! Two ways lead there. A holder whose lease runs out because nobody renews it goes on as long as nobody contests it (`sticky`). A director that
-//! has heard of no majority, of no holder and of nobody who answers for the addresses takes them (`vrrp-fallback`), by VRRP's timers
-//! (RFC 9568 §6) and, which VRRP does not do, after asking: the addresses (RFC 5227 §2.1.1), so that a holder on the same segment is
+//! has heard of no majority, of no holder and of nobody who answers for the addresses takes them (`vrrp-fallback`), within VRRP's time
+//! (RFC 9568 §6.1) and, which VRRP does not do, after asking: the addresses (RFC 5227 §2.1.1), so that a holder on the same segment is
 //! never doubled however its adverts or its control plane fare, and an arbiter, so that a machine that is cut off takes nothing.
 //!
 //! Whoever holds like this gives way at once: before it promises anything to a leader, to a higher advert, to an arbiter's silence. What
@@ -14,16 +14,15 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::coexist::skew;
-use crate::model::{NoQuorum, VrrpVersion};
+use crate::model::NoQuorum;
 use crate::time::Mono;
 
-/// Questions before a claim; the answer to each has [`ASK_EVERY`]. RFC 5227 §1.1, `PROBE_NUM`.
+/// Questions before a claim. RFC 5227 §1.1, `PROBE_NUM`.
 pub const QUESTIONS: u8 = 3;
-/// Between two questions.
-pub const ASK_EVERY: Duration = Duration::from_millis(200);
-/// Who is less preferred waits so much longer for each that is more: it hears the other's first advert while it still asks.
-pub const STAGGER: Duration = Duration::from_millis(200);
+
+/// Between two questions: a fifth of the advert interval, within these limits.
+const ASK_EVERY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(200));
+
 /// How often a holder without a lease asks its arbiters.
 pub const ARBITER_EVERY: Duration = Duration::from_millis(500);
 /// Without an answer for so long it is cut off: three questions.
@@ -84,19 +83,24 @@ pub const fn priority(of_holders: u8, rank: u8) -> u8 {
     if priority == 0 { 1 } else { priority }
 }
 
+/// How long no majority must have been heard of before anything is taken. Three voters or more get the time to elect a holder. Two cannot elect one
+/// once either is silent, so only the last promise is waited for.
+#[must_use]
+pub fn patience(voters: usize, promise: Duration) -> Duration {
+    if voters == 2 { promise } else { PATIENCE.max(promise * 10) }
+}
+
 /// What a machine is told once; a change makes a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Terms {
     /// What it may do.
     pub policy: Policy,
-    /// How long no majority must have been heard of: the longer of [`PATIENCE`] and ten promises.
+    /// How long no majority must have been heard of: see [`patience`].
     pub patience: Duration,
     /// Of its adverts, see [`priority`].
     pub priority: u8,
     /// Position among the directors, the most preferred first.
     pub rank: u8,
-    /// Of the group's adverts.
-    pub version: VrrpVersion,
     /// Between adverts.
     pub interval: Duration,
     /// Where this node's adverts come from.
@@ -374,12 +378,16 @@ impl Fallback {
         Some(Effect::Reassert)
     }
 
-    /// When to begin to ask.
+    /// When to begin to ask: after two missed adverts, so that the questions are over when a VRRP backup would take over. A less preferred director
+    /// is one question behind, and hears the other's first advert while it still asks.
     fn claim_at(&self) -> Mono {
-        let Terms { patience, priority, rank, version, interval, .. } = self.terms;
-        // RFC 9568 §6.1, `Active_Down_Interval`.
-        let down = 3 * interval + skew(priority, version, interval);
-        self.contact.after(patience).max(self.sign.after(down + STAGGER * u32::from(rank)))
+        let Terms { patience, rank, interval, .. } = self.terms;
+        let stagger = self.ask_every() * u32::from(rank);
+        self.contact.after(patience).max(self.sign.after(2 * interval + stagger))
+    }
+
+    fn ask_every(&self) -> Duration {
+        (self.terms.interval / 5).clamp(ASK_EVERY.0, ASK_EVERY.1)
     }
 
     fn look(&mut self, now: Mono) -> Option<Effect> {
@@ -389,7 +397,7 @@ impl Fallback {
         match self.state {
             State::Idle => {
                 self.state = State::Probing { asked: 1, ready: false, vouched: false };
-                self.wake = now.after(ASK_EVERY);
+                self.wake = now.after(self.ask_every());
                 Some(Effect::Ask { addresses: true })
             }
             State::Probing { asked, ready, vouched } => {
@@ -405,7 +413,7 @@ impl Fallback {
                 }
                 let asked = asked.saturating_add(1);
                 self.state = State::Probing { asked, ready, vouched };
-                self.wake = now.after(ASK_EVERY);
+                self.wake = now.after(self.ask_every());
                 Some(Effect::Ask { addresses: true })
             }
             State::Master { .. } => {

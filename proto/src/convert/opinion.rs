@@ -1,6 +1,7 @@
-//! What a director makes of the real servers.
+//! What a director makes of the real servers, and of its own fitness.
 
 use lvsmesh_core::probing::{Differing, Opinion};
+use lvsmesh_core::ranking::{Fitness, Programs};
 
 use crate::internal::v1 as internal;
 
@@ -28,6 +29,23 @@ impl From<internal::Opinion> for Opinion {
             probed: wide(wire.probed),
             missed: differing(wire.missed),
             reached: differing(wire.reached),
+        }
+    }
+}
+
+impl From<&internal::SelfResponse> for Fitness {
+    fn from(answer: &internal::SelfResponse) -> Self {
+        let fitness = answer.fitness.clone().unwrap_or_default();
+        Self {
+            unclaimable: fitness.unclaimable.into_iter().collect(),
+            connected: fitness.connected.into_iter().collect(),
+            programs: match answer.doubt.as_str() {
+                "" => Programs::Pass,
+                _ if fitness.starting => Programs::Unknown,
+                doubt => Programs::Fail(doubt.to_owned()),
+            },
+            real_servers: answer.opinion.clone().map(Opinion::from).unwrap_or_default(),
+            log: fitness.log,
         }
     }
 }

@@ -347,7 +347,12 @@ impl Site {
             let fault = real_server_fault(&after, &plan.real_server);
             assert_eq!(fault, None, "{} is ready", NAMES[number]);
             let digest = plan.real_server.digest();
-            self.run(Command::Ready(Readiness { node: id(number), digest, fault: None }));
+            self.run(Command::Ready(Readiness {
+                node: id(number),
+                digest,
+                fault: None,
+                items: None,
+            }));
         }
     }
 

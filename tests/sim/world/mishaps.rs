@@ -62,7 +62,11 @@ impl World {
             let local = self.machines[node].clock.local(self.now);
             let agent = self.machines[node].agent.as_ref().expect("it leads");
             let (view, confirmed) = (agent.raft.view(), agent.lease.status(local).confirmed);
-            let change = membership::next_change(agent.state.members(), view.configuration());
+            let change = membership::next_change(
+                agent.state.members(),
+                view.configuration(),
+                &membership::Away::default(),
+            );
             if let Some(change) = change.filter(|_| confirmed && view.settled) {
                 self.note(node, || format!("{change:?}"));
                 self.requests += 1;

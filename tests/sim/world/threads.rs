@@ -1,6 +1,7 @@
 //! The two threads of an agent: what the lease machine and the Raft node are given, and what is done about it.
 
 use lvsmesh_agent::raft::node::{NodeEffect, NodeInput};
+use lvsmesh_agent::raft::storage::StoreError;
 use lvsmesh_core::lease::wire::{self, Header, MAX_LEN};
 use lvsmesh_core::lease::{Effect, Input};
 use lvsmesh_core::model::NodeId;
@@ -140,7 +141,7 @@ impl World {
         }
     }
 
-    pub(super) fn raft_wakes(&mut self, node: usize) {
+    pub(super) fn raft_wakes(&mut self, node: usize) -> Result<(), Violation> {
         let slow = if self.rng.permille(10) { self.rng.of(0..60 * MS) } else { 0 };
         let disk = self.rng.of(MS / 50..2 * MS) + slow;
         let (now, run) = (self.now, self.machines[node].run);
@@ -148,24 +149,29 @@ impl World {
         if agent.busy_until > now {
             let at = agent.busy_until;
             self.schedule(at, Event::RaftWakes { node, run });
-            return;
+            return Ok(());
         }
         agent.raft_awake = false;
         let mut effects = Vec::new();
         for input in std::mem::take(&mut agent.raft_inbox) {
             agent.raft.feed(input, &mut effects);
         }
-        if agent.raft.flush(&mut effects).is_err() {
+        let flushed = agent.raft.flush(&mut effects);
+        if let Err(error @ StoreError::Regressed { .. }) = &flushed {
+            return Err(Violation::new(error.to_string()));
+        }
+        if flushed.is_err() {
             // The device failed, as a fault has told it to: the agent ends itself.
             self.kill(node);
             let back = now + self.rng.of(20 * MS..800 * MS);
             self.schedule(back, Event::Start { node });
-            return;
+            return Ok(());
         }
         if !effects.is_empty() {
             agent.busy_until = now + disk;
             self.schedule(now + disk, Event::Written { node, run, effects });
         }
+        Ok(())
     }
 
     pub(super) fn carry_out(

@@ -10,6 +10,8 @@ use lvsmesh_core::probing::Differing;
 use lvsmesh_core::state::Parts;
 use lvsmesh_proto::v1::StatusResponse;
 
+use lvsmesh_core::probing::Opinion;
+
 use super::*;
 use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, document, ip};
 
@@ -209,7 +211,7 @@ fn what_is_wrong_is_told_in_one_line_each_most_urgent_first() {
         real_servers: vec![real_server(3), real_server(102)],
     }));
     let fault = Some("VIP 192.168.3.100 is not on lo".to_owned());
-    fleet.run(Command::Ready(Readiness { node: LVS_2, digest: 1, fault }));
+    fleet.run(Command::Ready(Readiness { node: LVS_2, digest: 1, fault, items: None }));
 
     let mut answers = all_well(&fleet);
     answers.insert(WEB_1, Err("connection refused".into()));

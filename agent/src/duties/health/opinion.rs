@@ -12,30 +12,27 @@ use tokio::time::interval;
 
 use super::checks::{Checks, Means};
 use super::under_way::UnderWay;
-use crate::raft::{Applied, RaftHandle};
+use crate::fleet::serving::Serving;
+use crate::raft::Applied;
 
 /// How often what was found is compared with what the fleet knows.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Probes while this node does not lead, until `shutdown` turns true.
+/// Probes while this node neither leads nor holds, until `shutdown` turns true.
 pub async fn run(
-    raft: RaftHandle,
+    serving: Serving,
     means: Means,
     shown: Arc<watch::Sender<Opinion>>,
     mut shutdown: watch::Receiver<bool>,
 ) {
-    let mut status = raft.status.clone();
     let watch = async {
-        while status.wait_for(|status| !status.leading).await.is_ok() {
+        loop {
+            serving.until_in_charge(false).await;
             let checks = Checks::new(means.clone(), Rounds::sparse(means.most()));
             tokio::select! {
                 biased;
-                leads = async { status.wait_for(|status| status.leading).await.is_ok() } => {
-                    if !leads {
-                        return;
-                    }
-                }
-                () = follow(raft.state.clone(), checks, means.most(), &shown) => return,
+                () = serving.until_in_charge(true) => {}
+                () = follow(serving.subscribe(), checks, means.most(), &shown) => return,
             }
             shown.send_replace(Opinion::default());
         }

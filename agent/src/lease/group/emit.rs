@@ -34,6 +34,7 @@ impl Group {
             if !tools.may_emit(&self.fallback, self.armed.as_ref()) {
                 return;
             }
+            self.advertised = tools.clock.now();
             match segment.advertise() {
                 Ok(()) => tools.counters.adverts_sent.add(),
                 Err(error) => trouble = Some(format!("sending an advert: {error}")),

@@ -81,7 +81,13 @@ impl Group {
         let terms = node_terms.for_group(&self.vip, self.segment.as_ref().ok());
         let effect = self.fallback.change(now, terms);
         self.perform_fallback(effect, tools);
-        self.step_fallback(Input::Fit(node_terms.fit), tools);
+        let was_down = std::mem::replace(&mut self.down, node_terms.down.contains(&self.vip.name));
+        self.step_fallback(Input::Fit(node_terms.fit && !self.down), tools);
+        if was_down && !self.down {
+            // The network has missed the announcements.
+            self.advertised = now;
+            self.reassert(now);
+        }
     }
 
     /// Releases a group that is held without a lease, because this node stops. Tells the others, so that they need not wait.

@@ -74,12 +74,19 @@ impl Group {
             if another || source == segment.interface.source {
                 continue;
             }
-            if members.contains(&source) || self.kin.contains(&source) {
-                let decoded = Advert::decode(heard.payload, source, heard.destination);
-                let advert = decoded.ok().map(|received| received.advert);
-                if self.heard_a_member((source, marked), advert, tools) {
-                    continue;
-                }
+            let decoded = Advert::decode(heard.payload, source, heard.destination);
+            let advert = decoded.as_ref().ok().map(|received| received.advert.clone());
+            news |= self.is_unadvertised(tools.clock.now());
+            self.advertised = tools.clock.now();
+            if marked
+                && !members.contains(&source)
+                && let Some(advert) = &advert
+            {
+                self.adopt(source, advert);
+            }
+            let known = members.contains(&source) || self.kin.contains(&source);
+            if known && self.heard_a_member((source, marked), advert, tools) {
+                continue;
             }
             news = true;
             // Routers that the document names may be further away, as with keepalived's unicast peers.
@@ -87,8 +94,11 @@ impl Group {
                 self.odd(source, Reason::Ttl, &format!("TTL {ttl} instead of {TTL}"), tools);
                 continue;
             }
-            match Advert::decode(heard.payload, source, heard.destination) {
-                Ok(received) if source.is_ipv6() && self.is_a_members(source, &received.advert) => {
+            match decoded {
+                Ok(received)
+                    if (marked || source.is_ipv6())
+                        && self.is_a_members(source, &received.advert) =>
+                {
                     self.coexist.doubt();
                     self.fallback_heard(&received.advert, source, tools);
                 }
@@ -113,9 +123,23 @@ impl Group {
         }
     }
 
-    /// Whether an advert over IPv6 seems to be a member's: it is the same as this node's would be, and this node does not hold.
+    /// Remembers the source of a marked advert as a member's, if the advert is that of a holder without a lease.
+    fn adopt(&mut self, source: IpAddr, advert: &Advert) {
+        let listening = matches!(self.coexist.state(), State::NoLease | State::Checking);
+        let unleased = self.fallback.terms().policy != Policy::Strict
+            && advert.priority < self.vip.vrrp.priority;
+        if listening
+            && unleased
+            && self.kin.len() < AT_ONCE
+            && advert.mismatch(&Advert::of(&self.vip)).is_none()
+        {
+            self.kin.insert(source);
+        }
+    }
+
+    /// Whether an advert from an unlisted address seems to be a member's: it is the same as this node's would be, and this node does not hold.
     ///
-    /// Adverts over IPv6 come from link-local addresses, which no configuration lists. A foreign router with the same adverts is noticed as soon as this node
+    /// No configuration lists link-local addresses, or those of a second interface. A foreign router with the same adverts is noticed as soon as this node
     /// holds, because members are silent then. Before that, its kernel answers questions for the addresses.
     fn is_a_members(&mut self, source: IpAddr, advert: &Advert) -> bool {
         if !matches!(self.coexist.state(), State::NoLease | State::Checking) {
@@ -158,7 +182,7 @@ impl Group {
             let effect = self.coexist.step(now, Input::Heard(foreign));
             self.perform(effect, tools);
         } else if self.kin.contains(&source) {
-            // Over IPv6 the source proves nothing, so the caller has to compare the advert.
+            // An unlisted source proves nothing, so the caller has to compare the advert.
             return false;
         } else if self.fallback.terms().policy == Policy::Strict
             && let Some(advert) = &advert

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::BorrowedFd;
+use std::time::Duration;
 
-use lvsmesh_core::model::{Vip, Vrrp};
+use lvsmesh_core::model::{Peers, Vip, Vrrp};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::coexist::{Coexist, State};
 use lvsmesh_core::vrrp::fallback::{self, Fallback, Policy};
@@ -29,6 +30,10 @@ pub(crate) struct Group {
     pub(super) fallback: Fallback,
     /// From then on, silence means that nobody advertises.
     pub(super) heard_by: Mono,
+    /// When an advert of this virtual router was last heard or sent, or the group was opened.
+    pub(super) advertised: Mono,
+    /// Its interface is down, or another fault keeps this node from serving it.
+    pub(super) down: bool,
     /// While the group is claimed.
     pub(super) schedule: Option<Schedule>,
     /// While there is a gate, and the group is claimed or its VIPs could not be removed.
@@ -41,7 +46,7 @@ pub(crate) struct Group {
     pub(super) lodged: Option<IpAddr>,
     /// Since when the lease is held.
     pub(super) held_since: Option<Mono>,
-    /// Members that adverts over IPv6 have come from.
+    /// Unlisted addresses that members' adverts have come from.
     pub(super) kin: BTreeSet<IpAddr>,
     /// Adverts that are not as they should be.
     pub(super) oddities: Oddities,
@@ -68,6 +73,8 @@ impl Group {
         let coexist = Coexist::new(coexist, priority, version, advert_interval, source);
         let mut group = Self {
             heard_by: now.after(advert_interval * 6 / 5),
+            advertised: now,
+            down: node_terms.down.contains(&vip.name),
             fallback: Fallback::new(node_terms.for_group(&vip, segment.as_ref().ok()), now),
             vip,
             segment,
@@ -83,7 +90,7 @@ impl Group {
             sighting: None,
             trouble: None,
         };
-        let _ = group.fallback.step(now, fallback::Input::Fit(node_terms.fit));
+        let _ = group.fallback.step(now, fallback::Input::Fit(node_terms.fit && !group.down));
         group
     }
 
@@ -98,7 +105,8 @@ impl Group {
         self.heard_by = now.after(self.vip.vrrp.advert_interval * 6 / 5);
         self.fallback =
             Fallback::new(node_terms.for_group(&self.vip, self.segment.as_ref().ok()), now);
-        let _ = self.fallback.step(now, fallback::Input::Fit(node_terms.fit));
+        self.down = node_terms.down.contains(&self.vip.name);
+        let _ = self.fallback.step(now, fallback::Input::Fit(node_terms.fit && !self.down));
     }
 
     /// Takes the directors' present addresses, to which adverts by unicast go.
@@ -151,6 +159,14 @@ impl Group {
 
     pub(crate) fn is_attached(&self) -> bool {
         self.schedule.is_some()
+    }
+
+    /// Whether a holder's adverts should arrive here and do not. Unicast adverts may go to an address on another interface.
+    pub(super) fn is_unadvertised(&self, now: Mono) -> bool {
+        let listens = self.segment.is_ok() && !self.down && self.vip.vrrp.peers == Peers::Multicast;
+        listens
+            && now.since(self.advertised)
+                > (self.vip.vrrp.advert_interval * 3).max(Duration::from_secs(3))
     }
 
     /// Whether the group is held without a lease.

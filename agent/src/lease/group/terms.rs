@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use lvsmesh_core::model::{NodeId, Vip};
-use lvsmesh_core::vrrp::fallback::{PATIENCE, Policy, Terms, priority};
+use lvsmesh_core::vrrp::fallback::{Policy, Terms, patience, priority};
 
 use crate::lease::segment::Segment;
 
@@ -21,6 +21,8 @@ pub(crate) struct NodeTerms {
     pub(crate) patience: Duration,
     /// This node could hold.
     pub(crate) fit: bool,
+    /// Except for these groups.
+    pub(crate) down: BTreeSet<String>,
 }
 
 impl NodeTerms {
@@ -30,8 +32,9 @@ impl NodeTerms {
             policy: Policy::Strict,
             rank: u8::MAX,
             directors: BTreeSet::new(),
-            patience: PATIENCE.max(promise * 10),
+            patience: patience(0, promise),
             fit: false,
+            down: BTreeSet::new(),
         }
     }
 
@@ -42,7 +45,6 @@ impl NodeTerms {
             patience: self.patience,
             priority: priority(vip.vrrp.priority, self.rank),
             rank: self.rank,
-            version: vip.vrrp.version,
             interval: vip.vrrp.advert_interval,
             source: interface
                 .map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |interface| interface.source),

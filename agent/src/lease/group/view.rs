@@ -31,6 +31,10 @@ impl Group {
                 outlook.gate_faults.insert(fault.unwrap_or(Ungated::Unarmed));
             }
         }
+        outlook.unclaimable.extend(self.fault().map(|fault| (self.vip.name.clone(), fault)));
+        if self.is_unadvertised(now) {
+            outlook.unadvertised.insert(self.vip.name.clone());
+        }
         outlook.faults.extend(self.segment.as_ref().err().cloned());
         outlook.faults.extend(self.describe_lodger());
         let trouble = self.trouble.as_ref().filter(|_| self.is_attached());

@@ -23,6 +23,8 @@ impl Thread {
         let Standing { eligible, witness, .. } = self.fleet.standing;
         let votes = self.fleet.voters.contains(&self.lease.id());
         self.fleet.terms.fit = eligible && !witness && votes && self.pace.stopping.is_none();
+        self.fleet.terms.patience =
+            fallback::patience(self.fleet.voters.len(), self.timing.longest().promise);
         let node_terms = self.fleet.terms.clone();
         self.with_groups(|group, tools| group.allow(&node_terms, tools));
     }

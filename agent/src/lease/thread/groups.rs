@@ -14,6 +14,7 @@ use nix::sys::socket::SockaddrStorage;
 
 use super::state::{LOOK, RENEW, Thread};
 use crate::lease::group::{Group, Home};
+use crate::lease::interface::device;
 
 impl Thread {
     /// Checks what causes no event: new or changed interfaces, foreign masters that have fallen silent.
@@ -205,9 +206,9 @@ fn home() -> Home {
         let v4 = address.as_sockaddr_in().map(|inet| IpAddr::V4(inet.ip()));
         v4.or_else(|| address.as_sockaddr_in6().map(|inet| IpAddr::V6(inet.ip())))
     };
-    // An address with a label has that in the name's place: `eth0:1` (getifaddrs(3)).
-    let name = |label: &str| label.split(':').next().unwrap_or_default().to_owned();
-    listed.filter_map(|entry| Some((name(&entry.interface_name), inet(entry.address?)?))).collect()
+    listed
+        .filter_map(|entry| Some((device(&entry.interface_name).to_owned(), inet(entry.address?)?)))
+        .collect()
 }
 
 fn all_vips<'a>(vips: impl IntoIterator<Item = &'a Vip>) -> BTreeSet<IpAddr> {

@@ -30,6 +30,10 @@ impl Thread {
             }
             Order::Input(input) => self.step(input),
             Order::WithoutQuorum(order) => self.allow(order),
+            Order::Down(groups) => {
+                self.fleet.terms.down = groups;
+                self.tell_groups();
+            }
             Order::Vips(vips) => self.take_vips(vips),
             Order::Opened => self.take_opened(),
             Order::Peers(peers) => {

@@ -280,10 +280,6 @@ impl Thread {
         for group in &self.groups {
             group.describe(now, &self.kernel.gates, &mut seen);
         }
-        let faults: Vec<String> = self.groups.iter().filter_map(Group::fault).collect();
-        if !faults.is_empty() && faults.len() == self.groups.len() {
-            seen.unusable = Some(faults.join("; "));
-        }
         self.shown.outlook.send_if_modified(|outlook| {
             let changed = *outlook != seen;
             *outlook = seen;

@@ -526,6 +526,56 @@ fn a_promise_leaves_only_after_it_is_durable() {
     }
 }
 
+/// Node 1 is a candidate, node 3 is dead, and the returned request for node 2's vote is on its way.
+fn candidate() -> (Fleet, Message) {
+    let mut fleet = Fleet::voters(3);
+    fleet.cut.insert(3);
+    fleet.step(1, NodeInput::Campaign);
+    loop {
+        let message = fleet.wire.pop_front().unwrap();
+        if message.get_msg_type() == MessageType::MsgRequestVote {
+            return (fleet, message);
+        }
+        fleet.step(message.to, NodeInput::Message(Box::new(message)));
+    }
+}
+
+#[test]
+fn a_vote_counts_however_often_the_candidate_is_told_to_campaign_meanwhile() {
+    let (mut fleet, request) = candidate();
+    fleet.wire.push_back(request);
+    for _ in 0..10 {
+        fleet.step(1, NodeInput::Campaign);
+    }
+    fleet.settle();
+    assert_eq!((fleet.leaders(), fleet.view(1).term), (vec![1], FIRST_TERM + 1));
+}
+
+#[test]
+fn a_candidate_whose_request_was_lost_starts_over() {
+    let (mut fleet, _lost) = candidate();
+    fleet.step(1, NodeInput::Campaign);
+    fleet.settle();
+    assert_eq!((fleet.leaders(), fleet.view(1).term), (vec![1], FIRST_TERM + 2));
+}
+
+#[test]
+fn a_node_whose_log_went_backwards_stops_without_a_panic() {
+    let mut fleet = Fleet::voters(3);
+    fleet.elect(1);
+    fleet.propose(1, 1, "a");
+    fleet.settle();
+    fleet.add(2, Some(&floor(&[1, 2, 3])));
+    for _ in 0..HEARTBEAT_TICKS {
+        fleet.step(1, NodeInput::Tick);
+    }
+    let heartbeat = fleet.wire.iter().find(|message| message.to == 2).unwrap().clone();
+    let restored = fleet.hosts.get_mut(&2).unwrap().node.as_mut().unwrap();
+    let error = restored.step(NodeInput::Message(Box::new(heartbeat))).unwrap_err();
+    assert!(matches!(error, StoreError::Regressed { .. }), "{error}");
+    assert!(restored.step(NodeInput::Campaign).is_err());
+}
+
 #[test]
 fn a_joiner_learns_by_snapshot_and_votes_once_promoted() {
     let mut fleet = Fleet::voters(1);

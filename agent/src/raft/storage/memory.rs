@@ -196,6 +196,11 @@ impl LogStore for MemoryStore {
         self.disk.change(Change::Write(Box::new(batch.clone())))
     }
 
+    fn reopen(&mut self) -> Result<(), StoreError> {
+        self.disk.crash();
+        Ok(())
+    }
+
     fn compact(&mut self, snapshot: &Snapshot, keep: u64) -> Result<(), StoreError> {
         self.disk.change(Change::Compact(Box::new(snapshot.clone()), keep))
     }

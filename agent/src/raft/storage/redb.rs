@@ -2,11 +2,13 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use lvsmesh_core::model::NodeId;
 use lvsmesh_proto::convert;
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use prost::Message as _;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
@@ -16,6 +18,7 @@ use redb::{
     TableDefinition, WriteTransaction,
 };
 
+use super::reserve::Reserve;
 use super::{Batch, LogStore, Outline, StoreError};
 
 /// Entries by index. Plain integers and bytes only: their form does not change between redb's versions.
@@ -41,12 +44,25 @@ const FORMAT_VERSION: u64 = 2;
 /// Pages that redb may keep in memory. A log of ten thousand ordinary entries fits.
 const CACHE_BYTES: usize = 16 << 20;
 
+/// Tells the states of one log apart: id, hard state, and first, last and applied index.
+type Position = (Option<NodeId>, HardState, [u64; 3]);
+
+fn position(outline: &Outline) -> Position {
+    let indexes = [outline.first_index(), outline.last_index(), outline.applied];
+    (outline.id, outline.hard_state.clone(), indexes)
+}
+
 /// A log in one file.
 #[derive(Debug)]
 pub struct RedbStore {
-    db: Database,
+    /// `None` after a failed [`LogStore::reopen`].
+    db: Option<Database>,
+    /// Dropped after the database.
+    reserve: Option<Reserve>,
     path: PathBuf,
     outline: Outline,
+    /// Of the last write that succeeded.
+    durable: Position,
     wanted: RefCell<BTreeSet<u64>>,
     given_up: bool,
 }
@@ -59,7 +75,7 @@ impl RedbStore {
     /// [`StoreError::Damaged`] if it is not whole, [`StoreError::InUse`] if another process has it, [`StoreError::Io`] if it cannot be read
     /// or made.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
-        let file = std::fs::OpenOptions::new()
+        let file = File::options()
             .read(true)
             .write(true)
             .create(true)
@@ -68,7 +84,9 @@ impl RedbStore {
             .open(path)
             .map_err(|error| io("open", path, error))?;
         let backend = FileBackend::new(file).map_err(|error| opening(path, error))?;
-        Self::on(backend, path)
+        let mut store = Self::on(backend, path)?;
+        store.reserve = File::options().write(true).open(path).ok().map(Reserve::of);
+        Ok(store)
     }
 
     /// As [`RedbStore::open`], on any device; `path` is for messages.
@@ -79,7 +97,19 @@ impl RedbStore {
             .create_with_backend(backend)
             .map_err(|error| opening(path, error))?;
         let outline = read_outline(&db, path)?;
-        Ok(Self { db, path: path.to_owned(), outline, wanted: RefCell::default(), given_up: false })
+        Ok(Self {
+            db: Some(db),
+            reserve: None,
+            path: path.to_owned(),
+            durable: position(&outline),
+            outline,
+            wanted: RefCell::default(),
+            given_up: false,
+        })
+    }
+
+    fn db(&self) -> Result<&Database, StoreError> {
+        self.db.as_ref().ok_or_else(|| StoreError::GivenUp { path: self.path.clone() })
     }
 
     /// Runs `change` in a transaction that is durable when this returns. After a failure the store takes no further writes.
@@ -91,8 +121,9 @@ impl RedbStore {
         if self.given_up {
             return Err(StoreError::GivenUp { path: self.path.clone() });
         }
+        let db = self.db()?;
         let attempt = || -> Result<(), redb::Error> {
-            let mut transaction = self.db.begin_write()?;
+            let mut transaction = db.begin_write()?;
             transaction.set_durability(Durability::Immediate)?;
             change(&transaction)?;
             transaction.commit()?;
@@ -101,7 +132,10 @@ impl RedbStore {
         attempt().map_err(|error| {
             self.given_up = true;
             io(action, &self.path, error)
-        })
+        })?;
+        self.durable = position(&self.outline);
+        self.reserve.iter_mut().for_each(Reserve::top_up);
+        Ok(())
     }
 }
 
@@ -137,7 +171,24 @@ impl LogStore for RedbStore {
             }
             write_outline(&mut singles, &outline)
         })?;
+        self.durable = position(&outline);
         self.outline = outline;
+        Ok(())
+    }
+
+    fn reopen(&mut self) -> Result<(), StoreError> {
+        (self.db, self.given_up) = (None, true);
+        self.reserve = None;
+        // After a failed fsync the page cache may hold data that the device lacks.
+        let file = File::open(&self.path).map_err(|error| io("open", &self.path, error))?;
+        posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)
+            .map_err(|error| io("open", &self.path, error))?;
+        let again = Self::open(&self.path)?;
+        if again.durable != self.durable && again.durable != position(&self.outline) {
+            let fault = "it has lost a write that had succeeded".to_owned();
+            return Err(StoreError::Damaged { path: self.path.clone(), fault });
+        }
+        *self = again;
         Ok(())
     }
 
@@ -182,7 +233,7 @@ impl LogStore for RedbStore {
     }
 
     fn stored_snapshot(&self) -> Result<Option<Snapshot>, StoreError> {
-        read_snapshot(&self.db)
+        read_snapshot(self.db()?)
             .map_err(|error| io("read", &self.path, error))?
             .map(|bytes| decode(&self.path, "snapshot", &bytes))
             .transpose()
@@ -237,7 +288,7 @@ impl RedbStore {
     /// The entries of `[low, high)`, as many as fit into `max_size` bytes but at least one.
     fn read_entries(&self, low: u64, high: u64, max_size: u64) -> Result<Vec<Entry>, StoreError> {
         let unreadable = |error: redb::Error| io("read", &self.path, error);
-        let transaction = self.db.begin_read().map_err(|error| unreadable(error.into()))?;
+        let transaction = self.db()?.begin_read().map_err(|error| unreadable(error.into()))?;
         let table = transaction.open_table(ENTRIES).map_err(|error| unreadable(error.into()))?;
         let mut entries = Vec::new();
         let mut size = 0u64;

@@ -75,6 +75,20 @@ impl Peer for Sink {
         Err(Status::unimplemented(""))
     }
 
+    async fn merge(
+        &self,
+        _: Request<wire::MergeRequest>,
+    ) -> Result<Response<wire::MergeResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn resign(
+        &self,
+        _: Request<wire::ResignRequest>,
+    ) -> Result<Response<wire::ResignResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn announce(
         &self,
         _: Request<wire::AnnounceRequest>,

@@ -283,7 +283,7 @@ impl Fleet3 {
                     Report::Fault => (own, Some("arp_ignore is 0".to_owned())),
                     Report::Other(other) => (*other, None),
                 };
-                self.run(Command::Ready(Readiness { node: *node, digest, fault }));
+                self.run(Command::Ready(Readiness { node: *node, digest, fault, items: None }));
             }
             Event::Drain(last, service, on) => {
                 let services = &self.state.document().services;

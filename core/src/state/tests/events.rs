@@ -41,7 +41,12 @@ fn what_the_log_decides_is_told_once() {
     fleet.run(up(3));
 
     let ready = |fault: Option<&str>| {
-        Command::Ready(Readiness { node: B, digest: 7, fault: fault.map(str::to_owned) })
+        Command::Ready(Readiness {
+            node: B,
+            digest: 7,
+            fault: fault.map(str::to_owned),
+            items: None,
+        })
     };
     let place = Place::whole(server(4).address);
     let drain = |drained: bool| Command::Drain {

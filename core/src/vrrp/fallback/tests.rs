@@ -18,7 +18,6 @@ fn terms(policy: Policy) -> Terms {
         patience: PATIENCE,
         priority: priority(200, 0),
         rank: 0,
-        version: VrrpVersion::V2,
         interval: Duration::from_secs(1),
         source: ip(101),
         arbiters: false,
@@ -96,13 +95,24 @@ fn a_holder_goes_on_unless_the_policy_is_strict_or_it_is_unfit() {
 }
 
 #[test]
-fn an_orphaned_group_is_taken_after_vrrps_time_and_three_questions() {
-    // 3 s and 57/256 s (RFC 3768), and 600 ms for answers.
+fn an_orphaned_group_is_taken_within_vrrps_time_after_three_questions() {
+    // Two adverts, and 600 ms for answers.
     let mut first = fit(terms(Policy::Vrrp));
-    assert_eq!(run(&mut first, 60_000), Some((3822, Effect::Claim)));
+    assert_eq!(run(&mut first, 60_000), Some((2600, Effect::Claim)));
     // One priority less, one place further back.
     let mut second = fit(Terms { priority: priority(200, 1), rank: 1, ..terms(Policy::Vrrp) });
-    assert_eq!(run(&mut second, 60_000), Some((4026, Effect::Claim)));
+    assert_eq!(run(&mut second, 60_000), Some((2800, Effect::Claim)));
+    // The standby of a pair is never slower than a VRRP backup, which waits for more than three intervals.
+    for interval in [100, 500, 1000, 5000] {
+        let (patience, rank) = (patience(2, Duration::from_millis(200)), 1);
+        let mut standby = fit(Terms {
+            patience,
+            rank,
+            interval: Duration::from_millis(interval),
+            ..terms(Policy::Vrrp)
+        });
+        assert!(run(&mut standby, 60_000).unwrap().0 < 3 * interval, "{interval}");
+    }
     // Nothing is taken sooner than a majority is missed.
     let patience = Duration::from_secs(20);
     let mut patient = fit(Terms { patience, ..terms(Policy::Vrrp) });
@@ -119,13 +129,13 @@ fn whoever_is_heard_of_while_it_waits_or_asks_begins_the_wait_anew() {
     for sign in [heard, Input::Sighted, Input::Asked] {
         let mut machine = fit(terms(Policy::Vrrp));
         assert_eq!(machine.step(at(3000), sign), None);
-        assert_eq!(run(&mut machine, 60_000), Some((6822, Effect::Claim)), "{sign:?}");
+        assert_eq!(run(&mut machine, 60_000), Some((5600, Effect::Claim)), "{sign:?}");
 
         let mut machine = fit(terms(Policy::Vrrp));
         assert_eq!(machine.step(at(3300), Input::Timer), ASK);
         assert_eq!(machine.step(at(3310), sign), None);
         assert_eq!(machine.state(), State::Idle, "{sign:?}");
-        assert_eq!(run(&mut machine, 60_000), Some((7132, Effect::Claim)), "{sign:?}");
+        assert_eq!(run(&mut machine, 60_000), Some((5910, Effect::Claim)), "{sign:?}");
     }
     let mut machine = fit(terms(Policy::Vrrp));
     assert_eq!(machine.step(at(3300), Input::Timer), ASK);

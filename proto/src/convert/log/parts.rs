@@ -78,13 +78,20 @@ impl TryFrom<internal::Member> for Member {
 
 impl From<&Readiness> for internal::Readiness {
     fn from(readiness: &Readiness) -> Self {
-        Self { node: readiness.node.0, digest: readiness.digest, fault: readiness.fault.clone() }
+        let Readiness { node, digest, fault, items } = readiness.clone();
+        let item = |(key, fault)| internal::ready_items::Item { key, fault };
+        let items = items
+            .map(|items| internal::ReadyItems { items: items.into_iter().map(item).collect() });
+        Self { node: node.0, digest, fault, items }
     }
 }
 
 impl From<internal::Readiness> for Readiness {
     fn from(wire: internal::Readiness) -> Self {
-        Self { node: NodeId(wire.node), digest: wire.digest, fault: wire.fault }
+        let items = wire
+            .items
+            .map(|all| all.items.into_iter().map(|item| (item.key, item.fault)).collect());
+        Self { node: NodeId(wire.node), digest: wire.digest, fault: wire.fault, items }
     }
 }
 

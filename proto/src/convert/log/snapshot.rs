@@ -145,7 +145,8 @@ struct Mark {
 pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
     let snapshot = internal::Snapshot::decode(bytes)?;
     readable(snapshot.level.max(snapshot.cluster_version))?;
-    let implied = if snapshot.amended { Feature::Deltas.level() } else { OLDEST };
+    let deltas = snapshot.amended || snapshot.history.iter().any(|it| it.change.is_some());
+    let implied = if deltas { Feature::Deltas.level() } else { OLDEST };
     let history = history(snapshot.history)?;
     let trial =
         snapshot.trial.map(|it| trial::read_standing(it, history.document())).transpose()?;

@@ -233,7 +233,7 @@ fn command() -> impl Strategy<Value = Command> {
         }),
         text().prop_map(|name| Command::Remove { name, vacates: true }),
         (any::<u64>(), any::<u64>(), option::of(text())).prop_map(|(node, digest, fault)| {
-            Command::Ready(Readiness { node: NodeId(node), digest, fault })
+            Command::Ready(Readiness { node: NodeId(node), digest, fault, items: None })
         }),
         proptest::collection::vec(change, 0..4).prop_map(Command::Health),
         (text(), socket(), any::<Option<u32>>()).prop_map(|(pool, real_server, weight)| {
@@ -243,7 +243,8 @@ fn command() -> impl Strategy<Value = Command> {
             Command::Shares(vec![Share { pool, real_server, tenths }])
         }),
         proptest::collection::vec(any::<u64>(), 0..4).prop_map(|nodes| {
-            let report = |node| Readiness { node: NodeId(node), digest: node, fault: None };
+            let report =
+                |node| Readiness { node: NodeId(node), digest: node, fault: None, items: None };
             Command::Reports(nodes.into_iter().map(report).collect())
         }),
         (text(), status(), servers()).prop_map(|(pool, status, real_servers)| {
@@ -356,7 +357,7 @@ fn state() -> impl Strategy<Value = State> {
         }
         let members: Vec<_> = state.members().map(|member| member.id).collect();
         for node in members {
-            let ready = Readiness { node, digest: node.0, fault: Some(fault.clone()) };
+            let ready = Readiness { node, digest: node.0, fault: Some(fault.clone()), items: None };
             run(&mut state, Command::Ready(ready));
         }
         let seen = facts.into_iter().chain([
@@ -561,6 +562,24 @@ fn a_snapshot_whose_parts_do_not_fit_is_refused() {
     wire.revision = 3;
     let gap = Inconsistent::History { expected: 3, found: 0 };
     assert_eq!(decode_snapshot(&wire.encode_to_vec()), Err(gap.into()));
+}
+
+/// Found by `fuzz/run 120 snapshot`.
+#[test]
+fn a_history_of_deltas_implies_the_cluster_version_that_writes_them() {
+    let mut state = State::default();
+    for index in 1..=3 {
+        let pools = vec![Pool::new(&format!("pool-{index}"), vec![])];
+        let document = Document { pools, ..Document::default() };
+        let (author, message) = (String::new(), String::new());
+        let apply = Apply { document, expected_revision: None, author, message, unix_ms: 0 };
+        state.apply(index, Command::Apply(apply));
+    }
+    let state = State::from_parts(Parts { version: 3, ..state.parts() }).unwrap();
+    let mut wire = internal::Snapshot::decode(&*encode_snapshot(&state)).unwrap();
+    assert!(wire.history[0].change.is_some());
+    wire.amended = false;
+    assert_eq!(decode_snapshot(&wire.encode_to_vec()), Ok(state));
 }
 
 #[test]

@@ -127,7 +127,7 @@ fn live(state: &mut State, machines: &mut [Machine; 3], document: &Document) -> 
         }
         for (node, _) in NODES.into_iter().filter(|(node, _)| turn == 0 && node.0 > 1) {
             let digest = place(state, node, false).real_server.digest();
-            let ready = Command::Ready(Readiness { node, digest, fault: None });
+            let ready = Command::Ready(Readiness { node, digest, fault: None, items: None });
             state.apply(state.applied() + 1, ready);
         }
     }

@@ -183,7 +183,12 @@ fn about_real_servers() -> Vec<BoxedStrategy<Command>> {
 fn about_the_fleet() -> Vec<BoxedStrategy<Command>> {
     let id = || (1..8_u64).prop_map(NodeId);
     let ready = || {
-        (id(), option::of(text())).prop_map(|(node, fault)| Readiness { node, digest: 1, fault })
+        (
+            id(),
+            option::of(text()),
+            option::of(proptest::collection::btree_map(0..3_u64, option::of(text()), 0..3)),
+        )
+            .prop_map(|(node, fault, items)| Readiness { node, digest: 1, fault, items })
     };
     let told = || (Just("/etc/chat".to_owned()), 0..9_u64);
     let facts = prop_oneof![

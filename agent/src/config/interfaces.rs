@@ -1,0 +1,59 @@
+//! `interfaces`: this machine's names for the interfaces that the document names.
+
+use lvsmesh_core::placement::Interfaces;
+
+use super::section::text;
+
+/// `IFNAMSIZ` less the terminator.
+const LONGEST: usize = 15;
+
+pub(super) fn read(value: toml::Value) -> Result<Interfaces, String> {
+    let toml::Value::Table(table) = value else {
+        return Err(format!(
+            "expected names such as {{ eth0 = \"ens5\" }}, found {}",
+            value.type_str()
+        ));
+    };
+    let read = |(key, value): (String, toml::Value)| {
+        let local = text(value)
+            .map_err(|fault| format!("{key}: {fault}; quote a name with a dot: \"eth0.5\""))?;
+        Ok((name(key)?, name(local)?))
+    };
+    table.into_iter().map(read).collect::<Result<_, _>>().map(Interfaces)
+}
+
+fn name(name: String) -> Result<String, String> {
+    let legal = |c: char| !(c == '/' || c == ':' || c.is_whitespace() || c.is_control());
+    let reserved = matches!(name.as_str(), "." | ".." | "all" | "default" | "lo");
+    if (1..=LONGEST).contains(&name.len()) && name.chars().all(legal) && !reserved {
+        return Ok(name);
+    }
+    Err(format!(
+        "invalid interface name {name:?}: expected a network interface of 1 to {LONGEST} bytes, without `/`, `:` or spaces"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::Config;
+
+    #[test]
+    fn names_are_mapped_and_bad_ones_refused() {
+        let read = |line: &str| {
+            let text = format!(
+                "name = 'a'\nroles = ['director']\naddresses = ['192.0.2.1']\ninterfaces = {line}"
+            );
+            Config::read(&text)
+                .map(|config| config.interfaces)
+                .map_err(|faults| faults[0].message.clone())
+        };
+        let names = read("{ eth0 = 'ens5', 'eth1.5' = 'vlan5' }").unwrap();
+        assert_eq!(
+            ["eth0", "eth1.5", "eth2"].map(|name| names.local(name)),
+            ["ens5", "vlan5", "eth2"]
+        );
+        assert!(read("{ eth0 = '../all' }").unwrap_err().contains("invalid interface name"));
+        assert!(read("{ eth1.5 = 'vlan5' }").unwrap_err().contains("quote a name with a dot"));
+        assert!(read("'ens5'").unwrap_err().contains("expected names"));
+    }
+}

@@ -1,0 +1,55 @@
+//! Disk space that is allocated to the log before it is needed, so that a full disk does not stop votes and health check results.
+//!
+//! The space is allocated behind the end of the log's own file. A separate file would have to be deleted first, and whatever fills the disk could
+//! take its blocks. Copy-on-write file systems give no such guarantee; there, writes are retried until space is freed.
+
+use std::fs::File;
+use std::os::unix::fs::MetadataExt as _;
+use std::time::{Duration, Instant};
+
+use nix::fcntl::{FallocateFlags, fallocate};
+
+/// More than the 10,000 ordinary entries after which the log is compacted.
+const BYTES: u64 = 8 << 20;
+
+/// After a failed allocation.
+const RETRY: Duration = Duration::from_secs(5);
+
+/// Keeps [`BYTES`] allocated behind the end of a file.
+#[derive(Debug)]
+pub(super) struct Reserve {
+    file: File,
+    /// The file's length at the last allocation.
+    length: Option<u64>,
+    failed: Option<Instant>,
+}
+
+impl Reserve {
+    pub(super) fn of(file: File) -> Self {
+        let mut reserve = Self { file, length: None, failed: None };
+        reserve.top_up();
+        reserve
+    }
+
+    /// Allocates what is missing. Shrinking a file frees the space behind its end.
+    pub(super) fn top_up(&mut self) {
+        let Ok(metadata) = self.file.metadata() else { return };
+        let (length, wanted) = (metadata.len(), metadata.len() + BYTES);
+        let allocated = self.length == Some(length) && metadata.blocks() * 512 >= wanted;
+        if allocated || self.failed.is_some_and(|at| at.elapsed() < RETRY) {
+            return;
+        }
+        let wanted = i64::try_from(wanted).unwrap_or(i64::MAX);
+        let result = fallocate(&self.file, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, wanted);
+        self.length = result.is_ok().then_some(length);
+        self.failed = result.is_err().then(Instant::now);
+    }
+}
+
+impl Drop for Reserve {
+    /// The database trims its file when it is closed, and the next start needs the space.
+    fn drop(&mut self) {
+        self.failed = None;
+        self.top_up();
+    }
+}

@@ -1,0 +1,71 @@
+//! Delays a move to a better director until the difference has lasted, and longer after each recent move.
+
+use std::time::Duration;
+
+use super::Criterion;
+use crate::model::NodeId;
+use crate::time::Mono;
+
+/// A fault that all directors share reaches them within this time of each other.
+pub const CONFIRM: Duration = Duration::from_millis(700);
+
+/// Real servers count once the holder has held for so long: its own first health checks have decided by then.
+const SETTLED: Duration = Duration::from_secs(60);
+
+/// Between two moves because of real servers. Each director may reach a different half.
+const REAL_SERVERS_PAUSE: Duration = Duration::from_secs(300);
+
+/// Added to the delay after a move, and doubled with each further one.
+const FIRST_PENALTY: Duration = Duration::from_secs(2);
+const LONGEST_PENALTY: Duration = Duration::from_secs(32);
+
+/// The penalty ends when this node has made no move for so long.
+const CALM: Duration = Duration::from_secs(120);
+
+/// One director's memory of its moves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Damping {
+    /// Between two runs of a tracked program.
+    track_interval: Duration,
+    holding_since: Option<Mono>,
+    /// Who has been better at every look, why, and since when.
+    better: Option<(NodeId, Criterion, Mono)>,
+    /// When this node last tried to move, and the penalty for the next try.
+    moved: Option<(Mono, Duration)>,
+}
+
+impl Damping {
+    /// For a director whose tracked programs run at that interval.
+    #[must_use]
+    pub const fn new(track_interval: Duration) -> Self {
+        Self { track_interval, holding_since: None, better: None, moved: None }
+    }
+
+    /// This node does not hold under a lease.
+    pub const fn released(&mut self) {
+        (self.holding_since, self.better) = (None, None);
+    }
+
+    /// This node holds, and that director is better. Returns whether to move now, which counts as a move whatever comes of it.
+    pub fn look(&mut self, now: Mono, better: Option<(NodeId, Criterion)>) -> bool {
+        let held = now.since(*self.holding_since.get_or_insert(now));
+        let before = self.better.take();
+        let Some((node, criterion)) = better else { return false };
+        let same = before.filter(|(known, why, _)| (*known, *why) == (node, criterion));
+        let since = same.map_or(now, |(.., since)| since);
+        let calm = self.moved.map_or(Duration::MAX, |(at, _)| now.since(at));
+        let penalty = self.moved.filter(|_| calm < CALM).map_or(Duration::ZERO, |(_, it)| it);
+        let lasted = |delay: Duration| now.since(since) >= delay + penalty;
+        let due = match criterion {
+            Criterion::AnyGroup | Criterion::Groups | Criterion::Log => lasted(CONFIRM),
+            Criterion::Programs => lasted(CONFIRM + self.track_interval),
+            Criterion::RealServers => held >= SETTLED && calm >= REAL_SERVERS_PAUSE,
+        };
+        if due {
+            self.moved = Some((now, (penalty * 2).clamp(FIRST_PENALTY, LONGEST_PENALTY)));
+        } else {
+            self.better = Some((node, criterion, since));
+        }
+        due
+    }
+}

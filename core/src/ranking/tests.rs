@@ -1,0 +1,110 @@
+use std::time::Duration;
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::model::NodeId;
+use crate::probing::Differing;
+use crate::time::Mono;
+
+/// In a fleet with the groups `a` and `b`. `-a`: cannot claim it; `+a`, `!a`: its arbiters answer, or not.
+fn fitness(words: &str) -> Fitness {
+    let mut fitness = Fitness::default();
+    let differing = |count| Differing { count, first: "192.0.2.3:80: refused".into() };
+    fitness.real_servers.probed = 4;
+    for word in words.split_whitespace() {
+        match (word, word.split_at(1)) {
+            ("fails", _) => fitness.programs = Programs::Fail("haproxy is not running".into()),
+            ("starting", _) => fitness.programs = Programs::Unknown,
+            ("misses", _) => fitness.real_servers.missed = differing(2),
+            ("reaches", _) => fitness.real_servers.reached = differing(3),
+            ("reaches-one", _) => fitness.real_servers.reached = differing(1),
+            ("disk", _) => fitness.log = Some("no space".into()),
+            (_, ("-", group)) => {
+                drop(fitness.unclaimable.insert(group.into(), "no carrier".into()))
+            }
+            (_, (sign, group)) => drop(fitness.connected.insert(group.into(), sign == "+")),
+        }
+    }
+    fitness
+}
+
+#[test]
+fn the_first_criterion_that_differs_decides() {
+    use Criterion::*;
+    #[rustfmt::skip]
+    let cases = [
+        // why                                  holder          other           the holder is worse by
+        ("no faults",                           "",             "",             None),
+        ("one network is down everywhere",      "-b",           "-b",           None),
+        ("each lacks another network",          "-a",           "-b",           None),
+        ("the holder lacks a network",          "-b",           "",             Some(Groups)),
+        ("the standby lacks one",               "",             "-b",           None),
+        ("the holder is cut off",               "!a +b",        "+a +b",        Some(Groups)),
+        ("the gateway is dead",                 "!a",           "!a",           None),
+        ("the standby has no gateway",          "!a",           "",             None),
+        ("a program fails",                     "fails",        "",             Some(Programs)),
+        ("it fails everywhere",                 "fails",        "fails",        None),
+        ("the standby's has no result",         "fails",        "starting",     None),
+        ("the holder's has none",               "starting",     "",             None),
+        ("a program outweighs one group",       "fails",        "-b",           Some(Programs)),
+        ("but not all groups",                  "!a !b",        "+a +b fails",  Some(AnyGroup)),
+        ("cut off from real servers",           "",             "reaches",      Some(RealServers)),
+        ("from one of four",                    "",             "reaches-one",  None),
+        ("groups outweigh real servers",        "",             "reaches -b",   None),
+        ("a failed log",                        "disk",         "",             Some(Log)),
+        ("serving outweighs the log",           "disk",         "misses",       None),
+    ];
+    for (why, holder, other, expected) in cases {
+        let deficit = fitness(holder).deficit(&fitness(other), 2);
+        assert_eq!(deficit.map(|it| it.criterion), expected, "{why}");
+    }
+}
+
+#[test]
+fn equally_good_directors_keep_their_order() {
+    let mut directors = ["-b", "", "fails", " "].map(|words| (words, fitness(words))).to_vec();
+    rank(&mut directors, 2);
+    assert_eq!(directors.iter().map(|(it, _)| *it).collect::<Vec<_>>(), ["", " ", "-b", "fails"]);
+}
+
+proptest! {
+    /// Otherwise two directors could hand the VIPs back and forth for ever.
+    #[test]
+    fn of_two_directors_at_most_one_is_worse(words in prop::array::uniform2(prop::sample::subsequence(
+        vec!["-a", "-b", "+a", "!a", "+b", "!b", "fails", "starting", "misses", "reaches", "disk"], 0..6,
+    ))) {
+        let [one, other] = words.map(|words| fitness(&words.join(" ")));
+        prop_assert!(one.deficit(&other, 2).is_none() || other.deficit(&one, 2).is_none());
+        prop_assert_eq!(one.deficit(&one, 2), None);
+    }
+}
+
+/// Milliseconds from `from` until the move, with a look every 100 ms.
+fn delay(damping: &mut Damping, from: u64, criterion: Criterion) -> u64 {
+    let better = Some((NodeId(2), criterion));
+    let at = |ms: u64| Mono((from + ms) * 1_000_000);
+    let delay = (0..4000).map(|look| look * 100).find(|ms| damping.look(at(*ms), better)).unwrap();
+    damping.released();
+    delay
+}
+
+#[test]
+fn each_recent_move_delays_the_next_one_longer() {
+    let mut damping = Damping::new(Duration::from_secs(1));
+    let delays = [0, 1, 2, 3, 4, 5, 6, 10]
+        .map(|minute| delay(&mut damping, minute * 60_000, Criterion::Groups));
+    assert_eq!(delays, [700, 2700, 4700, 8700, 16_700, 32_700, 32_700, 700]);
+    assert_eq!(delay(&mut damping, 1_000_000, Criterion::Programs), 1700);
+    assert_eq!(delay(&mut damping, 2_000_000, Criterion::RealServers), 60_000);
+    assert_eq!(delay(&mut damping, 2_060_000, Criterion::RealServers), 300_000);
+}
+
+#[test]
+fn a_difference_that_does_not_last_moves_nothing() {
+    let mut damping = Damping::new(Duration::ZERO);
+    for look in 0..100 {
+        let better = (look % 7 != 0).then_some((NodeId(2), Criterion::Groups));
+        assert!(!damping.look(Mono(look * 100_000_000), better), "{look}");
+    }
+}

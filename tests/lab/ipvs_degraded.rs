@@ -1,0 +1,92 @@
+//! The holder's table follows its health checks while the log commits nothing, and a real server that joins keeps its traffic.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use lvsmesh_tests::cluster::{Cluster, RS_2};
+use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
+use lvsmesh_tests::pages::{Pages, fetch};
+use lvsmesh_tests::reference::{PAGE, patience};
+use lvsmesh_tests::{Lab, eventually};
+
+/// A pair under `auto` in front of two real servers without agents.
+fn pair() -> (Cluster, [Pages; 2]) {
+    Lab::require_ipvs();
+    let cluster = Cluster::fleet("auto", false);
+    let pages = [RS_1.0, RS_2.0].map(|name| {
+        let quiet = "cd /proc/sys/net/ipv4/conf/all; echo 1 >arp_ignore; echo 2 >arp_announce";
+        cluster.lab.on(name, &format!("{quiet}; ip address add {VIP}/32 dev lo"));
+        Pages::serve(cluster.lab.node(name), 80)
+    });
+    let rest = Document::reference("0s")
+        .rest
+        .replace(&LVS_2.1.to_string(), &RS_2.1.to_string())
+        .replace("wlc", "rr");
+    let _applied = cluster
+        .ctl(LVS_1.0)
+        .apply(&Document { rest, ..cluster.document() }.yaml(), &[])
+        .succeeded();
+    cluster.settle();
+    served_by(&cluster, &[RS_1.0, RS_2.0]);
+    (cluster, pages)
+}
+
+/// Who answers six requests in a row; `None` if one fails.
+fn servers(cluster: &Cluster) -> Option<BTreeSet<String>> {
+    cluster
+        .lab
+        .node(CLIENT.0)
+        .namespace
+        .inside(|| (0..6).map(|_| fetch(PAGE, patience()).ok()).collect())
+}
+
+fn served_by(cluster: &Cluster, names: &[&str]) {
+    eventually(&format!("{names:?} answer every request"), Duration::from_secs(30), || {
+        servers(cluster).filter(|all| {
+            all.len() == names.len()
+                && names.iter().all(|name| all.iter().any(|page| page.contains(name)))
+        })
+    });
+}
+
+fn follows_checks(cluster: &Cluster, holder: &str, second: Pages) -> Pages {
+    drop(second);
+    served_by(cluster, &[RS_1.0]);
+    cluster.until(holder, "the status has the local result", |status| {
+        status.services[0].ready == 1 && status.complaints().contains("are local to it")
+    });
+    let second = Pages::serve(cluster.lab.node(RS_2.0), 80);
+    served_by(cluster, &[RS_1.0, RS_2.0]);
+    second
+}
+
+#[test]
+fn a_lone_survivor_takes_a_dead_server_out_and_puts_it_back() {
+    let (mut cluster, [_first, second]) = pair();
+    cluster.power_off(LVS_1.0);
+    served_by(&cluster, &[RS_1.0, RS_2.0]);
+    let _second = follows_checks(&cluster, LVS_2.0, second);
+    let _drained = cluster.ctl(LVS_2.0).run(&["drain", "192.168.3.3"]).succeeded();
+    served_by(&cluster, &[RS_2.0]);
+}
+
+#[test]
+fn so_does_a_holder_whose_disk_is_frozen() {
+    let (mut cluster, [_first, second]) = pair();
+    cluster.slow_disk(LVS_1.0, Duration::from_secs(3600));
+    let _second = follows_checks(&cluster, LVS_1.0, second);
+}
+
+#[test]
+fn a_real_server_keeps_its_traffic_while_it_joins() {
+    let (mut cluster, _pages) = pair();
+    let both = |cluster: &Cluster| assert_eq!(servers(cluster).map(|all| all.len()), Some(2));
+    cluster.admit(RS_2.0);
+    both(&cluster);
+    cluster.start(RS_2.0);
+    cluster.until(LVS_1.0, "its agent has reported", |_| {
+        both(&cluster);
+        cluster.ctl(LVS_1.0).run(&["explain", "web", RS_2.0]).out.contains("rs-2 is ready")
+    });
+    both(&cluster);
+}

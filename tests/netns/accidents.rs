@@ -1,0 +1,62 @@
+//! After each accident that keepalived survives, new clients are served, and no request is answered twice.
+
+use std::time::Duration;
+
+use lvsmesh_tests::accidents::ACCIDENTS;
+use lvsmesh_tests::cluster::{Cluster, Software};
+use lvsmesh_tests::pace;
+
+fn survives(name: &str) {
+    let accident = ACCIDENTS.iter().find(|accident| accident.name == name).expect("it is listed");
+    let policy = if accident.majority { "strict" } else { "vrrp-fallback" };
+    let mut cluster = Cluster::new(Software::Lvsmesh(policy), pace::profile(), false);
+    let _capture = cluster.lab.capture();
+    let clients = accident.stage(&mut cluster);
+    (accident.happen)(&mut cluster);
+    clients.await_answer_of(accident.survivor);
+    // Longer than a lease, and than a move to a better director takes.
+    pace::throughout("the VIP stays", Duration::from_secs(4), || {
+        clients.served_by().filter(|by| by != accident.survivor)
+    });
+    clients.await_answer_of(accident.survivor);
+    if cluster.agents.len() > 2 {
+        // A member's adverts come from an address that no configuration lists.
+        let logged = cluster.agents[accident.survivor].logged();
+        assert!(!logged.contains("no agent of the fleet has sent"), "{logged}");
+    }
+}
+
+macro_rules! accidents {
+    ($($name:ident),+ $(,)?) => {
+        $(#[test] fn $name() { survives(stringify!($name)); })+
+
+        #[test]
+        fn each_accident_has_a_test() {
+            let all: Vec<&str> = ACCIDENTS.iter().map(|accident| accident.name).collect();
+            assert_eq!(all, [$(stringify!($name)),+]);
+        }
+    };
+}
+
+accidents![
+    the_holder_dies,
+    the_holder_is_cut_off_behind_a_live_carrier,
+    the_holder_can_receive_but_not_send,
+    the_standby_is_cut_off,
+    the_gateway_dies,
+    the_other_network_is_down_everywhere,
+    the_holder_dies_and_the_standby_lacks_the_other_network,
+    the_holder_loses_its_address_on_one_network,
+    the_holder_dies_and_all_disks_are_full,
+    the_holder_dies_and_the_other_disks_are_slow,
+    the_holder_is_cut_off_and_its_disk_is_frozen,
+    the_holder_dies_and_the_standbys_clock_was_a_year_ahead,
+    the_holder_dies_and_the_standbys_clock_is_years_behind,
+    the_holder_dies_and_the_standbys_log_is_blocked,
+    the_holder_dies_and_the_standbys_interface_has_another_name_and_a_label,
+    the_holder_dies_some_time_after_the_witness,
+    the_management_switch_fails,
+    the_holder_of_a_pair_dies,
+    the_holder_of_a_pair_is_stopped,
+    the_standby_of_a_pair_is_stopped,
+];

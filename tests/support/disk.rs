@@ -1,0 +1,89 @@
+//! Disks that are small, full, slow or frozen.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+
+use crate::agent::Agent;
+use crate::netns::Namespace;
+use crate::pace::eventually;
+use crate::process::Process;
+
+/// A file system of its own in place of a directory.
+#[derive(Debug)]
+pub struct Small(PathBuf);
+
+impl Small {
+    /// Mounts a tmpfs of that size, with the files that the directory had.
+    ///
+    /// # Panics
+    ///
+    /// If they do not fit.
+    #[must_use]
+    pub fn replace(directory: &Path, kilobytes: u64) -> Self {
+        let away = directory.with_extension("away");
+        std::fs::rename(directory, &away).expect("the lab's directory is writable");
+        std::fs::create_dir(directory).expect("the lab's directory is writable");
+        let options = format!("size={kilobytes}k,mode=700");
+        mount(Some("tmpfs"), directory, Some("tmpfs"), MsFlags::empty(), Some(options.as_str()))
+            .expect("root may mount a tmpfs");
+        let small = Self(directory.to_owned());
+        let from = away.join(".");
+        let copied = Command::new("cp").arg("-a").arg(from).arg(directory).status();
+        assert!(copied.is_ok_and(|status| status.success()), "what was there fits");
+        small
+    }
+
+    /// Gives it another size.
+    pub fn resize(&self, kilobytes: u64) {
+        let options = format!("size={kilobytes}k");
+        let none: Option<&str> = None;
+        mount(none, &self.0, none, MsFlags::MS_REMOUNT, Some(options.as_str()))
+            .expect("root may resize a tmpfs");
+    }
+
+    /// Takes all free space.
+    pub fn fill(&self) {
+        let file = File::options().create(true).append(true).open(self.0.join("filler"));
+        let mut file = file.expect("a full tmpfs still has inodes");
+        while file.write_all(&[0; 4096]).is_ok() {}
+    }
+}
+
+impl Drop for Small {
+    fn drop(&mut self) {
+        // Also while an agent still runs there.
+        let _gone = umount2(&self.0, MntFlags::MNT_DETACH);
+    }
+}
+
+/// Delays each sync of an agent's log, until the returned process is dropped.
+///
+/// # Panics
+///
+/// Without strace.
+#[must_use]
+pub fn slow(namespace: &Namespace, agent: &Agent, delay: Duration) -> Process {
+    let threads = std::fs::read_dir(format!("/proc/{}/task", agent.process().pid()));
+    let mut threads = threads.expect("the agent runs").flatten().map(|thread| thread.path());
+    let raft = threads.find(|thread| {
+        std::fs::read_to_string(thread.join("comm")).is_ok_and(|name| name == "raft\n")
+    });
+    let raft = raft.expect("an agent has a raft thread");
+    let inject = format!("inject=fsync,fdatasync:delay_enter={}", delay.as_micros());
+    let mut command = Command::new("strace");
+    command.args(["-o", "/dev/null", "-e", "trace=fsync,fdatasync", "-e", &inject, "-p"]);
+    command.args(raft.file_name());
+    let log = agent.directory().join("strace.out");
+    let strace =
+        Process::start(namespace, "strace", &mut command, &log).expect("strace is installed");
+    eventually("strace has attached", Duration::from_secs(10), || {
+        let status = std::fs::read_to_string(raft.join("status")).ok()?;
+        (!status.contains("TracerPid:\t0\n")).then_some(())
+    });
+    strace
+}
