@@ -38,7 +38,6 @@ pub use counters::Counters;
 pub use gate::remove_gates;
 pub use handle::LeaseHandle;
 pub use heard::Reason;
-pub(crate) use interface::device;
 pub use orders::{LeaseInputs, LeaseReceiver, Order, WithoutQuorum, queue};
 pub use outlook::{Foreign, Outlook, Tenure, Ungated, Unleased};
 pub use realtime::{Demotion, Favoured};

@@ -20,6 +20,7 @@ mod fou;
 pub mod gate;
 pub mod gateway;
 mod genl;
+pub mod interface;
 pub mod ipvs;
 mod linux;
 pub mod modules;

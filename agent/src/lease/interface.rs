@@ -8,10 +8,9 @@ use lvsmesh_core::model::{Peers, Vip};
 use lvsmesh_core::plan::Sysctl;
 use lvsmesh_core::vrrp::fallback::Policy;
 use lvsmesh_kernel::gateway::gateways;
+use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::sysctl;
-use nix::ifaddrs::getifaddrs;
-use nix::net::if_::if_nametoindex;
-use nix::sys::socket::SockaddrStorage;
+use nix::errno::Errno;
 
 /// An interface as a group needs it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,34 +50,23 @@ pub(super) fn resolve(
     policy: Policy,
 ) -> Result<Interface, String> {
     let (group, name) = (&vip.name, vip.interface.as_str());
-    let index = if_nametoindex(name)
-        .map_err(|_| format!("vips/{group}: this machine has no interface {name}"))?;
-    let listed = getifaddrs().map_err(|error| {
-        format!("vips/{group}: listing the addresses of {name} failed: {error}")
+    let found = look_up(name).map_err(|error| {
+        if error.raw_os_error() == Some(Errno::ENODEV as i32) {
+            format!("vips/{group}: this machine has no interface {name}")
+        } else {
+            format!("vips/{group}: listing the addresses of {name} failed: {error}")
+        }
     })?;
+    let (index, mac) = (found.index, found.mac);
     let over_ipv6 = vip.is_ipv6_only();
     let link_local = vip.vrrp.peers == Peers::Multicast;
-    let (mut mac, mut source) = (None, None);
-    for entry in listed.filter(|entry| device(&entry.interface_name) == name) {
-        let Some(address) = entry.address else { continue };
-        if let Some(link) = address.as_link_addr() {
-            mac = mac.or(link.addr());
-        }
-        let inet = |address: SockaddrStorage| {
-            if over_ipv6 {
-                address.as_sockaddr_in6().map(|inet| IpAddr::V6(inet.ip()))
-            } else {
-                address.as_sockaddr_in().map(|inet| IpAddr::V4(inet.ip()))
-            }
-        };
-        let candidate = inet(address).filter(|address| match address {
-            IpAddr::V4(_) => true,
-            IpAddr::V6(address) => address.is_unicast_link_local() == link_local,
-        });
-        if let (None, Some(own)) = (source, candidate.filter(|own| !vips.contains(own))) {
-            source = Some((own, entry.netmask.and_then(inet)));
-        }
-    }
+    let suits = |address: IpAddr| match address {
+        IpAddr::V4(_) => !over_ipv6,
+        IpAddr::V6(address) => over_ipv6 && address.is_unicast_link_local() == link_local,
+    };
+    let source =
+        found.addresses.iter().find(|own| suits(own.addr()) && !vips.contains(&own.addr()));
+    let source = source.map(|own| (own.addr(), Some(own.netmask())));
     let mac =
         mac.ok_or_else(|| format!("vips/{group}: interface {name} has no hardware address"))?;
     let kind = match (over_ipv6, link_local) {
@@ -96,11 +84,6 @@ pub(super) fn resolve(
         Policy::Sticky | Policy::Vrrp => vip.arbiters.clone(),
     };
     Ok(Interface { index, mac, source, netmask, router, arbiters })
-}
-
-/// The interface of an entry of getifaddrs(3), which has an address's label in the name's place: `eth0:1`.
-pub(crate) fn device(label: &str) -> &str {
-    label.split(':').next().unwrap_or_default()
 }
 
 /// Whether the interface forwards IPv6 (`forwarding`, ip-sysctl.rst). Where that cannot be read there is no IPv6.

@@ -6,13 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use ipnet::IpNet;
 use lvsmesh_core::arp::{Mac, Operation, Packet};
 use lvsmesh_core::ndp;
+use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::raw::{FrameListener, FrameSender, LinkTarget};
-use nix::ifaddrs::getifaddrs;
-use nix::net::if_::if_nametoindex;
-
-use crate::lease::device;
 
 /// The arbiters are silent after so many requests in a row without a reply.
 const MISSES: u8 = 3;
@@ -40,16 +38,20 @@ impl Target {
         vips: &BTreeSet<IpAddr>,
     ) -> Option<Self> {
         arbiters.first()?;
-        let listed = getifaddrs().ok()?.filter(|entry| device(&entry.interface_name) == interface);
-        let addresses: Vec<_> = listed.filter_map(|entry| entry.address).collect();
-        let mac = addresses.iter().find_map(|address| address.as_link_addr()?.addr())?;
-        let own_v4 = addresses.iter().filter_map(|address| Some(address.as_sockaddr_in()?.ip()));
-        let own_v4: Vec<Ipv4Addr> = own_v4.filter(|own| !vips.contains(&(*own).into())).collect();
-        let own_v6 = addresses.iter().filter_map(|address| Some(address.as_sockaddr_in6()?.ip()));
-        let link_local = own_v6.into_iter().find(Ipv6Addr::is_unicast_link_local);
+        let found = look_up(interface).ok()?;
+        let (mut own_v4, mut link_local) = (Vec::new(), None);
+        for own in found.addresses.iter().map(IpNet::addr).filter(|own| !vips.contains(own)) {
+            match own {
+                IpAddr::V4(own) => own_v4.push(own),
+                IpAddr::V6(own) if own.is_unicast_link_local() => {
+                    link_local = link_local.or(Some(own));
+                }
+                IpAddr::V6(_) => {}
+            }
+        }
         let mut target = Self {
-            ifindex: if_nametoindex(interface).ok()?,
-            mac,
+            ifindex: found.index,
+            mac: found.mac?,
             v4: BTreeMap::new(),
             v6: BTreeMap::new(),
         };

@@ -9,12 +9,10 @@ use lvsmesh_core::model::{Attach, Vip};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::fallback::Policy;
 
-use nix::ifaddrs::getifaddrs;
-use nix::sys::socket::SockaddrStorage;
+use lvsmesh_kernel::interface::look_up;
 
 use super::state::{LOOK, RENEW, Thread};
 use crate::lease::group::{Group, Home};
-use crate::lease::interface::device;
 
 impl Thread {
     /// Checks what causes no event: new or changed interfaces, foreign masters that have fallen silent.
@@ -40,7 +38,7 @@ impl Thread {
             }
         }
         self.with_groups(Group::retire);
-        let home = home();
+        let home = home(&self.groups);
         for group in &mut self.groups {
             group.look_at_home(&home);
         }
@@ -142,7 +140,7 @@ impl Thread {
             }
         }
         // VIPs that are still on an interface now belong to a group that goes on, or to another program. Checked before anything is claimed below.
-        let home = home();
+        let home = home(&self.groups);
         for (index, before) in &new {
             if before.is_none() {
                 self.groups[*index].look_at_home(&home);
@@ -199,16 +197,14 @@ fn dispose(group: Group) {
     }
 }
 
-/// The addresses of this machine. Empty if they cannot be listed; then no interface can be used either, which is reported elsewhere.
-fn home() -> Home {
-    let listed = getifaddrs().into_iter().flatten();
-    let inet = |address: SockaddrStorage| {
-        let v4 = address.as_sockaddr_in().map(|inet| IpAddr::V4(inet.ip()));
-        v4.or_else(|| address.as_sockaddr_in6().map(|inet| IpAddr::V6(inet.ip())))
-    };
-    listed
-        .filter_map(|entry| Some((device(&entry.interface_name).to_owned(), inet(entry.address?)?)))
-        .collect()
+/// The addresses on the groups' interfaces. An interface that cannot be looked up is reported by its groups.
+fn home(groups: &[Group]) -> Home {
+    let names: BTreeSet<&String> = groups.iter().map(|group| &group.vip.interface).collect();
+    let listed = names.into_iter().flat_map(|name| {
+        let addresses = look_up(name).into_iter().flat_map(|found| found.addresses);
+        addresses.map(|address| (name.clone(), address.addr()))
+    });
+    listed.collect()
 }
 
 fn all_vips<'a>(vips: impl IntoIterator<Item = &'a Vip>) -> BTreeSet<IpAddr> {
