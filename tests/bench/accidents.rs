@@ -5,18 +5,22 @@
 //! ```
 //!
 //! Prints a Markdown table with the median downtime for new clients. Exits with 1 if lvsmesh is down where keepalived serves, except under
-//! `strict` without a majority, or if it answers twice under `strict`.
+//! `strict` without a majority, or if it answers twice under `strict`. Where the kernel has no IPVS, the rows that need it run in `tests/vm/boot`.
 
 use std::io::{self, Write as _};
-use std::process::ExitCode;
+use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
-use lvsmesh_tests::accidents::{ACCIDENTS, Accident};
+use lvsmesh_tests::accidents::{ACCIDENTS, Accident, TABLE_ACCIDENTS};
 use lvsmesh_tests::cluster::{Cluster, Software};
+use lvsmesh_tests::{Lab, pace};
 
 const STRICT: Software = Software::Lvsmesh("strict");
 const CONTENDERS: [Software; 3] =
     [Software::Keepalived, STRICT, Software::Lvsmesh("vrrp-fallback")];
+
+/// Set in the virtual machine, which continues the table.
+const NESTED: &str = "LVSMESH_NO_HEADER";
 
 /// How long clients are watched after the accident; longer while they are not served.
 const WATCHED: (Duration, Duration) = (Duration::from_secs(6), Duration::from_secs(20));
@@ -31,15 +35,15 @@ struct Seen {
 }
 
 fn round(accident: &Accident, software: Software) -> Seen {
-    let mut cluster = Cluster::new(software, "default", true);
+    let mut cluster = Cluster::new(software, pace::profile(), true);
     let clients = accident.stage(&mut cluster);
     let (capture, began) = (cluster.lab.capture(), Instant::now());
     (accident.happen)(&mut cluster);
-    while began.elapsed() < if clients.served_by().is_some() { WATCHED.0 } else { WATCHED.1 } {
+    while began.elapsed() < if clients.are_served() { WATCHED.0 } else { WATCHED.1 } {
         std::thread::sleep(Duration::from_millis(100));
     }
     let double_answers = capture.answered_twice(accident.vip).len();
-    Seen { down: clients.served_by().is_none(), downtime: clients.downtime(began), double_answers }
+    Seen { down: !clients.are_served(), downtime: clients.downtime(began), double_answers }
 }
 
 /// The median downtime; down if any round was, and all double answers.
@@ -67,12 +71,16 @@ fn main() -> io::Result<ExitCode> {
         names.drain(..2);
     }
     let mut out = io::stdout();
-    writeln!(out, "| accident | keepalived | `strict` | `vrrp-fallback` |\n|---|---|---|---|")?;
+    if std::env::var_os(NESTED).is_none() {
+        writeln!(out, "| accident | keepalived | `strict` | `vrrp-fallback` |\n|---|---|---|---|")?;
+    }
     let mut failed = false;
     let chosen = |accident: &&Accident| {
         names.is_empty() || names.iter().any(|name| accident.name.contains(name))
     };
-    for accident in ACCIDENTS.iter().filter(chosen) {
+    let (here, elsewhere) =
+        if Lab::has_ipvs() { (TABLE_ACCIDENTS, &[][..]) } else { (&[][..], TABLE_ACCIDENTS) };
+    for accident in ACCIDENTS.iter().chain(here).filter(chosen) {
         let all: Vec<[Seen; 3]> =
             (0..rounds).map(|_| CONTENDERS.map(|software| round(accident, software))).collect();
         let seen = [0, 1, 2].map(|column| summary(all.iter().map(|round| round[column]).collect()));
@@ -81,6 +89,12 @@ fn main() -> io::Result<ExitCode> {
             || (!keepalived.down && (fallback.down || (strict.down && accident.majority)));
         let name = accident.name.replace('_', " ").replace("standbys", "standby's");
         writeln!(out, "| {name} | {} |", seen.map(cell).join(" | "))?;
+    }
+    let elsewhere: Vec<&str> = elsewhere.iter().filter(chosen).map(|it| it.name).collect();
+    if !elsewhere.is_empty() {
+        let mut boot = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/vm/boot"));
+        boot.env(NESTED, "1").args(["--limit", "7200"]).arg(std::env::current_exe()?);
+        failed |= !boot.args(["--rounds", &rounds.to_string()]).args(elsewhere).status()?.success();
     }
     Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }

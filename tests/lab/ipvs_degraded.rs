@@ -6,13 +6,15 @@ use std::time::Duration;
 use lvsmesh_tests::cluster::{Cluster, RS_2};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::pages::{Pages, fetch};
+use lvsmesh_tests::peers::MailServer;
 use lvsmesh_tests::reference::{PAGE, patience};
 use lvsmesh_tests::{Lab, eventually};
 
-/// A pair under `auto` in front of two real servers without agents.
-fn pair() -> (Cluster, [Pages; 2]) {
+/// A pair under `auto` in front of two real servers without agents. Mail goes to the client's machine.
+fn pair() -> (Cluster, [Pages; 2], MailServer) {
     Lab::require_ipvs();
     let cluster = Cluster::fleet("auto", false);
+    let mail = MailServer::start(&cluster.lab, cluster.lab.node(CLIENT.0), None);
     let pages = [RS_1.0, RS_2.0].map(|name| {
         let quiet = "cd /proc/sys/net/ipv4/conf/all; echo 1 >arp_ignore; echo 2 >arp_announce";
         cluster.lab.on(name, &format!("{quiet}; ip address add {VIP}/32 dev lo"));
@@ -22,13 +24,15 @@ fn pair() -> (Cluster, [Pages; 2]) {
         .rest
         .replace(&LVS_2.1.to_string(), &RS_2.1.to_string())
         .replace("wlc", "rr");
-    let _applied = cluster
-        .ctl(LVS_1.0)
-        .apply(&Document { rest, ..cluster.document() }.yaml(), &[])
-        .succeeded();
+    let mut document = Document { rest, ..cluster.document() };
+    document.fleet += &format!(
+        ", notifications: {{ mail: {{ to: [ops@lab.test], from: lvs@lab.test, server: '{}:25' }} }}",
+        CLIENT.1
+    );
+    let _applied = cluster.ctl(LVS_1.0).apply(&document.yaml(), &[]).succeeded();
     cluster.settle();
     served_by(&cluster, &[RS_1.0, RS_2.0]);
-    (cluster, pages)
+    (cluster, pages, mail)
 }
 
 /// Who answers six requests in a row; `None` if one fails.
@@ -49,37 +53,61 @@ fn served_by(cluster: &Cluster, names: &[&str]) {
     });
 }
 
-fn follows_checks(cluster: &Cluster, holder: &str, second: Pages) -> Pages {
+/// The second real server dies and returns; `meanwhile` runs while it is out of the table.
+fn follows_checks(
+    cluster: &Cluster,
+    mail: &MailServer,
+    second: Pages,
+    meanwhile: impl FnOnce(),
+) -> Pages {
+    let down = format!("{}:80 of pool web is down", RS_2.1);
+    let mails = || mail.mails().iter().filter(|mail| mail.text.contains(&down)).count();
     drop(second);
     served_by(cluster, &[RS_1.0]);
+    meanwhile();
+    eventually("a mail arrives", Duration::from_secs(60), || (mails() > 0).then_some(()));
+    let second = Pages::serve(cluster.lab.node(RS_2.0), 80);
+    served_by(cluster, &[RS_1.0, RS_2.0]);
+    assert_eq!(mails(), 1);
+    second
+}
+
+fn shows_local_result(cluster: &Cluster, holder: &str) {
     cluster.until(holder, "the status has the local result", |status| {
         status.services[0].ready == 1 && status.complaints().contains("are local to it")
     });
-    let second = Pages::serve(cluster.lab.node(RS_2.0), 80);
-    served_by(cluster, &[RS_1.0, RS_2.0]);
-    second
 }
 
 #[test]
 fn a_lone_survivor_takes_a_dead_server_out_and_puts_it_back() {
-    let (mut cluster, [_first, second]) = pair();
+    let (mut cluster, [_first, second], mail) = pair();
     cluster.power_off(LVS_1.0);
     served_by(&cluster, &[RS_1.0, RS_2.0]);
-    let _second = follows_checks(&cluster, LVS_2.0, second);
+    let _second = follows_checks(&cluster, &mail, second, || shows_local_result(&cluster, LVS_2.0));
     let _drained = cluster.ctl(LVS_2.0).run(&["drain", "192.168.3.3"]).succeeded();
     served_by(&cluster, &[RS_2.0]);
 }
 
 #[test]
 fn so_does_a_holder_whose_disk_is_frozen() {
-    let (mut cluster, [_first, second]) = pair();
+    let (mut cluster, [_first, second], mail) = pair();
     cluster.slow_disk(LVS_1.0, Duration::from_secs(3600));
-    let _second = follows_checks(&cluster, LVS_1.0, second);
+    let _second = follows_checks(&cluster, &mail, second, || shows_local_result(&cluster, LVS_1.0));
+}
+
+#[test]
+fn so_does_a_holder_when_all_disks_are_full() {
+    let (mut cluster, [_first, second], mail) = pair();
+    for name in [LVS_2.0, LVS_1.0] {
+        cluster.fill_disk(name, 16 << 10);
+    }
+    cluster.settle();
+    let _second = follows_checks(&cluster, &mail, second, || ());
 }
 
 #[test]
 fn a_real_server_keeps_its_traffic_while_it_joins() {
-    let (mut cluster, _pages) = pair();
+    let (mut cluster, _pages, _mail) = pair();
     let both = |cluster: &Cluster| assert_eq!(servers(cluster).map(|all| all.len()), Some(2));
     cluster.admit(RS_2.0);
     both(&cluster);

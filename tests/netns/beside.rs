@@ -134,7 +134,9 @@ fn keepalived_over_ipv6_by_unicast_gives_way_and_stays_backup() {
 /// A foreign backup takes over when it hears no adverts, and cannot know that the fleet stands still as a whole. What the holder finds when it goes on is another master.
 #[test]
 fn a_backup_that_took_the_vip_while_the_fleet_stood_still_is_yielded_to() {
-    let fleet = Fleet::start_on(Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, PEER]), &Options::default());
+    // The lease must expire before keepalived takes over.
+    let options = Options { profile: "default".to_owned(), ..Options::default() };
+    let fleet = Fleet::start_on(Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT, PEER]), &options);
     let case = Case { version: 3, ipv6: false, unicast: false, interval: ("100ms", "0.1") };
     let vrrp = String::new();
     fleet.apply(&Document { attach: "responder", vrrp, ..case.document() });

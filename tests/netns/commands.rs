@@ -8,6 +8,7 @@ use std::process::Output;
 use lvsmesh_proto::version::COMMIT;
 use lvsmesh_tests::Fleet;
 use lvsmesh_tests::document::{Document, LVS_1, RS_1};
+use lvsmesh_tests::fleet::{Options, machines};
 use lvsmesh_tests::pace::note;
 
 /// In this order. `!`: bad input, which changes nothing. `~`: of what it says the first line is enough, because the rest is never twice the same.
@@ -227,7 +228,7 @@ fn still(text: &str) -> String {
 
 #[test]
 fn every_command_does_what_its_help_says_and_refuses_bad_input() {
-    let fleet = Fleet::start();
+    let fleet = Fleet::start_on(machines(), &Options::default());
     // No service, so that it works on any kernel.
     let rest = format!(
         "pools:\n  - {{ name: web, real_servers: [{{ address: {}, port: 80 }}] }}\n",

@@ -33,7 +33,7 @@ fn a_browser_follows_a_failover_and_a_drain_and_finds_back() {
     let browser = Browser::start(&fleet.lab, fleet.client());
     let found = link(&fleet, RS_1.0);
     assert_eq!(found["fingerprint"].as_str().map(str::len), Some(95), "{found}");
-    let there = format!("https://{}:7403/", RS_1.1);
+    let there = format!("https://{}:7403/", fleet.lab.agent_address(fleet.lab.node(RS_1.0)));
     browser.resize(1280, 900);
 
     browser.open(&there);

@@ -44,7 +44,8 @@ fn the_page_shows_where_the_traffic_goes_through_a_drain_and_a_failover() {
     let browser = Browser::start(&lab, here);
     browser.resize(1280, 900);
     let link = lvsctl("open --node rs-1 -o jsonpath={.link}");
-    browser.open(&link.trim().replace(&RS_1.1.to_string(), "127.0.0.1"));
+    let (_, path) = link.trim().split_once(":7403").expect("the link has the page's port");
+    browser.open(&format!("https://127.0.0.1:7403{path}"));
     let server = |(_, at): (&str, Ipv4Addr)| is_busy(&browser, &format!("[data-at='{at}:80']"));
     let director = |name: &str| is_busy(&browser, &format!("[data-director='{name}']"));
     let shows = |step: &str, busy: [bool; 4]| {

@@ -32,7 +32,8 @@ impl Accident {
     pub fn stage(&self, cluster: &mut Cluster) -> NewClients {
         (self.prepare)(cluster);
         let clients = NewClients::start(cluster.lab.node(CLIENT.0), self.vip);
-        clients.await_answer_of(HOLDER);
+        let first: &[&str] = if cluster.balances() { &[RS_1.0, RS_2.0] } else { &[HOLDER] };
+        first.iter().for_each(|name| clients.await_answer_of(name));
         // The standby hears an advert, and each director a reply of the gateway.
         sleep(Duration::from_millis(1500));
         clients
@@ -69,7 +70,11 @@ fn with_full_disks(it: &mut Cluster) {
         it.fill_disk(name, 16 << 10);
     }
     it.settle();
-    // The logs outgrow the space that their files had.
+}
+
+/// The logs have also outgrown the space that their files had.
+fn with_grown_logs(it: &mut Cluster) {
+    with_full_disks(it);
     for weight in (1..=40).filter(|_| !it.agents.is_empty()) {
         let servers: Vec<String> = (1..=100)
             .map(|port| format!("{{ address: 10.9.0.1, port: {port}, weight: {weight} }}"))
@@ -86,7 +91,36 @@ fn with_slow_disks(it: &mut Cluster) {
     it.slow_disk(RS_1.0, Duration::from_millis(1500));
 }
 
-/// All of them.
+const REAL_SERVER: Accident = Accident {
+    name: "a_real_server_dies_and_all_disks_are_full",
+    prepare: |it| {
+        it.balance();
+        with_full_disks(it);
+    },
+    happen: |it| it.lab.unplug(RS_2.0),
+    survivor: RS_1.0,
+    ..DEATH
+};
+
+/// Those in which the forwarding table matters. They need IPVS.
+pub const TABLE_ACCIDENTS: &[Accident] = &[
+    REAL_SERVER,
+    Accident {
+        name: "a_real_server_and_the_standby_of_a_pair_die",
+        prepare: |it| {
+            it.balance();
+            it.boot(false);
+        },
+        happen: |it| {
+            it.power_off(STANDBY);
+            it.lab.unplug(RS_2.0);
+        },
+        majority: false,
+        ..REAL_SERVER
+    },
+];
+
+/// Those that need no IPVS.
 pub const ACCIDENTS: &[Accident] = &[
     DEATH,
     Accident {
@@ -124,7 +158,7 @@ pub const ACCIDENTS: &[Accident] = &[
         vip: SECOND_VIP,
         ..DEATH
     },
-    Accident { name: "the_holder_dies_and_all_disks_are_full", prepare: with_full_disks, ..DEATH },
+    Accident { name: "the_holder_dies_and_all_disks_are_full", prepare: with_grown_logs, ..DEATH },
     Accident {
         name: "the_holder_dies_and_the_other_disks_are_slow",
         prepare: with_slow_disks,

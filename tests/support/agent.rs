@@ -66,17 +66,35 @@ impl Agent {
             trusted: None,
             process: None,
         };
-        let text = agent.configuration(node, settings);
+        // A director is known by its management address alone, as `init` and `join` write it.
+        let mut addresses = vec![lab.agent_address(node).to_string()];
+        addresses.extend(settings.roles.contains(&"realserver").then(|| node.address.to_string()));
+        addresses.dedup();
+        let text = agent.configuration(&addresses, settings);
         std::fs::write(agent.config(), text).expect("the lab's directory is writable");
         agent
     }
 
-    fn configuration(&self, node: &Node, settings: &Settings) -> String {
+    /// The directory in `/proc` of the running agent's thread of that name.
+    ///
+    /// # Panics
+    ///
+    /// If there is none.
+    #[must_use]
+    pub fn thread(&self, name: &str) -> PathBuf {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.process().pid()));
+        let mut threads = threads.expect("the agent runs").flatten().map(|thread| thread.path());
+        let named = |thread: &PathBuf| {
+            std::fs::read_to_string(thread.join("comm")).is_ok_and(|it| it.trim_end() == name)
+        };
+        threads.find(named).unwrap_or_else(|| panic!("the agent has no thread {name}"))
+    }
+
+    fn configuration(&self, addresses: &[String], settings: &Settings) -> String {
         let mut text = format!(
-            "name = {:?}\nroles = {:?}\naddresses = [{:?}]\ndata_dir = {:?}\nrun_dir = {:?}\n",
-            node.name,
+            "name = {:?}\nroles = {:?}\naddresses = {addresses:?}\ndata_dir = {:?}\nrun_dir = {:?}\n",
+            self.name,
             settings.roles,
-            node.address.to_string(),
             self.data(),
             self.run,
         );

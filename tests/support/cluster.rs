@@ -6,7 +6,7 @@ mod clients;
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 use std::time::Duration;
@@ -60,7 +60,9 @@ pub struct Cluster {
     renamed: BTreeMap<String, String>,
     /// By machine, after [`Self::fill_disk`].
     pub disks: BTreeMap<String, Small>,
-    _echoes: Vec<Echo>,
+    /// The real servers' ports for health checks, after [`Self::balance`].
+    checked: Vec<TcpListener>,
+    echoes: Vec<Echo>,
     /// The machines.
     pub lab: Lab,
 }
@@ -85,7 +87,8 @@ impl Cluster {
             renamed: BTreeMap::new(),
             delays: Vec::new(),
             disks: BTreeMap::new(),
-            _echoes: DIRECTORS.iter().map(|name| Echo::start(lab.node(name))).collect(),
+            checked: Vec::new(),
+            echoes: DIRECTORS.iter().map(|name| Echo::start(lab.node(name))).collect(),
             lab,
         }
     }
@@ -96,6 +99,35 @@ impl Cluster {
         let mut cluster = Self::new(Software::Lvsmesh(no_quorum), pace::profile(), false);
         cluster.boot(witness);
         cluster
+    }
+
+    /// Before [`Self::boot`]: the directors forward to two real servers, and check each every second, with a timeout of 1 s and one retry.
+    ///
+    /// # Panics
+    ///
+    /// Without IPVS.
+    pub fn balance(&mut self) {
+        Lab::require_ipvs();
+        self.echoes.clear();
+        for (name, address) in [RS_1, RS_2] {
+            let quiet = "cd /proc/sys/net/ipv4/conf/all; echo 1 >arp_ignore; echo 2 >arp_announce";
+            self.lab.on(name, &format!("{quiet}; ip address add {VIP}/32 dev lo"));
+            let node = self.lab.node(name);
+            self.echoes.push(Echo::start(node));
+            let listener = node
+                .namespace
+                .inside(|| TcpListener::bind((address, 9)))
+                .expect("the port is free");
+            let accepting = listener.try_clone().expect("there are descriptors left");
+            std::thread::spawn(move || while accepting.accept().is_ok() {});
+            self.checked.push(listener);
+        }
+    }
+
+    /// Whether [`Self::balance`] was called.
+    #[must_use]
+    pub fn balances(&self) -> bool {
+        !self.checked.is_empty()
     }
 
     /// Renames a director's `eth0`, before [`Self::boot`].
@@ -145,11 +177,21 @@ impl Cluster {
         });
     }
 
-    /// Two VIP groups, and no pool.
+    /// Two VIP groups, and after [`Self::balance`] a service.
     #[must_use]
     pub fn document(&self) -> Document {
         let policy = if let Software::Lvsmesh(policy) = self.software { policy } else { "strict" };
+        let balanced = format!(
+            "services: [{{ name: echo, vip: web, port: 9, protocol: udp, scheduler: rr, forwarding: dr, pool: echo }}]
+pools:
+  - name: echo
+    real_servers: [{{ address: {}, port: 9 }}, {{ address: {}, port: 9 }}]
+    check: {{ kind: tcp, interval: 1s, timeout: 1s, retries: 1, delay_before_retry: 1s }}
+",
+            RS_1.1, RS_2.1
+        );
         Document {
+            rest: if self.balances() { balanced } else { String::new() },
             attach: "responder",
             fleet: format!(", no_quorum: {policy}"),
             vips: format!(
@@ -194,11 +236,21 @@ impl Cluster {
     /// If it is refused.
     pub fn admit(&mut self, name: &str) {
         let role = if DIRECTORS.contains(&name) { "director" } else { "realserver" };
+        let token = self.token(role);
+        self.configure(name, role).succeed(&["join", "10.0.0.101", "--token", &token]);
+    }
+
+    /// A new token for these roles.
+    ///
+    /// # Panics
+    ///
+    /// Without a quorum.
+    #[must_use]
+    pub fn token(&self, roles: &str) -> String {
         let made =
-            self.ctl(LVS_1.0).run(&["token", "create", "--roles", role, "-o", "json"]).succeeded();
+            self.ctl(LVS_1.0).run(&["token", "create", "--roles", roles, "-o", "json"]).succeeded();
         let made: serde_json::Value = serde_json::from_str(&made).expect("lvsctl prints JSON");
-        let token = made["text"].as_str().expect("a token");
-        self.configure(name, role).succeed(&["join", "10.0.0.101", "--token", token]);
+        made["text"].as_str().expect("a token").to_owned()
     }
 
     /// Makes a machine a running member of the fleet; nothing under keepalived.
@@ -233,10 +285,19 @@ impl Cluster {
                 "vrrp_instance v{vrid} {{\n state BACKUP\n interface {interface}\n virtual_router_id {vrid}\n priority {priority}\n advert_int 1\n virtual_ipaddress {{\n  {vip}\n }}\n}}\n"
             )
         };
-        let config = [(51, first, VIP), (52, "eth2", SECOND_VIP)].map(instance).concat();
+        let mut config = [(51, first, VIP), (52, "eth2", SECOND_VIP)].map(instance).concat();
+        if self.balances() {
+            let check = "TCP_CHECK {\n connect_timeout 1\n retry 1\n delay_before_retry 1\n }";
+            let servers = [RS_1.1, RS_2.1]
+                .map(|it| format!(" real_server {it} 9 {{\n {check}\n }}\n"))
+                .concat();
+            config += &format!(
+                "virtual_server {VIP} 9 {{\n delay_loop 1\n lb_algo rr\n lb_kind DR\n protocol UDP\n{servers}}}\n"
+            );
+        }
         std::fs::write(directory.join("keepalived.conf"), config)
             .expect("the lab's directory is writable");
-        let run = "exec keepalived --dont-fork --log-console --vrrp --use-file $PWD/keepalived.conf --pid $PWD/main.pid --vrrp_pid $PWD/vrrp.pid";
+        let run = "exec keepalived --dont-fork --log-console --use-file $PWD/keepalived.conf --pid $PWD/main.pid --vrrp_pid $PWD/vrrp.pid --checkers_pid $PWD/checkers.pid";
         let mut command = Command::new("sh");
         command.args(["-c", &format!("{prelude}\n{run}")]).current_dir(&directory);
         let process = Process::start(
@@ -261,6 +322,11 @@ impl Cluster {
         self.end(name, Signal::SIGTERM);
     }
 
+    /// Kills a machine's daemon.
+    pub fn kill(&mut self, name: &str) {
+        self.end(name, Signal::SIGKILL);
+    }
+
     /// Restarts a machine's daemon, after these shell lines from now on.
     pub fn restart_with(&mut self, name: &str, prelude: &str) {
         self.stop(name);
@@ -273,7 +339,13 @@ impl Cluster {
         // The service network last: a holder that noticed its carrier go would hand over.
         self.lab.at_switch(&format!("ip link set eth1-{name} down; ip link set eth2-{name} down"));
         self.lab.unplug(name);
-        self.end(name, Signal::SIGKILL);
+        self.kill(name);
+    }
+
+    /// Undoes [`Self::power_off`], but starts nothing.
+    pub fn power_on(&self, name: &str) {
+        self.lab.at_switch(&format!("ip link set eth1-{name} up; ip link set eth2-{name} up"));
+        self.lab.plug(name);
     }
 
     /// Delays each sync of a machine's log until [`Self::thaw`]. keepalived makes none.

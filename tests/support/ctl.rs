@@ -236,6 +236,7 @@ pub struct PoolStatus {
     reason = "the fields are NodeStatus's in control.proto, which explains them"
 )]
 pub struct NodeStatus {
+    pub roles: Vec<String>,
     pub id: u64,
     pub name: String,
     pub raft: String,

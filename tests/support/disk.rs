@@ -46,6 +46,14 @@ impl Small {
             .expect("root may resize a tmpfs");
     }
 
+    /// Remounts it. No file may be open for writing.
+    pub fn set_read_only(&self, read_only: bool) {
+        let flags = if read_only { MsFlags::MS_RDONLY } else { MsFlags::empty() };
+        let none: Option<&str> = None;
+        mount(none, &self.0, none, MsFlags::MS_REMOUNT | flags, none)
+            .expect("root may remount a tmpfs");
+    }
+
     /// Takes all free space.
     pub fn fill(&self) {
         let file = File::options().create(true).append(true).open(self.0.join("filler"));
@@ -68,12 +76,7 @@ impl Drop for Small {
 /// Without strace.
 #[must_use]
 pub fn slow(namespace: &Namespace, agent: &Agent, delay: Duration) -> Process {
-    let threads = std::fs::read_dir(format!("/proc/{}/task", agent.process().pid()));
-    let mut threads = threads.expect("the agent runs").flatten().map(|thread| thread.path());
-    let raft = threads.find(|thread| {
-        std::fs::read_to_string(thread.join("comm")).is_ok_and(|name| name == "raft\n")
-    });
-    let raft = raft.expect("an agent has a raft thread");
+    let raft = agent.thread("raft");
     let inject = format!("inject=fsync,fdatasync:delay_enter={}", delay.as_micros());
     let mut command = Command::new("strace");
     command.args(["-o", "/dev/null", "-e", "trace=fsync,fdatasync", "-e", &inject, "-p"]);

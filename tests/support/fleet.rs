@@ -80,10 +80,11 @@ const ROLES: [(&str, &[&str]); 3] =
     [(LVS_1.0, &["director"]), (LVS_2.0, &["director", "realserver"]), (RS_1.0, &["realserver"])];
 
 impl Fleet {
-    /// Brings the reference deployment up: `init` on the first director, `join` on the others, everybody a voter.
+    /// Brings the reference deployment up: `init` on the first director, `join` on the others, everybody a voter. The agents talk over a management
+    /// network, and the VIP is on the service network.
     #[must_use]
     pub fn start() -> Self {
-        Self::start_on(machines(), &Options::default())
+        Self::start_on(machines().with_management(), &Options::default())
     }
 
     /// As [`Self::start`], on machines that are there already.

@@ -1,16 +1,21 @@
 //! Machines on one switch.
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use nix::net::if_::if_nametoindex;
 use tempfile::TempDir;
 
 use crate::capture::Capture;
 use crate::netns::{self, Namespace};
 use crate::pace::note;
 use crate::{link, pace};
+
+/// The network on `mgmt0`.
+const MANAGEMENT: [u8; 3] = [172, 31, 0];
 
 /// One machine: a namespace with `lo`, and an `eth0` that is plugged into the lab's switch.
 #[derive(Clone, Debug)]
@@ -32,6 +37,8 @@ pub struct Node {
 pub struct Lab {
     switch: Namespace,
     nodes: Vec<Node>,
+    /// By machine, its port on the management network. Empty if there is none.
+    management: BTreeMap<String, u32>,
     /// Machines whose double answers are no failure.
     tolerated: Vec<String>,
     directory: Option<TempDir>,
@@ -84,7 +91,14 @@ impl Lab {
             TempDir::with_prefix("lvsmesh-lab-").expect("the temporary directory is writable");
         // Run directories are on a tmpfs, as `/run` is; what a container has as `/run` may be a disk.
         let memory = TempDir::with_prefix_in("lvsmesh-lab-", "/dev/shm").ok();
-        Self { switch, nodes, tolerated: Vec::new(), directory: Some(directory), memory }
+        Self {
+            switch,
+            nodes,
+            management: BTreeMap::new(),
+            tolerated: Vec::new(),
+            directory: Some(directory),
+            memory,
+        }
     }
 
     /// Lets these machines answer the same request without failing the test, as a keepalived pair may. A double answer that involves any
@@ -93,6 +107,43 @@ impl Lab {
     pub fn tolerating(mut self, machines: &[&str]) -> Self {
         self.tolerated = machines.iter().map(|&name| name.to_owned()).collect();
         self
+    }
+
+    /// Adds a management network, over which agents then talk. What cuts a whole machine off cuts it off there too.
+    ///
+    /// # Panics
+    ///
+    /// If the kernel refuses a part.
+    #[must_use]
+    pub fn with_management(mut self) -> Self {
+        self.add_network("mgmt0", MANAGEMENT);
+        for Node { name, .. } in &self.nodes {
+            let port = self.switch.inside(|| if_nametoindex(format!("mgmt0-{name}").as_str()));
+            self.management.insert(name.clone(), port.expect("it was just made"));
+        }
+        self
+    }
+
+    /// The address at which other agents reach a machine's.
+    #[must_use]
+    pub fn agent_address(&self, node: &Node) -> Ipv4Addr {
+        let ([a, b, c], [.., last]) = (MANAGEMENT, node.address.octets());
+        if self.management.contains_key(&node.name) {
+            Ipv4Addr::new(a, b, c, last)
+        } else {
+            node.address
+        }
+    }
+
+    /// A machine's ports, that on the management network first.
+    fn ports(&self, node: &str) -> impl Iterator<Item = u32> {
+        self.management.get(node).copied().into_iter().chain([self.node(node).port])
+    }
+
+    /// The same as a set for nft(8).
+    fn port_set(&self, node: &str) -> String {
+        let ports: Vec<String> = self.ports(node).map(|port| port.to_string()).collect();
+        format!("{{ {} }}", ports.join(", "))
     }
 
     /// A machine by its name.
@@ -146,22 +197,22 @@ impl Lab {
 
     /// Cuts a machine off at the switch: nothing comes or goes, and it still has its carrier, as with a switch that has failed.
     pub fn cut(&self, node: &str) {
-        link::port_forwards(&self.switch, self.node(node).port, false);
+        self.ports(node).for_each(|port| link::port_forwards(&self.switch, port, false));
     }
 
     /// Undoes [`Self::cut`].
     pub fn restore(&self, node: &str) {
-        link::port_forwards(&self.switch, self.node(node).port, true);
+        self.ports(node).for_each(|port| link::port_forwards(&self.switch, port, true));
     }
 
     /// Pulls a machine's cable: it loses its carrier.
     pub fn unplug(&self, node: &str) {
-        link::set_up(&self.switch, self.node(node).port, false);
+        self.ports(node).for_each(|port| link::set_up(&self.switch, port, false));
     }
 
     /// Undoes [`Self::unplug`].
     pub fn plug(&self, node: &str) {
-        link::set_up(&self.switch, self.node(node).port, true);
+        self.ports(node).for_each(|port| link::set_up(&self.switch, port, true));
     }
 
     /// Takes a machine's interface down, or up again, as an operator on it would.
@@ -176,7 +227,7 @@ impl Lab {
     ///
     /// Without nftables and its bridge family (nft(8)).
     pub fn half_cut(&self, node: &str, deaf: bool) {
-        let (side, port) = (if deaf { "oif" } else { "iif" }, self.node(node).port);
+        let (side, port) = (if deaf { "oif" } else { "iif" }, self.port_set(node));
         self.filter(&format!(
             "add table bridge half\ndelete table bridge half\nadd table bridge half\n\
              add chain bridge half forward {{ type filter hook forward priority 0; }}\n\
@@ -191,7 +242,7 @@ impl Lab {
     ///
     /// As [`Self::half_cut`].
     pub fn control_cut(&self, node: &str, except: Ipv4Addr) {
-        let port = self.node(node).port;
+        let port = self.port_set(node);
         self.filter(&format!(
             "add table bridge half\ndelete table bridge half\nadd table bridge half\n\
              add chain bridge half forward {{ type filter hook forward priority 0; }}\n\

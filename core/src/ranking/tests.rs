@@ -21,7 +21,7 @@ fn fitness(words: &str) -> Fitness {
             ("reaches-one", _) => fitness.real_servers.reached = differing(1),
             ("disk", _) => fitness.log = Some("no space".into()),
             (_, ("-", group)) => {
-                drop(fitness.unclaimable.insert(group.into(), "no carrier".into()))
+                drop(fitness.unclaimable.insert(group.into(), "no carrier".into()));
             }
             (_, (sign, group)) => drop(fitness.connected.insert(group.into(), sign == "+")),
         }

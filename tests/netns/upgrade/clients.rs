@@ -4,6 +4,7 @@ use lvsmesh_proto::backup;
 use lvsmesh_tests::Fleet;
 use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{Document, RS_1};
+use lvsmesh_tests::fleet::{Options, machines};
 
 use super::{URL_FILE, document, json, release, with_url_file};
 
@@ -15,7 +16,7 @@ fn released(fleet: &Fleet, name: &str) -> Lvsctl {
 
 #[test]
 fn a_new_key_survives_get_and_apply_by_the_previous_client() {
-    let fleet = Fleet::start();
+    let fleet = Fleet::start_on(machines(), &Options::default());
     let old = released(&fleet, "previous");
     fleet.apply(&with_url_file(""));
     let webhooks = || json(&fleet.ctl, &["get"])["fleet"]["notifications"]["webhooks"].clone();
@@ -45,7 +46,7 @@ fn a_new_key_survives_get_and_apply_by_the_previous_client() {
 
 #[test]
 fn both_released_clients_save_snapshots_that_are_restored_whole() {
-    let fleet = Fleet::start();
+    let fleet = Fleet::start_on(machines(), &Options::default());
     let file = fleet.ctl.directory.join("saved");
     let path = file.to_string_lossy();
     let saved =

@@ -12,10 +12,19 @@ use crate::{link, pace};
 /// Between two clients, and each one's patience.
 const INTERVAL: Duration = Duration::from_millis(50);
 
+const RECENT: Duration = Duration::from_millis(500);
+
+#[derive(Debug)]
+struct Attempt {
+    began: Instant,
+    ended: Instant,
+    answered_by: Option<String>,
+}
+
 /// Sends one new client after the other to an [`Echo`](crate::probe::Echo), until it is dropped.
 #[derive(Debug)]
 pub struct NewClients {
-    answers: Arc<Mutex<Vec<(Instant, String)>>>,
+    attempts: Arc<Mutex<Vec<Attempt>>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
@@ -24,8 +33,8 @@ impl NewClients {
     /// Starts on that machine.
     #[must_use]
     pub fn start(node: &Node, vip: Ipv4Addr) -> Self {
-        let (answers, stop) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(false)));
-        let (writer, ended) = (Arc::clone(&answers), Arc::clone(&stop));
+        let (attempts, stop) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(false)));
+        let (writer, ended) = (Arc::clone(&attempts), Arc::clone(&stop));
         let thread = node.namespace.thread(move || {
             pace::hasten();
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -33,41 +42,45 @@ impl NewClients {
                 let (connection, handle, _) =
                     rtnetlink::new_connection().expect("a netlink socket needs no rights");
                 tokio::spawn(connection);
-                let socket =
-                    UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).expect("some port is free");
-                socket
-                    .set_read_timeout(Some(pace::scaled(INTERVAL)))
-                    .expect("the timeout is not zero");
                 let mut buffer = [0; 64];
                 while !ended.load(Ordering::Relaxed) {
-                    let next = Instant::now() + pace::scaled(INTERVAL);
+                    let began = Instant::now();
+                    let next = began + pace::scaled(INTERVAL);
                     link::forget_neighbour(&handle, vip.into())
                         .await
                         .expect("root may forget neighbours");
-                    if let Ok(length) =
-                        socket.send_to(b"?", (vip, 9)).and_then(|_| socket.recv(&mut buffer))
-                    {
-                        let by = String::from_utf8_lossy(&buffer[..length]).into_owned();
-                        writer
-                            .lock()
-                            .unwrap_or_else(PoisonError::into_inner)
-                            .push((Instant::now(), by));
-                    }
+                    let socket =
+                        UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).expect("some port is free");
+                    socket
+                        .set_read_timeout(Some(pace::scaled(INTERVAL)))
+                        .expect("the timeout is not zero");
+                    let length =
+                        socket.send_to(b"?", (vip, 9)).and_then(|_| socket.recv(&mut buffer));
+                    let answered_by = length
+                        .ok()
+                        .map(|length| String::from_utf8_lossy(&buffer[..length]).into_owned());
+                    let attempt = Attempt { began, ended: Instant::now(), answered_by };
+                    writer.lock().unwrap_or_else(PoisonError::into_inner).push(attempt);
                     std::thread::sleep(next.saturating_duration_since(Instant::now()));
                 }
             });
         });
-        Self { answers, stop, thread: Some(thread) }
+        Self { attempts, stop, thread: Some(thread) }
     }
 
-    /// Who has answered within the last half second (scaled).
+    /// Who has answered last, within half a second (scaled).
     #[must_use]
     pub fn served_by(&self) -> Option<String> {
-        let answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
-        answers
-            .last()
-            .filter(|(at, _)| at.elapsed() < pace::scaled(10 * INTERVAL))
-            .map(|(_, by)| by.clone())
+        let attempts = self.attempts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent =
+            attempts.iter().rev().take_while(|it| it.ended.elapsed() < pace::scaled(RECENT));
+        recent.find_map(|attempt| attempt.answered_by.clone())
+    }
+
+    /// Whether all clients of the last half second (scaled) were served.
+    #[must_use]
+    pub fn are_served(&self) -> bool {
+        self.served_by().is_some() && self.downtime(Instant::now() - pace::scaled(RECENT)).is_zero()
     }
 
     /// Waits until that machine answers.
@@ -77,16 +90,17 @@ impl NewClients {
         });
     }
 
-    /// The time since then in which clients got no answer. A single late one is not counted.
+    /// The time since then in which at least every other client got no answer. A single failure is not counted.
     #[must_use]
     pub fn downtime(&self, since: Instant) -> Duration {
-        let answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
-        let answered = answers.iter().map(|(at, _)| *at).filter(|at| *at > since);
-        let moments: Vec<Instant> =
-            [since].into_iter().chain(answered).chain([Instant::now()]).collect();
-        let interval = pace::scaled(INTERVAL);
-        let gaps = moments.windows(2).map(|pair| pair[1] - pair[0]);
-        gaps.filter(|gap| *gap > interval * 5 / 2).map(|gap| gap - interval).sum()
+        let attempts = self.attempts.lock().unwrap_or_else(PoisonError::into_inner);
+        let failed: Vec<(usize, &Attempt)> = attempts
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| it.ended > since && it.answered_by.is_none())
+            .collect();
+        let outages = failed.chunk_by(|one, next| next.0 - one.0 <= 2).filter(|run| run.len() > 1);
+        outages.map(|run| run[run.len() - 1].1.ended - run[0].1.began).sum()
     }
 }
 
