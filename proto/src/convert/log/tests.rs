@@ -567,10 +567,12 @@ fn a_snapshot_whose_parts_do_not_fit_is_refused() {
 /// Found by `fuzz/run 120 snapshot`.
 #[test]
 fn a_history_of_deltas_implies_the_cluster_version_that_writes_them() {
-    let mut state = State::default();
+    let mut state =
+        State::from_parts(Parts { fleet: "blue".into(), next_id: 1, ..Parts::default() }).unwrap();
     for index in 1..=3 {
         let pools = vec![Pool::new(&format!("pool-{index}"), vec![])];
-        let document = Document { pools, ..Document::default() };
+        let mut document = Document { pools, ..Document::default() };
+        document.fleet.name = "blue".to_owned();
         let (author, message) = (String::new(), String::new());
         let apply = Apply { document, expected_revision: None, author, message, unix_ms: 0 };
         state.apply(index, Command::Apply(apply));
