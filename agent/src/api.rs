@@ -22,6 +22,7 @@ pub mod peer;
 mod plan;
 mod read;
 mod reflection;
+mod rejoin;
 mod remove;
 mod reports;
 mod serving;

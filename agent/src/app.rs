@@ -63,6 +63,7 @@ use crate::raft::{self, Applied, RaftConfig, RaftError};
 use crate::reconcile::seen::{self, Seen};
 use crate::reconcile::{self, NodeReport, Reconciler};
 use crate::setup::bootstrap::{self, BootstrapError};
+use crate::setup::rejoin;
 use crate::telemetry::Telemetry;
 use crate::wire::channels::Channels;
 use crate::wire::dial::Connector;
@@ -86,7 +87,7 @@ pub async fn run(
     insecure: bool,
     telemetry: &Telemetry,
 ) -> Result<(), AppError> {
-    let identity = Identity::load(&config.data_dir, &config.name)?;
+    let identity = rejoin::identity(&config, insecure).await?;
     let credentials = bootstrap::credentials(&config, insecure)?;
     let keys = bootstrap::keys(&config, insecure)?;
     if let Some(credentials) = &credentials {

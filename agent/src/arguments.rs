@@ -40,6 +40,10 @@ pub enum Command {
         /// certificates come from files.
         #[arg(long, value_name = "TOKEN")]
         token: Option<String>,
+        /// This machine is a node already: join again under a new id, with the roles and addresses
+        /// that agent.toml has now. Its agent must be stopped. The kernel is not changed.
+        #[arg(long)]
+        replace: bool,
         #[command(flatten)]
         machine: Said,
         #[command(flatten)]

@@ -186,7 +186,8 @@ async fn execute(
             // Whoever closes the pipe has read enough.
             drop(io::stdout().write_all(next_machines(&config, &invitations).as_bytes()));
         }
-        Command::Join { address, token, .. } => {
+        Command::Join { address, token, replace, .. } => {
+            machine.replaces = replace;
             let hint = bootstrap::BootstrapError::hint;
             let agent = bootstrap::resolve(&address).map_err(failure(hint))?;
             let joined = match token.as_deref().map(Ticket::read) {

@@ -25,6 +25,7 @@ use std::path::PathBuf;
 use std::thread::JoinHandle;
 
 pub use disk::clear_regressed;
+pub(crate) use disk::is_regressed;
 pub use driver::{Outbound, TellLease};
 pub use error::{BadBatch, ProposeError, RaftError};
 pub use handle::RaftHandle;
@@ -53,7 +54,7 @@ pub fn spawn(
     lease: TellLease,
     outbound: impl Outbound,
 ) -> Result<(RaftHandle, JoinHandle<Result<(), RaftError>>), RaftError> {
-    let store = storage::RedbStore::open(&config.log)?;
+    let store = storage::RedbStore::open_to_serve(&config.log)?;
     disk::check_not_regressed(&store)?;
     driver::spawn(store, config.priority, driver::Compaction::default(), lease, outbound)
 }

@@ -8,3 +8,4 @@ mod error;
 pub mod leave;
 pub mod machine;
 pub mod recover;
+pub(crate) mod rejoin;

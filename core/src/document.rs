@@ -26,7 +26,7 @@ mod sorry;
 mod vip;
 mod vrrp;
 
-pub use advice::{advice, advice_on_voters};
+pub use advice::{STRICT_PAIR, advice, advice_on_voters};
 pub use discovery::is_url;
 use grammar::{At, Difference, Faults, Findings, Map, object, values};
 pub use grammar::{Change, Detail, Effect, Fault, Object, Value};

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 pub use damping::{CONFIRM, Damping};
 
 use crate::probing::Opinion;
+use crate::vrrp::fallback::Policy;
 
 /// What a director knows about its own ability to serve.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,6 +65,14 @@ pub struct Deficit {
     pub criterion: Criterion,
     /// What is wrong with the worse one, in one line.
     pub reason: String,
+}
+
+impl Deficit {
+    /// Whether the holder gives up its lease even if no successor can be elected: it serves nothing, and the policy lets the other take over without one.
+    #[must_use]
+    pub fn outweighs_lease(&self, policy: Policy) -> bool {
+        self.criterion == Criterion::AnyGroup && policy == Policy::Vrrp
+    }
 }
 
 impl Fitness {
@@ -132,6 +141,24 @@ impl Fitness {
 #[must_use]
 pub fn disconnected(group: &str) -> String {
     format!("vips/{group}: neither the gateway nor an arbiter answers on its interface")
+}
+
+/// The best of the other directors, given by preference, that is better than the holder and could take over. `majority`: a majority of voters can
+/// write their logs. The lease needs no disk, but an election does.
+#[must_use]
+pub fn successor<T>(
+    holder: &Fitness,
+    mut others: Vec<(T, Fitness)>,
+    groups: usize,
+    majority: bool,
+    policy: Policy,
+) -> Option<(T, Deficit)> {
+    rank(&mut others, groups);
+    others.into_iter().find_map(|(other, fitness)| {
+        let deficit = holder.deficit(&fitness, groups)?;
+        let electable = majority && fitness.log.is_none();
+        (electable || deficit.outweighs_lease(policy)).then_some((other, deficit))
+    })
 }
 
 /// Sorts directors, the best first. Equally good ones keep their order.

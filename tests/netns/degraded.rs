@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, RS_2};
 use lvsmesh_tests::ctl::Status;
+use lvsmesh_tests::disk::Small;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::peers::MailServer;
 use lvsmesh_tests::{eventually, pace};
@@ -68,8 +69,7 @@ fn the_survivor_of_a_pair_checks_mails_and_drains_and_the_log_gets_all_of_it_lat
     mailed(moved);
     mailed(down);
 
-    cluster.lab.at_switch("ip link set eth1-lvs-1 up; ip link set eth2-lvs-1 up");
-    cluster.lab.plug(LVS_1.0);
+    cluster.power_on(LVS_1.0);
     cluster.start(LVS_1.0);
     let events = happens(&cluster, LVS_1.0, "is drained by local/lvs-2: repair");
     assert!(events.contains(moved) && events.matches(down).count() == 1, "{events}");
@@ -184,32 +184,197 @@ fn a_stopped_director_of_a_strict_pair_gets_its_vote_back() {
     cluster.settle();
 }
 
-#[test]
-fn a_node_restored_from_an_older_image_refuses_to_vote_until_it_has_joined_again() {
-    let mut cluster = Cluster::fleet("strict", true);
+/// Restores the standby's data directory from an image that lacks a change, and runs its agent until that notices.
+fn restore_an_older_image(cluster: &mut Cluster) {
     let data = cluster.agents[LVS_2.0].data();
     let image = data.with_extension("image");
-    cluster.stop(LVS_2.0);
+    cluster.kill(LVS_2.0);
     assert!(Command::new("cp").arg("-a").args([&data, &image]).status().unwrap().success());
     cluster.start(LVS_2.0);
-    apply_pool(&cluster);
-    cluster.stop(LVS_2.0);
+    cluster.settle();
+    apply_pool(cluster);
+    cluster.kill(LVS_2.0);
     std::fs::remove_dir_all(&data).unwrap();
     std::fs::rename(&image, &data).unwrap();
+}
 
+fn refuses_to_run(cluster: &Cluster, why: &str) {
+    let output = cluster.agents[LVS_2.0].once(&["run"]);
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(said.contains("older image") && said.contains(why), "{said}");
+    assert!(!output.status.success() && !said.contains("panicked"), "{said}");
+}
+
+fn id(cluster: &Cluster, name: &str) -> u64 {
+    cluster
+        .until(name, "it knows itself", |status| status.node(name).is_some())
+        .node(name)
+        .unwrap()
+        .id
+}
+
+#[test]
+fn a_node_restored_from_an_older_image_stops_voting_and_rejoins_under_a_new_id() {
+    let mut cluster = Cluster::fleet("strict", true);
+    let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
+    let old = id(&cluster, LVS_2.0);
+    restore_an_older_image(&mut cluster);
+    refuses_to_run(&cluster, "it rejoins under a new id");
     // The second time no leader has to tell it.
-    for leader in [true, false] {
-        if !leader {
-            cluster.stop(LVS_1.0);
-        }
-        let output = cluster.agents[LVS_2.0].once(&["run"]);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(said.contains("error: the log") && said.contains("older image"), "{said}");
-        assert!(!output.status.success() && !said.contains("panicked"), "{said}");
-    }
+    cluster.stop(LVS_1.0);
+    refuses_to_run(&cluster, "cannot rejoin under a new id: lvs-1");
+
     cluster.start(LVS_1.0);
     cluster.until(LVS_1.0, "there is a leader", |status| status.quorum);
+    cluster.start(LVS_2.0);
+    cluster.settle();
+    assert!(id(&cluster, LVS_2.0) > old);
+    cluster.power_off(LVS_1.0);
+    clients.await_answer_of(LVS_2.0);
+}
+
+#[test]
+fn so_does_one_of_two_voters() {
+    let mut cluster = Cluster::fleet("auto", false);
+    let old = id(&cluster, LVS_2.0);
+    restore_an_older_image(&mut cluster);
+    refuses_to_run(&cluster, "it rejoins under a new id");
+    cluster.start(LVS_2.0);
+    cluster.settle();
+    assert!(id(&cluster, LVS_2.0) > old);
+}
+
+#[test]
+fn the_dead_director_of_a_pair_is_replaced_while_the_vip_stays_up() {
+    let mut cluster = Cluster::fleet("auto", false);
+    let _capture = cluster.lab.capture();
+    let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
+    cluster.power_off(LVS_2.0);
+    cluster.until(LVS_1.0, "it holds without a quorum", warns("are local to it"));
+    let refused = cluster.ctl(LVS_1.0).run(&["node", "remove", LVS_2.0, "--yes"]);
+    assert!(refused.code == 6 && refused.err.contains("--force"), "{refused:?}");
+
+    let _removed =
+        cluster.ctl(LVS_1.0).run(&["node", "remove", LVS_2.0, "--yes", "--force"]).succeeded();
+    cluster.power_on(LVS_2.0);
+    cluster.start(LVS_2.0);
+    eventually("the old director learns that it is out", Duration::from_secs(30), || {
+        cluster.agents[LVS_2.0].logged().contains("was removed").then_some(())
+    });
+    cluster.stop(LVS_2.0);
     cluster.agents[LVS_2.0].succeed(&["leave"]);
     cluster.join(LVS_2.0);
     cluster.settle();
+    // It went from lease to fallback and back without releasing anything.
+    let logged = cluster.agents[LVS_1.0].logged();
+    assert!(!logged.contains("not holding any more"), "{logged}");
+    clients.await_answer_of(LVS_1.0);
+    cluster.power_off(LVS_1.0);
+    clients.await_answer_of(LVS_2.0);
+}
+
+#[test]
+fn a_node_joins_again_with_other_roles_and_a_failed_attempt_changes_nothing() {
+    let mut cluster = Cluster::fleet("strict", true);
+    let agent = &cluster.agents[LVS_2.0];
+    let config = std::fs::read_to_string(agent.config()).unwrap();
+    std::fs::write(agent.config(), config.replace("\"director\"", "\"director\", \"realserver\""))
+        .unwrap();
+    let join = |cluster: &Cluster, roles: &str| {
+        let token = cluster.token(roles);
+        let output =
+            cluster.agents[LVS_2.0].once(&["join", "10.0.0.101", "--replace", "--token", &token]);
+        (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+    };
+    let (joined, said) = join(&cluster, "director,realserver");
+    assert!(!joined && said.contains("an agent runs on"), "{said}");
+    cluster.stop(LVS_2.0);
+    assert!(!join(&cluster, "realserver").0);
+    cluster.start(LVS_2.0);
+    cluster.settle();
+    let doctor = cluster.ctl(LVS_2.0).run(&["doctor"]);
+    assert!(doctor.out.contains("--replace"), "{doctor:?}");
+
+    cluster.stop(LVS_2.0);
+    let (joined, said) = join(&cluster, "director,realserver");
+    assert!(joined, "{said}");
+    cluster.start(LVS_2.0);
+    cluster.settle();
+    let status = cluster.until(LVS_1.0, "all is well", |status| status.warnings.is_empty());
+    assert_eq!(status.node(LVS_2.0).unwrap().roles, ["director", "realserver"]);
+}
+
+#[test]
+fn join_apply_and_doctor_say_what_a_crash_does_to_a_strict_pair() {
+    const WARNING: &str = "under `strict` nobody then answers for the VIPs";
+    let mut cluster = Cluster::fleet("strict", false);
+    let changed = Document { attach: "address", ..cluster.document() };
+    let applied = cluster.ctl(LVS_1.0).apply(&changed.yaml(), &[]);
+    assert!(applied.out.contains(WARNING), "{applied:?}");
+    let doctor = cluster.ctl(LVS_1.0).run(&["doctor"]);
+    assert!(doctor.out.contains("two voters have no majority"), "{doctor:?}");
+    cluster.stop(LVS_2.0);
+    let token = cluster.token("director");
+    let joined =
+        cluster.agents[LVS_2.0].once(&["join", "10.0.0.101", "--replace", "--token", &token]);
+    assert!(String::from_utf8_lossy(&joined.stderr).contains(WARNING), "{joined:?}");
+}
+
+#[test]
+fn a_holder_with_a_fault_stays_if_all_disks_are_frozen() {
+    let mut cluster = Cluster::fleet("strict", true);
+    let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
+    for name in [RS_1.0, LVS_2.0, LVS_1.0] {
+        cluster.slow_disk(name, Duration::from_secs(600));
+    }
+    cluster.lab.at_switch("ip link set eth2-lvs-1 down");
+    eventually("the move is refused", Duration::from_secs(30), || {
+        cluster.agents[LVS_1.0].logged().contains("it could not be elected").then_some(())
+    });
+    clients.await_answer_of(LVS_1.0);
+    cluster.thaw();
+    clients.await_answer_of(LVS_2.0);
+}
+
+#[test]
+fn a_director_starts_and_serves_on_a_read_only_disk() {
+    let mut cluster = Cluster::fleet("auto", false);
+    let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
+    cluster.power_off(LVS_1.0);
+    cluster.stop(LVS_2.0);
+    let disk = Small::replace(&cluster.agents[LVS_2.0].data(), 64 << 10);
+    disk.set_read_only(true);
+    cluster.start(LVS_2.0);
+    clients.await_answer_of(LVS_2.0);
+
+    cluster.power_on(LVS_1.0);
+    cluster.start(LVS_1.0);
+    cluster.until(LVS_2.0, "the status says why", warns("Read-only file system"));
+    disk.set_read_only(false);
+    cluster.until(LVS_2.0, "it has recovered", |status| status.quorum && !warns("log")(status));
+}
+
+#[test]
+fn doctor_names_an_address_that_the_node_has_lost() {
+    let cluster = Cluster::fleet("strict", true);
+    cluster.lab.on(LVS_2.0, "ip address flush dev eth1; ip address add 10.0.0.202/24 dev eth1");
+    let doctor = cluster.ctl(LVS_2.0).run(&["doctor"]);
+    assert!(doctor.out.contains("knows this node as 10.0.0.102"), "{doctor:?}");
+}
+
+/// The lease thread lists addresses each second, and thousands took longer than a lease.
+#[test]
+fn the_agent_does_not_list_the_addresses_of_other_interfaces() {
+    let cluster = Cluster::fleet("strict", true);
+    let add = "for n in $(seq 3000); do echo address add 10.77.$((n / 250)).$((n % 250))/32 dev eth1; done | ip -batch -";
+    cluster.lab.on(LVS_1.0, add);
+    let agent = &cluster.agents[LVS_1.0];
+    let mut strace = Command::new("timeout");
+    strace.args(["3", "strace", "-e", "trace=recvmsg,recvfrom", "-e", "verbose=none", "-p"]);
+    let traced = strace.arg(agent.thread("lease").file_name().unwrap()).output().unwrap();
+    let calls = String::from_utf8_lossy(&traced.stderr);
+    let received: u64 =
+        calls.lines().filter_map(|line| line.rsplit_once("= ")?.1.parse::<u64>().ok()).sum();
+    // One listing of all addresses has 230 kB.
+    assert!((1..200_000).contains(&received), "{received} bytes");
 }

@@ -19,7 +19,10 @@ use crate::world::NODES;
 
 const FLEET: &str = "sim";
 
-fn address(node: usize) -> IpAddr {
+/// The real server that fails in a [`steady`] fleet.
+pub(crate) const CHECKED: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 1, 1)), 80);
+
+pub(crate) fn address(node: usize) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 0, u8::try_from(node + 1).unwrap()))
 }
 
@@ -50,6 +53,25 @@ pub(crate) fn members(rng: &mut Rng) -> State {
     for node in 1..NODES {
         state.apply(node as u64, Command::Admit(candidate(node, roles(node))));
     }
+    let parts = lvsmesh_core::state::Parts { applied: FIRST_INDEX, ..state.parts() };
+    State::from_parts(parts).unwrap()
+}
+
+/// So many directors, then witnesses, with one document for good: two real servers without agents.
+pub(crate) fn steady(rng: &mut Rng, directors: usize, nodes: usize) -> State {
+    let mut state = State::init(FLEET, candidate(0, &[Role::Director]));
+    for node in 1..nodes {
+        let role = if node < directors { Role::Director } else { Role::RealServer };
+        state.apply(node as u64, Command::Admit(candidate(node, &[role])));
+    }
+    let mut document = document(rng);
+    document.vips[0].preference.clear();
+    let servers = [CHECKED.ip(), [10, 0, 1, 2].into()].map(|it| RealServer::new(it, 80, 1));
+    document.pools =
+        vec![Pool { checks: vec![Check::new(CheckKind::Tcp)], ..Pool::new("web", servers.into()) }];
+    let (author, message) = ("operator/sim".to_owned(), String::new());
+    let apply = Apply { document, expected_revision: None, author, message, unix_ms: 0 };
+    state.apply(nodes as u64, Command::Apply(apply));
     let parts = lvsmesh_core::state::Parts { applied: FIRST_INDEX, ..state.parts() };
     State::from_parts(parts).unwrap()
 }

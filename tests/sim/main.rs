@@ -6,6 +6,8 @@
 //! emit; one leader per term; one log; one state after each entry. Once all is mended, the VIPs go where an operator moves them, soon; and at the
 //! end everybody has the newest revision and one director holds.
 //!
+//! Other runs check liveness: accidents to machines, disks and two client networks stay, under each `no_quorum` policy. See [`liveness`].
+//!
 //! ```text
 //! LVSMESH_SEED=7 cargo test -p lvsmesh-tests --test sim -- --nocapture     one seed, with what happens in it
 //! LVSMESH_SEEDS=5000..9000 cargo test -p lvsmesh-tests --test sim          other seeds; prints how far it is
@@ -28,6 +30,7 @@ mod network;
 mod node;
 mod probes;
 mod rng;
+mod site;
 mod trials;
 mod world;
 
@@ -38,7 +41,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use lvsmesh_core::lease::Faults;
 use lvsmesh_tests::split_brain::MARKER;
 use node::Forgets;
-use world::{MS, Plan, Summary, Violation, run};
+use world::{Broken, MS, Plan, Summary, Violation, liveness, run};
 
 /// What a test run goes through.
 const SEEDS: Range<u64> = 0..5000;
@@ -166,6 +169,46 @@ fn a_fleet_under_every_fault_has_one_holder_one_log_and_comes_back() {
     assert!(named || (longer > seeds / 3 && shorter > seeds / 3), "promises hardly ever change");
     // A disk that takes too long over the candidacy lets another director go first.
     assert!(diverted * 100 < moves, "{diverted} of {moves} moves ended elsewhere");
+}
+
+#[test]
+fn under_lasting_accidents_the_best_director_serves_and_the_vips_come_to_rest() {
+    let (seeds, trace) = seeds();
+    // These runs are three times as long.
+    let mut times: Vec<_> = seeds
+        .take(1000)
+        .flat_map(|seed| {
+            liveness::run(Plan { trace, ..plan(seed) }, None).unwrap_or_else(|violation| {
+                panic!("seed {seed}: {violation}\nto see it again: LVSMESH_SEED={seed} cargo test -p lvsmesh-tests --test sim lasting -- --nocapture")
+            })
+        })
+        .collect();
+    times.sort_unstable();
+    let (median, slowest) = (times[times.len() / 2] / MS, times[times.len() - 1] / MS);
+    println!(
+        "{} accidents and repairs; served after {median} ms in the median, {slowest} ms at most",
+        times.len()
+    );
+}
+
+#[test]
+fn each_rule_of_availability_is_missed_when_it_is_broken() {
+    let (served, dark) = ("would serve better", "could be served");
+    let rules = [
+        (Broken::Serving, "ignores its health check"),
+        (Broken::Comparison, served),
+        (Broken::Containment, served),
+        (Broken::Recovery, served),
+        (Broken::Electability, dark),
+    ];
+    for (rule, symptom) in rules {
+        let shows = |seed: &u64| {
+            liveness::run(plan(*seed), Some(rule)).is_err_and(|it| it.to_string().contains(symptom))
+        };
+        let seed = (0..1000).find(shows).unwrap_or_else(|| panic!("{rule:?}: no seed noticed"));
+        println!("{rule:?}: seed {seed}");
+        assert!(liveness::run(plan(seed), None).is_ok(), "seed {seed} fails with all rules too");
+    }
 }
 
 #[test]

@@ -91,6 +91,8 @@ pub(crate) struct Agent {
     pub(crate) busy_until: Time,
     /// The next timer that is under way.
     pub(crate) timer: Time,
+    /// It has claimed the VIPs under its present lease.
+    pub(crate) claimed: bool,
     pub(crate) told: Told,
     pub(crate) entries_since_snapshot: u64,
     /// What it remembers of a change on trial.
@@ -159,6 +161,7 @@ impl Machine {
             raft_awake: false,
             busy_until: now,
             timer: Time::MAX,
+            claimed: false,
             told: Told::default(),
             entries_since_snapshot: 0,
             countdown: Countdown::default(),

@@ -1,6 +1,8 @@
 //! The simulated world: one true time, five machines, a network between them, and whatever goes wrong.
 
 mod asking;
+mod duties;
+pub(crate) mod liveness;
 mod mishaps;
 mod moves;
 mod threads;
@@ -26,6 +28,8 @@ use crate::network::Network;
 use crate::node::{Clock, Forgets, Machine};
 use crate::rng::Rng;
 use crate::trials::Trials;
+pub(crate) use duties::Broken;
+use duties::Duties;
 use moves::Journey;
 
 /// True time in nanoseconds since the simulation's start.
@@ -197,6 +201,8 @@ pub(crate) struct World {
     /// How many times rarer changes are than in a busy fleet. Where little changes, nodes that were cut off can be elected all the same.
     calm: u64,
     journey: Journey,
+    /// Only in runs with lasting accidents.
+    duties: Option<Duties>,
     unvouched: bool,
     trace: bool,
     summary: Summary,
@@ -265,6 +271,7 @@ impl World {
             clients,
             rng,
             journey: Journey::default(),
+            duties: None,
             unvouched: plan.unvouched,
             trace: plan.trace,
             summary: Summary::default(),
@@ -296,18 +303,23 @@ impl World {
         Ok(())
     }
 
-    fn run(&mut self) -> Result<Summary, Violation> {
-        while let Some(Reverse((time, sequence))) = self.queue.pop() {
-            if time > END {
-                break;
-            }
+    fn run_until(&mut self, end: Time) -> Result<(), Violation> {
+        while let Some(&Reverse((time, sequence))) =
+            self.queue.peek().filter(|next| next.0.0 <= end)
+        {
+            self.queue.pop();
             self.now = time;
             let event = self.events.remove(&sequence).expect("every queued event is kept");
             self.summary.events += 1;
             self.happen(event)?;
             self.look()?;
         }
-        self.now = END;
+        self.now = end;
+        Ok(())
+    }
+
+    fn run(&mut self) -> Result<Summary, Violation> {
+        self.run_until(END)?;
         self.check.at_the_end(&self.machines, END)?;
         self.trials.at_the_end()?;
         self.clients.explained()?;
@@ -390,7 +402,11 @@ impl World {
             }
             Event::Tick { node, run } => {
                 self.schedule(self.now + RAFT_TICK, Event::Tick { node, run });
-                self.raft_input(node, NodeInput::Tick);
+                // A thread that has waited long for its disk does not catch up on ticks.
+                let agent = self.machines[node].agent.as_ref().expect("checked above");
+                if agent.busy_until < self.now + 100 * MS {
+                    self.raft_input(node, NodeInput::Tick);
+                }
             }
             Event::Written { node, effects, .. } => self.carry_out(node, effects)?,
             Event::TableReady { node, epoch, .. } => {
@@ -456,6 +472,7 @@ impl World {
         let first = self.now + self.rng.of(0..RAFT_TICK);
         self.schedule(first, Event::Tick { node, run });
         self.check.restarted(node);
+        self.start_duties(node);
         self.carry_out(node, effects)?;
         let machine = &mut self.machines[node];
         let status = machine.agent.as_ref().expect("just started").raft.view().clone();

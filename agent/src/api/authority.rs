@@ -59,7 +59,7 @@ pub struct Rpc {
 
 /// Every RPC there is, with the least role that may call it. One that is not here is refused.
 #[rustfmt::skip]
-pub const RPCS: [Rpc; 61] = [
+pub const RPCS: [Rpc; 64] = [
     Rpc { path: "/lvsmesh.v1.Control/Apply",                   access: Role(Editor),        span: Some("api.apply") },
     Rpc { path: "/lvsmesh.v1.Control/ApplyOnTrial",            access: Role(Editor),        span: Some("api.apply_on_trial") },
     Rpc { path: "/lvsmesh.v1.Control/Plan",                    access: Role(Viewer),        span: Some("api.plan") },
@@ -78,6 +78,7 @@ pub const RPCS: [Rpc; 61] = [
     Rpc { path: "/lvsmesh.v1.Control/SetOverride",             access: Role(Operator),      span: Some("api.set_override") },
     Rpc { path: "/lvsmesh.v1.Control/Drain",                   access: RoleOrOwn(Operator), span: Some("api.drain") },
     Rpc { path: "/lvsmesh.v1.Control/RemoveNode",              access: Role(Admin),         span: Some("api.remove_node") },
+    Rpc { path: "/lvsmesh.v1.Control/ForceRemoveNode",         access: Role(Admin),         span: Some("api.remove_node") },
     Rpc { path: "/lvsmesh.v1.Control/ListIpvs",                access: Role(Viewer),        span: Some("api.list_ipvs") },
     Rpc { path: "/lvsmesh.v1.Control/ListIpvsConnections",     access: Role(Viewer),        span: Some("api.list_ipvs_connections") },
     Rpc { path: "/lvsmesh.v1.Control/GetIpvsConfig",           access: Role(Viewer),        span: Some("api.get_ipvs_config") },
@@ -112,6 +113,8 @@ pub const RPCS: [Rpc; 61] = [
     Rpc { path: "/lvsmesh.internal.v1.Peer/Recall",            access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Merge",             access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Resign",            access: Access::Member,              span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/SyncLog",           access: Access::Member,              span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/Rejoin",            access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/HashState",         access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Entrust",           access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/FetchLeaseKey",     access: Access::Member,      span: None },
@@ -457,7 +460,7 @@ mod tests {
             viewer:   Get Plan Status WatchTraffic Explain History ListEvents WatchEvents Watch Version ListIpvs ListIpvsConnections GetIpvsConfig Examine Describe ListCertificates WhoAmI OpenPage Trace GetUpgrade
             operator: Drain SetOverride Failover ZeroIpvs
             editor:   Apply ApplyOnTrial Confirm RestoreIpvs SyncPool
-            admin:    RemoveNode SaveSnapshot CreateToken ListTokens RevokeToken RotateAuthority CreateOperator ListOperators RevokeOperator FinalizeUpgrade
+            admin:    RemoveNode ForceRemoveNode SaveSnapshot CreateToken ListTokens RevokeToken RotateAuthority CreateOperator ListOperators RevokeOperator FinalizeUpgrade
         ";
         let least = |path: &str| {
             if path.starts_with("/grpc.") {

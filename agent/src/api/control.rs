@@ -210,6 +210,13 @@ impl Control for ControlService {
         Ok(Response::new(remove::remove(&self.context, request).await?))
     }
 
+    async fn force_remove_node(
+        &self,
+        request: Request<v1::RemoveNodeRequest>,
+    ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
+        Ok(Response::new(remove::force(&self.context, request).await?))
+    }
+
     async fn list_ipvs(
         &self,
         request: Request<v1::ListIpvsRequest>,

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::command::{Candidate, Command, Enrol, Outcome, Rejection};
 use lvsmesh_core::model::{Member, NodeId, Role};
+use lvsmesh_core::state::State;
 use lvsmesh_core::tokens::TokenRefusal;
 use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::{
@@ -139,7 +140,7 @@ fn candidate(mut wire: wire::Candidate, roles: &BTreeSet<Role>) -> Result<Candid
 }
 
 /// Refuses a name whose node runs. Two machines with one host name are commoner than one that comes back with an empty disk.
-async fn vacant(context: &Context, member: &Member) -> Result<(), CallError> {
+pub(super) async fn vacant(context: &Context, member: &Member) -> Result<(), CallError> {
     let runs = member.id == context.identity.id
         || whoever_answers(&context.channels, member, context.pace.answer).await.is_some();
     match runs {
@@ -191,6 +192,12 @@ pub(super) fn renew(
     Ok(RenewResponse { papers: Some(papers) })
 }
 
+/// Whether the caller has the key that is on record for that member. The name alone would do for a removed machine whose name another has now.
+pub(super) fn shows_key_of<T>(state: &State, request: &Request<T>, member: &Member) -> bool {
+    let key = request.peer_certs().and_then(|chain| fingerprint_of(chain.first()?));
+    key.is_some() && state.doors().key(member.id) == key.as_ref()
+}
+
 /// An authority's key, for a director that has it not yet.
 pub(super) fn entrust(
     context: &Context,
@@ -206,13 +213,9 @@ pub(super) fn entrust(
         return Err(CallError::NoCertificate);
     };
     let state = context.applied();
-    // The name alone would do for a machine that was removed and whose name another one has now.
-    let certificates = request.peer_certs();
-    let leaf = certificates.as_ref().and_then(|chain| chain.first());
-    let key = leaf.and_then(|leaf| fingerprint_of(leaf));
     let director = state.member_by_name(&peer.name).filter(|member| member.is_director());
     match director {
-        Some(member) if key.is_some() && state.doors().key(member.id) == key.as_ref() => {
+        Some(member) if shows_key_of(&state, request, member) => {
             tracing::info!(node = member.name, "the authority's key goes to a director");
             Ok(EntrustResponse { certificate: issuer.certificate().to_owned(), key: issuer.key() })
         }

@@ -241,6 +241,20 @@ impl Peer for PeerService {
         Ok(Response::new(wire::ResignResponse {}))
     }
 
+    async fn sync_log(
+        &self,
+        _: Request<wire::SyncLogRequest>,
+    ) -> Result<Response<wire::SyncLogResponse>, Status> {
+        Ok(Response::new(wire::SyncLogResponse { written: self.context.raft.sync().await }))
+    }
+
+    async fn rejoin(
+        &self,
+        request: Request<wire::RejoinRequest>,
+    ) -> Result<Response<wire::RejoinResponse>, Status> {
+        Ok(Response::new(super::rejoin::permit(&self.context, request).await?))
+    }
+
     async fn announce(
         &self,
         _: Request<wire::AnnounceRequest>,

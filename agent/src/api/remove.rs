@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Outcome};
-use lvsmesh_core::model::{NodeId, Pool};
+use lvsmesh_core::model::{Member, NodeId, Pool};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_proto::v1;
@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response};
 
 use crate::duties::handover;
+use crate::fleet::belonging::whoever_answers;
 use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
 use crate::fleet::leader::Errand;
@@ -55,6 +56,33 @@ pub(super) async fn remove(
             },
         )
         .await
+}
+
+/// As [`remove`], also of a dead one of two voters.
+pub(super) async fn force(
+    context: &Context,
+    request: Request<v1::RemoveNodeRequest>,
+) -> Result<v1::RemoveNodeResponse, CallError> {
+    let member = context.applied().member_by_name(&request.get_ref().name).cloned();
+    if let Some(member) = member {
+        exclude(context, &member).await;
+    }
+    remove(context, request).await
+}
+
+/// Takes the vote from that member if it is the other of two voters and does not answer. Returns whether it did.
+pub(super) async fn exclude(context: &Context, member: &Member) -> bool {
+    let pair = context.raft.status.borrow().voters.len() == 2;
+    let excluded = pair
+        && whoever_answers(&context.channels, member, context.pace.answer).await.is_none()
+        && context.raft.exclude(member.id).await;
+    if excluded {
+        tracing::warn!(
+            node = member.name,
+            "the other voter has lost its vote; this node is the only voter"
+        );
+    }
+    excluded
 }
 
 /// Names of the pools that have an address of that node, if it may be a real server.

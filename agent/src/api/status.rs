@@ -57,7 +57,7 @@ pub fn fleet_status(
         revisions: Vec::new(),
     };
     (response.warnings, response.concerns) =
-        warnings(state, raft, answers, &services, &response).finish();
+        all_warnings(state, raft, answers, &services, &response).finish();
     response
 }
 
@@ -276,7 +276,7 @@ fn pools(state: &State) -> Vec<v1::PoolStatus> {
 }
 
 /// One line each, most urgent first: clients get no answer, clients may soon get none, something is odd.
-fn warnings(
+fn all_warnings(
     state: &State,
     raft: &RaftStatus,
     answers: &Answers,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use lvsmesh_core::command::{Command, Rejection};
-use lvsmesh_core::model::Role;
+use lvsmesh_core::model::{Member, Role};
 use lvsmesh_core::state::State;
 use lvsmesh_core::tokens::{Token, TokenRefusal};
 use lvsmesh_kernel::clock::unix_ms;
@@ -39,24 +39,8 @@ pub(super) async fn create(
         .call(
             &errand,
             || async {
-                let signer = context.applied().authorities().signer().map(|one| one.pin.into());
-                let pin = signer.map_or_else(|| pin(keys), Ok)?;
-                let ticket = Ticket::draw(pin).map_err(|error| CallError::Internal {
-                    doing: "draw a token",
-                    reason: error.to_string(),
-                })?;
-                let unix_ms = unix_ms();
-                let token = Token {
-                    id: ticket.id.clone(),
-                    hash: ticket.secret.hash(),
-                    end_ms: unix_ms.saturating_add(message.lifetime_ms),
-                    author: errand.author.clone(),
-                    ..wish.clone()
-                };
-                let command = Command::CreateToken { token: token.clone(), unix_ms };
-                let what = format!("token create {}: {}", token.id, purpose(&token));
-                context.propose_for(&errand, what, command).await?;
-                tracing::info!(token = token.id, author = token.author, "token made");
+                let (token, ticket) =
+                    issue(context, keys, &errand, &wish, message.lifetime_ms).await?;
                 Ok(v1::CreateTokenResponse {
                     token: Some((&token).into()),
                     text: ticket.to_string(),
@@ -72,6 +56,56 @@ pub(super) async fn create(
             },
         )
         .await
+}
+
+/// On the leader: makes a token with the roles, uses and limits of `wish`.
+async fn issue(
+    context: &Context,
+    keys: &Keys,
+    errand: &Errand,
+    wish: &Token,
+    lifetime_ms: u64,
+) -> Result<(Token, Ticket), CallError> {
+    let signer = context.applied().authorities().signer().map(|one| one.pin.into());
+    let pin = signer.map_or_else(|| pin(keys), Ok)?;
+    let ticket = Ticket::draw(pin).map_err(|error| CallError::Internal {
+        doing: "draw a token",
+        reason: error.to_string(),
+    })?;
+    let unix_ms = unix_ms();
+    let token = Token {
+        id: ticket.id.clone(),
+        hash: ticket.secret.hash(),
+        end_ms: unix_ms.saturating_add(lifetime_ms),
+        author: errand.author.clone(),
+        ..wish.clone()
+    };
+    let command = Command::CreateToken { token: token.clone(), unix_ms };
+    let what = format!("token create {}: {}", token.id, purpose(&token));
+    context.propose_for(errand, what, command).await?;
+    tracing::info!(token = token.id, author = token.author, "token made");
+    Ok((token, ticket))
+}
+
+/// On the leader: makes a token that admits this member's name and roles once, within a minute.
+pub(super) async fn for_member(
+    context: &Context,
+    keys: &Keys,
+    errand: &Errand,
+    member: &Member,
+) -> Result<Ticket, CallError> {
+    let roles = member.roles.iter().map(|role| match role {
+        Role::Director => "director".to_owned(),
+        Role::RealServer => "realserver".to_owned(),
+    });
+    let request = v1::CreateTokenRequest {
+        roles: roles.collect(),
+        uses: 1,
+        lifetime_ms: 60_000,
+        names: member.name.clone(),
+        ..v1::CreateTokenRequest::default()
+    };
+    Ok(issue(context, keys, errand, &wish(&request)?, request.lifetime_ms).await?.1)
 }
 
 /// Of the first director: the asked agent need not be one.

@@ -1,16 +1,20 @@
 //! The running agent examines its own machine.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::doctor::modules::{IPVS, needed};
 use lvsmesh_core::doctor::network::Foreign;
 use lvsmesh_core::doctor::times::{Drift, Offset};
 use lvsmesh_core::doctor::{self, Check, Finding, Purpose, Severity};
-use lvsmesh_core::model::{Document, Member};
+use lvsmesh_core::document::STRICT_PAIR;
+use lvsmesh_core::model::{Document, Member, NoQuorum};
 use lvsmesh_core::placement;
 use lvsmesh_core::ranking::disconnected;
 use lvsmesh_core::state::State;
+use nix::ifaddrs::getifaddrs;
+use nix::sys::socket::SockaddrStorage;
 use tokio::task::JoinSet;
 
 use super::{read, replicas};
@@ -46,7 +50,7 @@ impl Context {
         findings.extend(credentials.and_then(|files| files.finding(SystemTime::now())));
         findings.extend(self.differences.iter().map(|difference| {
             let remedy =
-                "change it back in agent.toml, or have the node join again: docs/disasters.md";
+                "change it back in agent.toml, or stop the agent and run `lvs-agent join ADDRESS --replace`";
             Finding::warning(Check::Configuration, difference, remedy)
         }));
         findings.extend(self.belonging.outcast().map(|outcast| {
@@ -70,9 +74,19 @@ impl Context {
             }
         }
         findings.extend(self.uplinks(known));
+        findings.extend(self.strict_pair(&state));
+        findings.extend(member.map(missing_addresses).unwrap_or_default());
         findings.extend(diverged);
         doctor::sort(&mut findings);
         findings
+    }
+
+    /// Whether a crash of this node or the other voter would be an outage.
+    fn strict_pair(&self, state: &State) -> Option<Finding> {
+        let (status, document) = (self.raft.status.borrow(), state.document());
+        let strict = document.fleet.no_quorum == NoQuorum::Strict && !document.vips.is_empty();
+        (strict && status.voters.len() == 2 && status.votes())
+            .then(|| Finding::warning(Check::Membership, STRICT_PAIR.0, STRICT_PAIR.1))
     }
 
     /// VIP groups that this node could not serve. `explained`: another finding may be the cause.
@@ -128,6 +142,25 @@ impl Context {
         clocks.sort_by(|one, other| one.member.cmp(&other.member));
         clocks
     }
+}
+
+/// Addresses that the fleet has on record for this node, and its machine lacks.
+fn missing_addresses(member: &Member) -> Vec<Finding> {
+    let Ok(listed) = getifaddrs() else { return Vec::new() };
+    let inet = |address: SockaddrStorage| {
+        let v4 = address.as_sockaddr_in().map(|inet| IpAddr::V4(inet.ip()));
+        v4.or_else(|| address.as_sockaddr_in6().map(|inet| IpAddr::V6(inet.ip())))
+    };
+    let present: BTreeSet<IpAddr> = listed.filter_map(|entry| inet(entry.address?)).collect();
+    let missing = member.addresses.iter().filter(|it| !it.is_loopback() && !present.contains(it));
+    let remedy = "put it back, or change `addresses` in agent.toml, stop the agent and run `lvs-agent join ADDRESS --replace`";
+    let finding = |address| {
+        let what = format!(
+            "the fleet knows this node as {address}, and this machine does not have that address"
+        );
+        Finding::warning(Check::Configuration, what, remedy)
+    };
+    missing.map(finding).collect()
 }
 
 /// Milliseconds since 1970.

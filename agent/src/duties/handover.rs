@@ -2,9 +2,12 @@
 //!
 //! *In*: a target, or none in particular. *Out*: the VIPs on the target. Runs on the leader, which is also the holder if there is one.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use lvsmesh_core::command::Command;
 use lvsmesh_core::events::Fact;
 use lvsmesh_core::lease::Input;
@@ -13,8 +16,9 @@ use lvsmesh_core::placement;
 use lvsmesh_core::ranking::{self, Criterion, Deficit, Fitness};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
-use lvsmesh_proto::internal::v1::{AnnounceRequest, SelfResponse};
+use lvsmesh_proto::internal::v1::{AnnounceRequest, SelfResponse, SyncLogRequest};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tonic::Code;
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
@@ -26,6 +30,9 @@ use crate::wire::channels::one_line;
 const CATCH_UP: Duration = Duration::from_secs(2);
 /// An entry takes milliseconds.
 const EXPLANATION: Duration = Duration::from_millis(500);
+/// Voters may take this long for a write to their logs.
+const SYNC: Duration = Duration::from_secs(4);
+
 /// The lease thread answers within milliseconds.
 const ABDICATION: Duration = Duration::from_secs(2);
 /// How often the target is asked whether it holds.
@@ -103,8 +110,17 @@ pub async fn to(
         // It may have the lease and not the VIPs yet.
         return arrived(context, from, &target, started, deadline).await;
     }
-    explain(context, wish.why(&target.name)).await;
-    catch_up(context, &target, deadline.min(started + CATCH_UP)).await?;
+    // An entry that is committed, and that the target has, shows that the disks would do for an election.
+    let mut explained = pin!(explain(context, wish.why(&target.name)).fuse());
+    let mut slow = Duration::ZERO;
+    if timeout(EXPLANATION, &mut explained).await != Ok(true) && !from.is_empty() {
+        let asked = Instant::now();
+        electable(context, &target, deadline.min(asked + SYNC)).await?;
+        // Raft does not hand over while the entry is on its way to a slow disk.
+        slow = asked.elapsed() * 2;
+        let _committed = timeout(slow, explained).await;
+    }
+    catch_up(context, &target, deadline.min(Instant::now() + CATCH_UP + slow)).await?;
     announce(context, &target, wish).await;
     if target.id == context.identity.id {
         // This node leads and does not hold yet: the lease follows by itself.
@@ -127,7 +143,8 @@ pub async fn before_stop(context: &Context, deadline: Instant) {
     let Some(successor) = successor else { return };
     tracing::info!(to = successor.name, "handing over before stopping");
     let name = &context.identity.name;
-    drop(timeout_at(deadline, explain(context, format!("the agent of {name} was stopped"))).await);
+    let explained = explain(context, format!("the agent of {name} was stopped"));
+    let _committed = timeout_at(deadline.min(Instant::now() + EXPLANATION), explained).await;
     let handover = async {
         if catch_up(context, &successor, deadline).await.is_ok() {
             stand_down(context, successor.id).await;
@@ -141,15 +158,40 @@ pub async fn before_stop(context: &Context, deadline: Instant) {
     }
 }
 
-/// Says in the log why this node is about to give the VIPs away, for everybody to be told. The move itself waits no longer for that than it may.
-async fn explain(context: &Context, why: String) {
+/// Says in the log why this node is about to give the VIPs away, for everybody to be told. Returns whether the entry was committed.
+async fn explain(context: &Context, why: String) -> bool {
     let holds = *context.lease.tenure.borrow() != Tenure::None;
-    if holds && context.applied().allows(Feature::Events) {
-        let proposal = context.raft.propose(Command::Seen(vec![Fact::Yields { why }]));
-        if !matches!(timeout(EXPLANATION, proposal).await, Ok(Ok(_))) {
-            tracing::debug!("why the VIPs move could not be written down in time");
+    holds && context.applied().allows(Feature::Events) && {
+        context.raft.propose(Command::Seen(vec![Fact::Yields { why }])).await.is_ok()
+    }
+}
+
+/// Has the voters write to their logs, until the target and a majority have. A frozen disk shows no fault before that.
+async fn electable(context: &Context, target: &Member, until: Instant) -> Result<(), CallError> {
+    let (state, voters) = (context.applied(), context.raft.status.borrow().voters.clone());
+    let writes = async |member: &Member| {
+        if member.id == context.identity.id {
+            return context.raft.sync().await;
+        }
+        match context.channels.peer(member.grpc).sync_log(SyncLogRequest {}).await {
+            Ok(answer) => answer.into_inner().written,
+            // An older agent cannot be asked.
+            Err(status) => status.code() == Code::Unimplemented,
+        }
+    };
+    let members = voters.iter().filter_map(|id| state.member(*id));
+    let mut results: FuturesUnordered<_> =
+        members.map(async |member| writes(member).await.then_some(member.id)).collect();
+    let mut able = Vec::new();
+    while let Ok(Some(result)) = timeout_at(until, results.next()).await {
+        able.extend(result);
+        if able.contains(&target.id) && able.len() > voters.len() / 2 {
+            return Ok(());
         }
     }
+    let reason =
+        "it could not be elected: it and a majority of the voters must be able to write their logs";
+    Err(CallError::Unfit { name: target.name.clone(), reason: reason.to_owned() })
 }
 
 /// Gives up the lease, and hands Raft's leadership to that voter. The lease thread does both, in this order: it stops emitting, sends RELINQUISH, and

@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lvsmesh_core::model::Member;
-use lvsmesh_core::ranking::{Criterion, Damping, Deficit, Fitness};
+use lvsmesh_core::ranking::{Criterion, Damping, Deficit, Fitness, successor};
+use lvsmesh_core::vrrp::fallback::Policy;
 use lvsmesh_kernel::chain;
 use lvsmesh_kernel::clock::raw_now;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::handover::{self, Wish};
+use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
 use crate::lease::Tenure;
 
@@ -23,7 +25,7 @@ const LOOK: Duration = Duration::from_millis(250);
 const ROUTINE: Duration = Duration::from_secs(10);
 
 /// A move that takes longer has failed.
-const MOVE: Duration = Duration::from_secs(10);
+const MOVE: Duration = Duration::from_secs(20);
 
 /// Runs until `shutdown` turns true.
 pub async fn run(context: Context, mut shutdown: watch::Receiver<bool>) {
@@ -68,26 +70,39 @@ async fn better_than(context: &Context, own: &Fitness) -> Option<(Member, Defici
     let answers =
         join_all(members.map(async |member| Some((member, context.ask(member).await.ok()?))));
     let answers: Vec<_> = answers.await.into_iter().flatten().collect();
-    // The lease needs no disk, but an election does: without this majority the VIPs would be lost.
-    let voting = answers.iter().filter(|(_, answer)| Fitness::from(answer).log.is_none());
-    if voting.count() <= voters.len() / 2 {
-        return None;
-    }
     let others = answers
         .iter()
         .filter(|(member, answer)| answer.eligible && member.id != context.identity.id);
     let ranked = handover::ranked(&state, others.map(|(member, answer)| (*member, answer)));
-    let groups = state.document().vips.len();
-    ranked
-        .into_iter()
-        .find_map(|(member, fitness)| Some((member.clone(), own.deficit(&fitness, groups)?)))
+    let voting = answers.iter().filter(|(_, answer)| Fitness::from(answer).log.is_none());
+    let majority = voting.count() > voters.len() / 2;
+    let (member, deficit) =
+        successor(own, ranked, state.document().vips.len(), majority, policy(context))?;
+    Some((member.clone(), deficit))
 }
 
-async fn give(context: &Context, to: &Member, Deficit { criterion, reason }: &Deficit) {
+fn policy(context: &Context) -> Policy {
+    let (state, status) = (context.applied(), context.raft.status.borrow());
+    let directors = state.members().filter(|it| it.is_director() && status.voters.contains(&it.id));
+    Policy::of(state.document().fleet.no_quorum, directors.count())
+}
+
+async fn give(context: &Context, to: &Member, deficit: &Deficit) {
+    let Deficit { criterion, reason } = deficit;
     tracing::warn!(to = to.name, reason, "handing the VIPs over to a better director");
     let why = format!("on {} {reason}", context.identity.name);
     let wish = if *criterion == Criterion::RealServers { Wish::Reach } else { Wish::Ranking(&why) };
-    if let Err(error) = handover::to(context, &to.name, Instant::now() + MOVE, wish).await {
-        tracing::warn!(to = to.name, error = chain(&error), "the VIPs could not be handed over");
+    match handover::to(context, &to.name, Instant::now() + MOVE, wish).await {
+        Ok(_) => {}
+        Err(CallError::Unfit { .. }) if deficit.outweighs_lease(policy(context)) => {
+            handover::stand_down(context, to.id).await;
+        }
+        Err(error) => {
+            tracing::warn!(
+                to = to.name,
+                error = chain(&error),
+                "the VIPs could not be handed over"
+            );
+        }
     }
 }

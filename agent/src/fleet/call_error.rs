@@ -331,7 +331,7 @@ impl CallError {
                 Some("join another node before this one is removed".to_owned())
             }
             Self::NoQuorum { .. } => Some(
-                "`lvsctl status` shows which nodes answer; the fleet is read-only until a majority of voters is back".to_owned(),
+                "`lvsctl status` shows which nodes answer; the fleet is read-only until a majority of voters is back. If one of two voters is dead, `lvsctl node remove NODE --force` on the other removes it".to_owned(),
             ),
             Self::Unconfirmed { .. } => Some("`lvsctl history` shows whether it was made".to_owned()),
             Self::NotLeader | Self::Stopping => Some("try again".to_owned()),

@@ -1,6 +1,7 @@
 //! What a machine needs to start that was admitted a moment ago.
 
-use lvsmesh_core::model::NodeId;
+use lvsmesh_core::document::STRICT_PAIR;
+use lvsmesh_core::model::{NoQuorum, NodeId};
 use lvsmesh_proto::internal::v1::{JoinResponse, LeaseKey};
 
 use super::call_error::CallError;
@@ -19,7 +20,13 @@ impl Context {
         let identity = &self.identity;
         let keys = self.lease_ring.arranged(applied.lease_keys());
         let key = keys.into_iter().next().ok_or(CallError::NotLeader)?;
+        let strict_pair =
+            applied.members().len() == 2 && applied.document().fleet.no_quorum == NoQuorum::Strict;
         Ok(JoinResponse {
+            warnings: strict_pair
+                .then(|| format!("{}; {}", STRICT_PAIR.0, STRICT_PAIR.1))
+                .into_iter()
+                .collect(),
             id: id.0,
             fleet: identity.fleet.clone(),
             lease_key: Some(LeaseKey { id: key.id, key: key.secret.to_vec() }),

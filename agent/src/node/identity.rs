@@ -96,7 +96,7 @@ impl IdentityError {
                 "`lvs-agent init --fleet NAME` starts a fleet; `lvs-agent join ADDRESS` adds this machine to the fleet of the agent there".to_owned(),
             ),
             Self::Present { .. } | Self::Damaged { .. } => Some(
-                "to start over, stop the agent, run `lvs-agent leave` and join again".to_owned(),
+                "stop the agent; run `lvs-agent join --replace` to join again, or `lvs-agent leave` to start over".to_owned(),
             ),
             Self::Exposed { path, .. } => Some(format!("chmod 0600 {}", path.display())),
             Self::Renamed { admitted, .. } => Some(format!(

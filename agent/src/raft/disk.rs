@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use lvsmesh_core::model::NodeId;
 use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::chain;
 use lvsmesh_kernel::clock::raw_now;
@@ -76,25 +77,28 @@ fn marker(log: &Path) -> PathBuf {
     log.with_extension("regressed")
 }
 
-fn owner(store: &impl LogStore) -> String {
-    format!("{}\n", store.id().unwrap_or_default())
+fn owner(id: Option<NodeId>) -> String {
+    format!("{}\n", id.unwrap_or_default())
 }
 
 /// Keeps this log from voting again: another leader could not tell what it has lost.
 pub(super) fn mark_regressed(store: &impl LogStore) {
-    if let Err(error) = std::fs::write(marker(store.path()), owner(store)) {
+    if let Err(error) = std::fs::write(marker(store.path()), owner(store.id())) {
         tracing::error!(%error, "cannot record that the log went backwards");
     }
 }
 
+/// Whether that node's log was marked.
+pub(crate) fn is_regressed(log: &Path, id: NodeId) -> bool {
+    std::fs::read_to_string(marker(log)).is_ok_and(|marked| marked == owner(Some(id)))
+}
+
 /// Refuses a log that was marked.
 pub(super) fn check_not_regressed(store: &impl LogStore) -> Result<(), StoreError> {
-    match std::fs::read_to_string(marker(store.path())) {
-        Ok(id) if id == owner(store) => {
-            Err(StoreError::Regressed { path: store.path().to_owned() })
-        }
-        Ok(_) | Err(_) => Ok(()),
+    if store.id().is_some_and(|id| is_regressed(store.path(), id)) {
+        return Err(StoreError::Regressed { path: store.path().to_owned() });
     }
+    Ok(())
 }
 
 /// For a log that starts a new fleet, in which nobody has its old acknowledgements.

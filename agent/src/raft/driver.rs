@@ -23,7 +23,7 @@ use tokio::sync::{oneshot, watch};
 use super::disk::{self, Writes};
 use super::error::{ProposeError, RaftError};
 use super::handle::RaftHandle;
-use super::inbox::{Directive, Job, Outlet, inbox};
+use super::inbox::{Directive, Job, Outlet, Write, inbox};
 use super::machine::Machine;
 use super::node::{Node, NodeEffect, NodeInput, Refusal, TICK_MS};
 use super::status::{Applied, RaftStatus};
@@ -85,6 +85,8 @@ struct Driver<S: LogStore, O> {
     state: watch::Sender<Applied>,
     status: watch::Sender<RaftStatus>,
     waiting: BTreeMap<u64, Waiter>,
+    /// Done after the next flush.
+    wanted: Vec<(Write, oneshot::Sender<bool>)>,
     told: Told,
     compaction: Compaction,
     heard: Arc<AtomicU64>,
@@ -127,6 +129,7 @@ where
         state,
         status,
         waiting: BTreeMap::new(),
+        wanted: Vec::new(),
         told: Told::default(),
         compaction,
         heard: Arc::default(),
@@ -198,7 +201,9 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
                 self.waiting.retain(|_, waiter| !waiter.has_gone());
             }
             self.writes.timed(|| self.node.flush(&mut effects))?;
+            self.node.flushed(now.elapsed());
             self.carry_out(std::mem::take(&mut effects))?;
+            self.write_wanted()?;
             self.compact_if_due()?;
             if !running {
                 return Ok(());
@@ -243,6 +248,10 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
             Job::Change { request, change, reply } => {
                 self.waiting.insert(request, Waiter::Change(reply));
                 NodeInput::Change { request, change }
+            }
+            Job::Write(write, reply) => {
+                self.wanted.push((write, reply));
+                return true;
             }
             Job::Priority(priority) => NodeInput::SetPriority(priority),
             Job::Unreachable(peer) => NodeInput::Unreachable(peer),
@@ -355,6 +364,23 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
             self.told.applied = status.applied;
             (self.lease)(Input::Applied(status.applied));
         }
+    }
+
+    fn write_wanted(&mut self) -> Result<(), RaftError> {
+        for (write, reply) in std::mem::take(&mut self.wanted) {
+            if reply.is_closed() {
+                continue;
+            }
+            let effects = self.writes.timed(|| match write {
+                Write::Sync => self.node.sync().map(|()| Some(Vec::new())),
+                Write::Exclude(_) if self.retired => Ok(None),
+                Write::Exclude(peer) => self.node.exclude(peer),
+            })?;
+            let done = effects.is_some();
+            self.carry_out(effects.unwrap_or_default())?;
+            let _heard = reply.send(done);
+        }
+        Ok(())
     }
 
     fn compact_if_due(&mut self) -> Result<(), RaftError> {

@@ -18,7 +18,7 @@ use tracing::{Instrument, info_span};
 
 use super::disk::Writes;
 use super::error::{BadBatch, ProposeError};
-use super::inbox::{Directive, Inbox, Job};
+use super::inbox::{Directive, Inbox, Job, Write};
 use super::status::{Applied, RaftStatus};
 use crate::telemetry::propagate;
 
@@ -125,6 +125,25 @@ impl RaftHandle {
         let (_, request) = self.inbox.next_request();
         self.inbox.put(Job::Change { request, change, reply });
         patiently(answer).await
+    }
+
+    /// Whether a write to the log succeeds. A disk that is frozen or full shows no fault until something is written.
+    pub async fn sync(&self) -> bool {
+        self.write(Write::Sync).await
+    }
+
+    /// Takes the vote from the other of two voters without its consent. Returns whether it did.
+    pub async fn exclude(&self, peer: NodeId) -> bool {
+        self.write(Write::Exclude(peer)).await
+    }
+
+    async fn write(&self, write: Write) -> bool {
+        if self.fault().is_some() {
+            return false;
+        }
+        let (reply, answer) = oneshot::channel();
+        self.inbox.put(Job::Write(write, reply));
+        tokio::time::timeout(PATIENCE, answer).await == Ok(Ok(true))
     }
 
     /// Takes the messages of one batch that a peer sent. Drops them if the raft thread is far behind: they are sent again.

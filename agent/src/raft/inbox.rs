@@ -47,10 +47,18 @@ pub(super) enum Job {
     Directive(Directive),
     Propose { request: u64, data: Vec<u8>, reply: oneshot::Sender<Result<Outcome, ProposeError>> },
     Change { request: u64, change: Change, reply: oneshot::Sender<Result<(), ProposeError>> },
+    Write(Write, oneshot::Sender<bool>),
     Priority(i64),
     Unreachable(NodeId),
     Retire,
     Stop,
+}
+
+/// A write outside Raft's protocol. The answer says whether it was made.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Write {
+    Sync,
+    Exclude(NodeId),
 }
 
 /// The sending end.

@@ -15,6 +15,7 @@
 //! then a follower's or candidate's messages go out (they are promises about what is durable); committed entries become effects.
 
 mod candidacy;
+mod exclusion;
 mod gate;
 mod interface;
 mod kind;
@@ -23,8 +24,10 @@ mod pending;
 mod replay;
 #[cfg(test)]
 mod tests;
+mod truce;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use lvsmesh_core::membership::Change;
 use lvsmesh_core::model::NodeId;
@@ -35,15 +38,13 @@ use raft::eraftpb::{
 use raft::{RawNode, SnapshotStatus, StateRole};
 
 use self::gate::{Gate, Step};
-pub use self::interface::{Committed, NodeEffect, NodeInput, Refusal};
+pub use self::interface::{Committed, NodeEffect, NodeInput, Refusal, TICK_MS};
 use self::kind::{is_for_peers, is_from_leader, is_vote_request};
 use self::pending::{Kind, Pending};
 pub(crate) use self::replay::unreadable;
 use super::status::RaftStatus;
 use super::storage::{Batch, LogStore, StoreError};
 
-/// One tick of [`NodeInput::Tick`], in milliseconds.
-pub const TICK_MS: u64 = 10;
 /// A leader tells followers this often how far the log is committed. Not a sign of life: the lease has its own.
 const HEARTBEAT_TICKS: usize = 10;
 /// A hand-over of leadership has failed after this.
@@ -103,6 +104,9 @@ pub struct Node<S: LogStore> {
     unsaved_since: Option<u64>,
     /// The term whose leadership is being handed over.
     leaving: Option<u64>,
+    truce: truce::Truce,
+    /// Something was written since [`Node::flushed`].
+    wrote: bool,
     given_up: bool,
     /// The leader has shown that the log lacks entries that this node had acknowledged.
     regressed: bool,
@@ -157,6 +161,8 @@ impl<S: LogStore> Node<S> {
             seen: Seen::default(),
             unsaved_since: None,
             leaving: None,
+            truce: truce::Truce::default(),
+            wrote: false,
             given_up: false,
             regressed: false,
             on_failure: Box::new(|_| false),
@@ -189,6 +195,7 @@ impl<S: LogStore> Node<S> {
             NodeInput::Message(message) => self.message(*message, effects),
             NodeInput::Propose { request, data } => self.propose(request, data, effects),
             NodeInput::Change { request, change } => self.change(request, change, effects),
+            NodeInput::Campaign if self.truce.delays(self.ticks, self.id.0, &self.raw.raft) => {}
             NodeInput::Campaign => self.campaign(effects),
             NodeInput::Pass(ticket) => self.pass(ticket, effects),
             NodeInput::Drop(ticket) => self.gate.drop(ticket),
@@ -227,6 +234,22 @@ impl<S: LogStore> Node<S> {
             self.save(Batch::default())?;
         }
         Ok(())
+    }
+
+    /// Says how long the last [`Node::flush`] took. To be called before the next input.
+    pub fn flushed(&mut self, took: Duration) {
+        if std::mem::take(&mut self.wrote) {
+            self.truce.wrote(self.ticks, took, self.raw.raft.term);
+        }
+    }
+
+    /// Writes to the log without changing it, which shows whether the disk works. To be called after [`Node::flush`].
+    ///
+    /// # Errors
+    ///
+    /// As [`Node::flush`].
+    pub fn sync(&mut self) -> Result<(), StoreError> {
+        self.save(Batch::default()).inspect_err(|_| self.given_up = true)
     }
 
     /// The newest view.
@@ -289,12 +312,17 @@ impl<S: LogStore> Node<S> {
         let asked = (message.log_term, message.index);
         // A heartbeat's commit index is at most what its receiver has acknowledged.
         self.regressed |= kind == MessageType::MsgHeartbeat && message.commit > self.last_log().1;
-        if self.regressed {
+        let rival = kind == MessageType::MsgRequestPreVote
+            && self.truce.delays(self.ticks, from, &self.raw.raft);
+        if self.regressed || rival {
             return;
         }
         let unanswered = candidacy::is_unanswered(&self.raw.raft, &message);
         if self.raw.raft.prs().get(from).is_some() {
             self.answered.insert(from, self.ticks);
+            if kind == MessageType::MsgAppendResponse && !message.reject {
+                self.truce.acknowledged(self.ticks, from, message.index);
+            }
         }
         let ordered = message.context == raft::CAMPAIGN_TRANSFER;
         if is_vote_request(kind) && (ordered || asked.0 > self.last_log().0) {
@@ -427,11 +455,13 @@ impl<S: LogStore> Node<S> {
     fn note_pending(&mut self, request: u64, kind: Kind) {
         let raft = &self.raw.raft;
         self.pending.push(raft.raft_log.last_index(), raft.term, request, kind);
+        self.truce.appended(self.ticks, raft.raft_log.last_index());
     }
 
     fn hand_over(&mut self, term: u64, to: NodeId) {
         if self.leads() && self.raw.raft.term == term {
             self.raw.transfer_leader(to.0);
+            self.truce.hand_over(self.ticks, term, to.0);
             self.leaving = Some(term);
             self.leave();
         } else {
@@ -565,6 +595,7 @@ impl<S: LogStore> Node<S> {
         &mut self,
         write: impl Fn(&mut S) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
+        self.wrote = true;
         let store = self.raw.mut_store();
         let Err(mut error) = write(store) else { return Ok(()) };
         while (self.on_failure)(Some(&error)) {

@@ -158,15 +158,13 @@ impl StoreError {
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
-            Self::Damaged { path, .. } => Some(format!(
-                "this node must not vote with a part of its memory; move {} away and run `lvs-agent join ADDRESS` with the address of a \
-                 healthy node: it comes back under its name, with a new id",
-                path.parent().unwrap_or(path).display()
-            )),
-            Self::Regressed { .. } => Some(
-                "this node could vote twice in one term; run `lvs-agent leave`, then `lvs-agent join ADDRESS` with the address of a healthy node: it \
+            Self::Damaged { .. } => Some(
+                "this node must not vote with a part of its log; run `lvs-agent join ADDRESS --replace` with the address of a healthy node: it \
                  comes back under its name, with a new id"
                     .to_owned(),
+            ),
+            Self::Regressed { .. } => Some(
+                "this node could vote twice in one term; start the agent again, as systemd does: it rejoins under a new id".to_owned(),
             ),
             Self::InUse { .. } => {
                 Some("another lvs-agent runs on this data directory; stop it first".to_owned())

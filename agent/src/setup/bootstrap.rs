@@ -142,18 +142,20 @@ pub async fn join(
     }
     let connector = Connector::new(credentials.clone()).for_joining();
     // Before asking to be admitted: an id that is given and never used is a voter that never starts.
-    let log = room_for_log(&config.data_dir)?;
+    let log = room_to_join(machine)?;
     let mut agent = Channels::new(connector).peer(address);
     let request = JoinRequest { candidate: Some((&candidate(config)).into()), level: LEVEL };
     let answer = answer(address, request, async |request| agent.join(request).await).await?;
     let unusable = |reason| BootstrapError::Answer { address, reason };
     let identity = identity(config, &answer).map_err(unusable)?;
+    answer.warnings.iter().for_each(|line| tracing::warn!("{line}"));
     let seed = seed(answer).map_err(unusable)?;
     if let Some(credentials) = &credentials {
         credentials.check_fleet(&identity.fleet)?;
     } else {
         tracing::warn!("the fleet's lease key was sent unencrypted");
     }
+    forget_old_node(machine)?;
     start::join(&log, identity.id, &seed)?;
     machine.settle()?;
     identity.store(&config.data_dir)?;
@@ -185,6 +187,30 @@ pub(super) fn room_for_log(data_dir: &Path) -> Result<PathBuf, BootstrapError> {
         remove(path.clone())?;
     }
     Ok(path)
+}
+
+/// As [`room_for_log`]. A machine that joins again keeps its identity and log until it is admitted, and its agent must not run.
+pub(super) fn room_to_join(machine: &Machine) -> Result<PathBuf, BootstrapError> {
+    let dir = &machine.config.data_dir;
+    let log = log_path(dir);
+    if !machine.replaces {
+        room_for_log(dir)
+    } else if let Err(StoreError::InUse { .. }) = RedbStore::open(&log) {
+        Err(BootstrapError::Running { dir: dir.clone() })
+    } else {
+        Ok(log)
+    }
+}
+
+/// Removes the identity and log of a machine that was admitted again. The kernel and the record of what lvsmesh owns there stay.
+pub(super) fn forget_old_node(machine: &Machine) -> Result<(), BootstrapError> {
+    let dir = &machine.config.data_dir;
+    if machine.replaces {
+        Identity::remove(dir)?;
+        remove(log_path(dir))?;
+        Identity::make_room(dir)?;
+    }
+    Ok(())
 }
 
 /// This machine's request to be admitted.

@@ -10,7 +10,7 @@ use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::internal::v1::{self as wire, EnrolRequest, EnrolResponse};
 use rcgen::KeyPair;
 
-use super::bootstrap::{self, answer, candidate, remove, room_for_log};
+use super::bootstrap::{self, answer, candidate, forget_old_node, remove, room_to_join};
 use super::error::BootstrapError;
 use super::machine::Machine;
 use crate::config::Config;
@@ -39,9 +39,9 @@ pub async fn join(
     }
     let dir = machine.config.data_dir.clone();
     // Before asking to be admitted: an id that is given and never used is a voter that never starts.
-    let log = room_for_log(&dir)?;
+    let log = room_to_join(machine)?;
     let joined = enter(machine, address, ticket, &log).await;
-    if joined.is_err() {
+    if joined.is_err() && !machine.replaces {
         clear(&dir, &log);
     }
     joined
@@ -82,11 +82,13 @@ async fn enter(
         return Err(unusable("its authority is not the one that the token names".to_owned()));
     }
     let identity = bootstrap::identity(&machine.config, &joined).map_err(unusable)?;
+    joined.warnings.iter().for_each(|line| tracing::warn!("{line}"));
     let seed = bootstrap::seed(joined).map_err(unusable)?;
     let own = seed.member(identity.id).ok_or_else(missing)?;
     machine.take_roles(&own.roles);
 
     let Config { data_dir, .. } = &machine.config;
+    forget_old_node(machine)?;
     Keys::forget(data_dir)?;
     let wire::Papers { certificate, authority } = papers;
     Keys::below(data_dir)?.store(&key, &Papers { certificate, authority })?;

@@ -96,6 +96,9 @@ pub enum BootstrapError {
     /// Another process has the data directory.
     #[error("an agent runs on {}", dir.display())]
     Running { dir: PathBuf },
+    /// The log went backwards, and no member has admitted this node again.
+    #[error("the log {} has lost entries, as after a restore from an older image, and this node cannot rejoin under a new id: {reason}", path.display())]
+    Rejoin { path: PathBuf, reason: String },
     #[error(transparent)]
     Teardown(#[from] TeardownError),
     #[error(transparent)]
@@ -137,6 +140,7 @@ impl BootstrapError {
             Self::Machine(error) => error.hint(),
             Self::Refused { hint, .. } => hint.clone(),
             Self::Address { .. } => Some(format!("HOST or HOST:PORT; the port is {PORT} unless given")),
+            Self::Rejoin { .. } => Some("each start of the agent tries again; to do it by hand, run `lvs-agent join ADDRESS --replace`".to_owned()),
             Self::Running { .. } => Some("stop it first: `systemctl stop lvs-agent`".to_owned()),
             Self::Gate(_) => Some("`tc filter show dev IFACE egress` shows it as lvsmesh_gate; it keeps VIPs silent on this machine".to_owned()),
             Self::Left(_) => Some("run the command again; what is left is still on record".to_owned()),

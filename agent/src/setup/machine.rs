@@ -96,6 +96,8 @@ fn system(doing: impl Into<String>) -> impl FnOnce(io::Error) -> MachineError {
 #[derive(Debug)]
 pub struct Machine {
     pub config: Config,
+    /// It is a node already, and joins again under a new id.
+    pub replaces: bool,
     /// What is not written yet.
     draft: Option<Draft>,
 }
@@ -114,7 +116,7 @@ struct Draft {
 impl From<Config> for Machine {
     /// One whose configuration is written.
     fn from(config: Config) -> Self {
-        Self { config, draft: None }
+        Self { config, replaces: false, draft: None }
     }
 }
 
@@ -181,7 +183,7 @@ impl Machine {
                 false => ConfigError::Faults { path: path.to_owned(), faults }.into(),
             }
         })?;
-        Ok(Self { config, draft: Some(draft) })
+        Ok(Self { config, replaces: false, draft: Some(draft) })
     }
 
     /// What this machine is to do; `None`: whatever the fleet gives it.

@@ -36,6 +36,12 @@ fn names(all: &[&str]) -> String {
     }
 }
 
+/// What a crash does to two voters under `strict`, and the remedy.
+pub const STRICT_PAIR: (&str, &str) = (
+    "fleet.no_quorum: two voters have no majority when one fails, and under `strict` nobody then answers for the VIPs (a clean stop is no failure)",
+    "add a third voter, or write `auto`",
+);
+
 /// What `fleet.no_quorum` comes to with the voters that there are, so many of them directors. For a status too: voters come and go.
 #[must_use]
 pub fn advice_on_voters(document: &Document, voters: usize, directors: usize) -> Option<String> {
@@ -43,10 +49,7 @@ pub fn advice_on_voters(document: &Document, voters: usize, directors: usize) ->
         return None;
     }
     match (document.fleet.no_quorum, voters, directors) {
-        (NoQuorum::Strict, 2, _) => Some(
-            "fleet.no_quorum: two voters have no majority when one fails, and under `strict` nobody then answers for the VIPs (a clean stop is no failure); add a third voter, or write `auto`"
-                .to_owned(),
-        ),
+        (NoQuorum::Strict, 2, _) => Some(format!("{}; {}", STRICT_PAIR.0, STRICT_PAIR.1)),
         // With more directors `auto` is `strict`.
         (NoQuorum::Auto, 3.., ..=2) => Some(format!(
             "fleet.no_quorum: {voters} voters keep a majority when one fails; `strict` then rules out two holders at no cost"

@@ -27,6 +27,11 @@ pub(crate) enum Node {
         /// Do not ask for confirmation.
         #[arg(short, long)]
         yes: bool,
+
+        /// Also if the node is one of two voters and does not answer. Run it on the other voter,
+        /// and only after making sure that the node is off.
+        #[arg(long)]
+        force: bool,
     },
 }
 
@@ -34,8 +39,8 @@ impl Node {
     pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
         match self {
             Self::List(again) => again.answer(options, list).await,
-            Self::Remove { name, yes } => {
-                remove(&options.client()?, options.format(), name, yes).await
+            Self::Remove { name, yes, force } => {
+                remove(&options.client()?, options.format(), name, yes, force).await
             }
         }
     }
@@ -51,7 +56,13 @@ async fn list(client: &Client, format: Format) -> Result<Done, Failure> {
         .map(Done::printed)
 }
 
-async fn remove(client: &Client, format: Format, name: String, yes: bool) -> Result<Done, Failure> {
+async fn remove(
+    client: &Client,
+    format: Format,
+    name: String,
+    yes: bool,
+    force: bool,
+) -> Result<Done, Failure> {
     if !yes {
         known(client, &name).await?;
     }
@@ -61,7 +72,11 @@ async fn remove(client: &Client, format: Format, name: String, yes: bool) -> Res
     let request = v1::RemoveNodeRequest { name: name.clone() };
     let answer = client
         .call(Repeat::IfUndone, request, async |control, request| {
-            control.remove_node(request).await
+            if force {
+                control.force_remove_node(request).await
+            } else {
+                control.remove_node(request).await
+            }
         })
         .await?;
     let pools = answer.pools.iter().cloned().map(Value::Text).collect();

@@ -548,6 +548,13 @@ impl Control for Agent {
         Err(Status::unimplemented("it has feature level 3"))
     }
 
+    async fn force_remove_node(
+        &self,
+        _: Request<v1::RemoveNodeRequest>,
+    ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
+        Err(Status::unimplemented("it has feature level 3"))
+    }
+
     async fn finalize_upgrade(
         &self,
         _: Request<v1::FinalizeUpgradeRequest>,

@@ -1,15 +1,19 @@
 //! The two threads of an agent: what the lease machine and the Raft node are given, and what is done about it.
 
+use std::time::Duration;
+
 use lvsmesh_agent::raft::node::{NodeEffect, NodeInput};
 use lvsmesh_agent::raft::storage::StoreError;
 use lvsmesh_core::lease::wire::{self, Header, MAX_LEN};
-use lvsmesh_core::lease::{Effect, Input};
+use lvsmesh_core::lease::{Effect, Input, Loss, Message};
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::vrrp::fallback;
 use lvsmesh_proto::convert;
 
 use super::{Event, MS, SNAPSHOT_ENTRIES, Time, Violation, World, index};
 use crate::network::Plane;
 use crate::node::Machine;
+use crate::site::DiskFault;
 
 impl World {
     pub(super) fn lease_input(&mut self, node: usize, input: Input) {
@@ -72,6 +76,9 @@ impl World {
     pub(super) fn perform(&mut self, node: usize, effect: Effect) -> Result<(), Violation> {
         match effect {
             Effect::Send { to, message } => {
+                if let Message::Ack { .. } = message {
+                    self.tell_groups(node, fallback::Input::Asked);
+                }
                 let machine = &self.machines[node];
                 let header = Header {
                     fleet: wire::fleet_hash("sim"),
@@ -106,7 +113,8 @@ impl World {
             Effect::Claim { epoch, .. } => {
                 self.note(node, || format!("claims, epoch {epoch}"));
                 self.summary.claims += 1;
-                let agent = self.machines[node].agent.as_ref().expect("it just stepped");
+                let agent = self.machines[node].agent.as_mut().expect("it just stepped");
+                agent.claimed = true;
                 if !agent.told.known.eligible {
                     return Err(Violation(format!("node {} claims and may not hold", node + 1)));
                 }
@@ -114,6 +122,10 @@ impl World {
             Effect::Extend { .. } | Effect::Lapse | Effect::Resume { .. } => {}
             Effect::Release { epoch, why } => {
                 self.note(node, || format!("releases, epoch {epoch}: {why:?}"));
+                let agent = self.machines[node].agent.as_mut().expect("it just stepped");
+                if std::mem::take(&mut agent.claimed) && why == Loss::Expired {
+                    self.tell_groups(node, fallback::Input::Expired);
+                }
             }
         }
         Ok(())
@@ -143,8 +155,9 @@ impl World {
 
     pub(super) fn raft_wakes(&mut self, node: usize) -> Result<(), Violation> {
         let slow = if self.rng.permille(10) { self.rng.of(0..60 * MS) } else { 0 };
-        let disk = self.rng.of(MS / 50..2 * MS) + slow;
+        let mut disk = self.rng.of(MS / 50..2 * MS) + slow;
         let (now, run) = (self.now, self.machines[node].run);
+        let written = self.machines[node].disk.writes();
         let agent = self.machines[node].agent.as_mut().expect("checked above");
         if agent.busy_until > now {
             let at = agent.busy_until;
@@ -167,7 +180,19 @@ impl World {
             self.schedule(back, Event::Start { node });
             return Ok(());
         }
-        if !effects.is_empty() {
+        let writes = self.machines[node].disk.writes() - written;
+        let fault = self.disk_fault(node).filter(|_| writes > 0);
+        match fault {
+            Some(DiskFault::Slow(delay)) => disk += writes * delay,
+            Some(DiskFault::Full | DiskFault::Frozen) => {
+                self.stick(node, effects);
+                return Ok(());
+            }
+            None => {}
+        }
+        let agent = self.machines[node].agent.as_mut().expect("checked above");
+        agent.raft.flushed(Duration::from_nanos(disk));
+        if !effects.is_empty() || fault.is_some() {
             agent.busy_until = now + disk;
             self.schedule(now + disk, Event::Written { node, run, effects });
         }
@@ -195,7 +220,10 @@ impl World {
                     }
                 }
                 NodeEffect::Gate(request) => self.lease_input(node, Input::Gate(request)),
-                NodeEffect::LeaderHeard => self.lease_input(node, Input::LeaderHeard),
+                NodeEffect::LeaderHeard => {
+                    self.tell_groups(node, fallback::Input::Contact);
+                    self.lease_input(node, Input::LeaderHeard);
+                }
                 NodeEffect::Restore { data, .. } => {
                     agent.restore(&data)?;
                     self.check.restored(node, &agent.state)?;
@@ -215,7 +243,12 @@ impl World {
                     if status.leading {
                         self.check.leads(node, status.term)?;
                     }
+                    let before = agent.told.view;
                     agent.tell_lease(&status);
+                    let view = agent.told.view;
+                    if view != before {
+                        self.note(node, || format!("{view:?}"));
+                    }
                     self.wake_lease(node);
                 }
                 NodeEffect::SnapshotWanted => self.snapshot(node)?,

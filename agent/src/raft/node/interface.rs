@@ -7,10 +7,13 @@ use raft::eraftpb::Message;
 
 use crate::raft::status::RaftStatus;
 
+/// One tick of [`NodeInput::Tick`], in milliseconds.
+pub const TICK_MS: u64 = 10;
+
 /// Something that happened outside the node.
 #[derive(Clone, Debug, PartialEq)]
 pub enum NodeInput {
-    /// [`TICK_MS`](super::TICK_MS) have passed.
+    /// [`TICK_MS`] have passed.
     Tick,
     /// A peer's message arrived.
     Message(Box<Message>),

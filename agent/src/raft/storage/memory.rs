@@ -35,6 +35,7 @@ struct Device {
     synced: Image,
     /// What `written` is ahead of `synced`, in order.
     unsynced: Vec<Change>,
+    writes: u64,
     hold_syncs: bool,
     fault: Option<Fault>,
 }
@@ -60,6 +61,12 @@ impl Disk {
         device.written = device.synced.clone();
         device.unsynced.clear();
         device.fault = None;
+    }
+
+    /// How many writes were begun.
+    #[must_use]
+    pub fn writes(&self) -> u64 {
+        self.device().writes
     }
 
     /// Makes the next write fail.
@@ -103,6 +110,7 @@ impl Disk {
 
     fn change(&self, change: Change) -> Result<(), StoreError> {
         let mut device = self.device();
+        device.writes += 1;
         let fault = device.fault.take();
         if fault == Some(Fault::BeforeWrite) {
             return Err(broken("write"));

@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::io::ErrorKind;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -12,7 +13,7 @@ use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use prost::Message as _;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
-use redb::backends::FileBackend;
+use redb::backends::{FileBackend, InMemoryBackend};
 use redb::{
     Database, DatabaseError, Durability, ReadableDatabase, ReadableTable, StorageBackend,
     TableDefinition, WriteTransaction,
@@ -65,6 +66,8 @@ pub struct RedbStore {
     durable: Position,
     wanted: RefCell<BTreeSet<u64>>,
     given_up: bool,
+    /// The database is a copy in memory of a file that cannot be written.
+    read_only: bool,
 }
 
 impl RedbStore {
@@ -89,6 +92,24 @@ impl RedbStore {
         Ok(store)
     }
 
+    /// As [`RedbStore::open`]. On a read-only file system the log can be read, and writes fail until [`LogStore::reopen`] succeeds.
+    pub(crate) fn open_to_serve(path: &Path) -> Result<Self, StoreError> {
+        let read_only = |error: std::io::Error| error.kind() == ErrorKind::ReadOnlyFilesystem;
+        if !File::options().write(true).open(path).is_err_and(read_only) {
+            return Self::open(path);
+        }
+        // redb writes to a file in order to check it.
+        let copy = InMemoryBackend::new();
+        let copied = std::fs::read(path).and_then(|bytes| {
+            copy.set_len(bytes.len() as u64)?;
+            copy.write(0, &bytes)
+        });
+        copied.map_err(|error| io("read", path, error))?;
+        let mut store = Self::on(copy, path)?;
+        store.read_only = true;
+        Ok(store)
+    }
+
     /// As [`RedbStore::open`], on any device; `path` is for messages.
     pub(super) fn on(backend: impl StorageBackend, path: &Path) -> Result<Self, StoreError> {
         let db = Database::builder()
@@ -105,6 +126,7 @@ impl RedbStore {
             outline,
             wanted: RefCell::default(),
             given_up: false,
+            read_only: false,
         })
     }
 
@@ -120,6 +142,9 @@ impl RedbStore {
     ) -> Result<(), StoreError> {
         if self.given_up {
             return Err(StoreError::GivenUp { path: self.path.clone() });
+        }
+        if self.read_only {
+            return Err(io(action, &self.path, std::io::Error::from(nix::errno::Errno::EROFS)));
         }
         let db = self.db()?;
         let attempt = || -> Result<(), redb::Error> {
@@ -438,8 +463,8 @@ fn opening(path: &Path, error: DatabaseError) -> StoreError {
             StoreError::Damaged { path: path.to_owned(), fault }
         }
         DatabaseError::Storage(redb::StorageError::Io(error))
-            if error.kind() == std::io::ErrorKind::InvalidData
-                || error.kind() == std::io::ErrorKind::UnexpectedEof =>
+            if error.kind() == ErrorKind::InvalidData
+                || error.kind() == ErrorKind::UnexpectedEof =>
         {
             StoreError::Damaged { path: path.to_owned(), fault: error.to_string() }
         }

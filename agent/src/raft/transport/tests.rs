@@ -89,6 +89,20 @@ impl Peer for Sink {
         Err(Status::unimplemented(""))
     }
 
+    async fn sync_log(
+        &self,
+        _: Request<wire::SyncLogRequest>,
+    ) -> Result<Response<wire::SyncLogResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn rejoin(
+        &self,
+        _: Request<wire::RejoinRequest>,
+    ) -> Result<Response<wire::RejoinResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn announce(
         &self,
         _: Request<wire::AnnounceRequest>,

@@ -1,0 +1,61 @@
+//! A node whose log went backwards joins again by itself, under a new id, before its agent starts.
+
+use std::net::SocketAddr;
+
+use lvsmesh_kernel::chain;
+use lvsmesh_proto::internal::v1::RejoinRequest;
+
+use super::bootstrap::{self, BootstrapError, answer, log_path};
+use super::machine::Machine;
+use super::{enrol, recover};
+use crate::config::Config;
+use crate::node::identity::Identity;
+use crate::raft::is_regressed;
+use crate::wire::channels::Channels;
+use crate::wire::dial::Connector;
+use crate::wire::token::Ticket;
+
+/// This node's identity: a new one if its log was found to have gone backwards.
+pub(crate) async fn identity(config: &Config, insecure: bool) -> Result<Identity, BootstrapError> {
+    let (old, path) = (Identity::load(&config.data_dir, &config.name)?, log_path(&config.data_dir));
+    if !is_regressed(&path, old.id) {
+        return Ok(old);
+    }
+    let failed = |reason| BootstrapError::Rejoin { path, reason };
+    let findings = match recover::inspect(config) {
+        Ok(findings) => findings,
+        Err(error) => return Err(failed(chain(&error))),
+    };
+    let may_lead = findings.members.iter().filter(|member| {
+        member.id != old.id && (member.is_director() || findings.voters.contains(&member.id.0))
+    });
+    let mut reasons = Vec::new();
+    for member in may_lead {
+        match through(member.grpc, config, insecure).await {
+            Ok(new) => {
+                tracing::warn!(old = %old.id, new = %new.id, "the log had gone backwards; this node has rejoined under a new id");
+                return Ok(new);
+            }
+            Err(error) => reasons.push(format!("{}: {}", member.name, chain(&error))),
+        }
+    }
+    Err(failed(reasons.join("; ")))
+}
+
+async fn through(
+    address: SocketAddr,
+    config: &Config,
+    insecure: bool,
+) -> Result<Identity, BootstrapError> {
+    let credentials = bootstrap::credentials(config, insecure)?;
+    let mut agent = Channels::new(Connector::new(credentials).for_joining()).peer(address);
+    let request = RejoinRequest { name: config.name.clone() };
+    let token = answer(address, request, async |request| agent.rejoin(request).await).await?.token;
+    let mut machine = Machine::from(config.clone());
+    machine.replaces = true;
+    if token.is_empty() {
+        bootstrap::join(&machine, address, insecure).await
+    } else {
+        enrol::join(&mut machine, address, &Ticket::read(&token)?, insecure).await
+    }
+}
