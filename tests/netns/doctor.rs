@@ -251,8 +251,10 @@ fn a_wrong_clock_a_slow_disk_and_a_director_without_rights_are_found() {
     let config = fleet.agent(LVS_1.0).config();
     let slow = "strace -f -o /dev/null -e trace=fdatasync -e inject=fdatasync:delay_enter=300000";
     let run = locally(&namespaces[0], &config, &format!("{slow} {LOCAL}"));
-    let told = run.out.lines().any(|line| line.contains("[fsync]") && line.contains(" 30"));
-    assert!(told, "{}{}", run.out, run.err);
+    let line = run.out.lines().find(|line| line.contains("[fsync]"));
+    let ms =
+        line.and_then(|line| line.split_once(" takes ")?.1.split(' ').next()?.parse::<u32>().ok());
+    assert!(ms >= Some(300), "{}{}", run.out, run.err);
     let elsewhere = config.with_extension("elsewhere");
     let text = std::fs::read_to_string(&config).unwrap();
     let text = text.replace("run_dir = ", "run_dir = \"/usr/share\" # ");
