@@ -14,6 +14,7 @@ use std::error::Error;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
+use lvsmesh_kernel::chain;
 use lvsmesh_proto::receiver::{Signal, Unusable, Way};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::Meter;
@@ -119,7 +120,7 @@ impl Telemetry {
         writer: BoxMakeWriter,
     ) -> Result<Self, TelemetryError> {
         let (filter, handle) = reload::Layer::new(EnvFilter::try_new(&config.log)?);
-        let telemetry = Self::exporters(config, node, LogFilter(handle))?;
+        let (telemetry, unusable) = Self::exporters(config, node, LogFilter(handle));
         let tracer = telemetry.tracer();
         let traces =
             tracing_opentelemetry::layer().with_tracer(tracer).with_filter(filter_fn(ours));
@@ -131,47 +132,44 @@ impl Telemetry {
         }
         let lines = lines.with_filter(filter);
         tracing_subscriber::registry().with(lines).with(traces).try_init()?;
+        for error in unusable {
+            tracing::warn!(error = chain(&error), "an OpenTelemetry signal is not exported");
+        }
         Ok(telemetry)
     }
 
     /// Without a receiver spans still get ids, so that a trace which passes through this node is not cut in two.
-    fn exporters(config: &Config, node: &str, log: LogFilter) -> Result<Self, TelemetryError> {
+    /// An exporter that cannot be made is left out, and returned as an error: telemetry is no reason not to serve.
+    fn exporters(config: &Config, node: &str, log: LogFilter) -> (Self, Vec<TelemetryError>) {
         let resource = resource(node);
-        let way = |signal| {
-            Way::find(signal, config.otlp_endpoint.as_deref(), |name| std::env::var(name).ok())
-        };
+        let mut unusable = Vec::new();
+        let spans =
+            exporter(config, Signal::Traces, &mut unusable, |way| way.spans(EXPORT_TIMEOUT));
+        let metrics =
+            exporter(config, Signal::Metrics, &mut unusable, |way| way.metrics(EXPORT_TIMEOUT));
+        let logs = exporter(config, Signal::Logs, &mut unusable, |way| way.logs(EXPORT_TIMEOUT));
+
         let memory = Memory::default();
         let exemplars = Exemplars::default();
         let mut traces = SdkTracerProvider::builder()
             .with_resource(resource.clone())
             .with_sampler(Remembering::of(|name| std::env::var(name).ok()))
             .with_span_processor(memory.clone());
-        if let Some(way) = way(Signal::Traces)? {
-            let exporter = way.spans(EXPORT_TIMEOUT).map_err(|error| failed(&way, error))?;
+        if let Some(exporter) = spans {
             traces = traces.with_batch_exporter(exporter).with_span_processor(exemplars.clone());
         }
-        let metrics = way(Signal::Metrics)?.map(|way| {
-            let exporter = way.metrics(EXPORT_TIMEOUT).map_err(|error| failed(&way, error))?;
+        let metrics = metrics.map(|exporter| {
             let metrics = SdkMeterProvider::builder().with_resource(resource.clone());
             let real_servers = config.real_servers;
             let metrics = metrics.with_periodic_exporter(exporter);
-            let metrics = metrics.with_view(move |it: &Instrument| many_series(it, real_servers));
-            Ok::<_, TelemetryError>(metrics.build())
+            metrics.with_view(move |it: &Instrument| many_series(it, real_servers)).build()
         });
-        let logs = way(Signal::Logs)?.map(|way| {
-            let exporter = way.logs(EXPORT_TIMEOUT).map_err(|error| failed(&way, error))?;
+        let logs = logs.map(|exporter| {
             let logs = SdkLoggerProvider::builder().with_resource(resource.clone());
-            Ok::<_, TelemetryError>(logs.with_batch_exporter(exporter).build())
+            logs.with_batch_exporter(exporter).build()
         });
-        Ok(Self {
-            traces: traces.build(),
-            metrics: metrics.transpose()?,
-            logs: logs.transpose()?,
-            log,
-            memory,
-            exemplars,
-            recent: Recent::default(),
-        })
+        let (traces, recent) = (traces.build(), Recent::default());
+        (Self { traces, metrics, logs, log, memory, exemplars, recent }, unusable)
     }
 
     /// What is logged.
@@ -230,8 +228,20 @@ impl Telemetry {
     }
 }
 
-fn failed(endpoint: &Way, error: impl Into<Box<dyn Error + Send + Sync>>) -> TelemetryError {
-    TelemetryError::Exporter { endpoint: endpoint.clone(), source: error.into() }
+/// The exporter of one signal, if it has a receiver. If it cannot be made, the reason is added to `unusable`.
+fn exporter<T, E: Into<Box<dyn Error + Send + Sync>>>(
+    config: &Config,
+    signal: Signal,
+    unusable: &mut Vec<TelemetryError>,
+    make: impl FnOnce(&Way) -> Result<T, E>,
+) -> Option<T> {
+    let way = Way::find(signal, config.otlp_endpoint.as_deref(), |name| std::env::var(name).ok());
+    let way = way.map_err(|error| unusable.push(error.into())).ok()??;
+    let made = make(&way);
+    made.map_err(|error| {
+        unusable.push(TelemetryError::Exporter { endpoint: way, source: error.into() })
+    })
+    .ok()
 }
 
 /// Who says all that. What `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES` say counts.

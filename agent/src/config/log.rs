@@ -26,7 +26,13 @@ pub(super) fn directives(value: toml::Value) -> Result<String, String> {
     let directives = if given.contains(['[', '{']) {
         given.clone()
     } else {
-        given.split(',').map(directive).collect::<Vec<_>>().join(",")
+        let mut all: Vec<String> = given.split(',').map(directive).collect();
+        // A word such as `verbose` counts as a module, and would silence all others.
+        let bare = || all.iter().filter(|it| !it.is_empty() && !it.contains('='));
+        if bare().next().is_some() && !bare().any(|word| LEVELS.contains(&word.as_str())) {
+            all.insert(0, "info".to_owned());
+        }
+        all.join(",")
     };
     match EnvFilter::try_new(&directives) {
         Ok(_) => Ok(directives),
@@ -62,9 +68,9 @@ mod tests {
             ("debug, lvsmesh_agent=warning",    "debug,lvsmesh_agent=warn"),
             ("info,lvsmesh_agent::raft=trace",  "info,lvsmesh_agent::raft=trace"),
             // Modules.
-            ("hyper",                           "hyper"),
-            ("raft",                            "raft"),
-            ("lvsmesh_agent::raft",             "lvsmesh_agent::raft"),
+            ("hyper",                           "info,hyper"),
+            ("verbose",                         "info,verbose"),
+            ("warn,lvsmesh_agent::raft",        "warn,lvsmesh_agent::raft"),
             ("[raft.apply{entry=1}]=debug",     "[raft.apply{entry=1}]=debug"),
             ("",                                ""),
         ];

@@ -55,13 +55,13 @@ impl Way {
     ) -> Result<Option<Self>, Unusable> {
         let var = |name: &str| environment(name).filter(|value| !value.trim().is_empty());
         let word = signal.word();
-        if var("OTEL_SDK_DISABLED").is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+        if var("OTEL_SDK_DISABLED").is_some_and(|value| is(&value, "true")) {
             return Ok(None);
         }
         let variable = format!("OTEL_{word}_EXPORTER");
         match var(&variable) {
-            Some(value) if value == "none" => return Ok(None),
-            Some(value) if value != "otlp" => {
+            Some(value) if is(&value, "none") => return Ok(None),
+            Some(value) if !is(&value, "otlp") => {
                 return Err(Unusable { variable, value, reason: "there are `otlp` and `none`" });
             }
             Some(_) | None => {}
@@ -82,8 +82,8 @@ impl Way {
                 .find_map(|variable| var(&variable).map(|value| (variable, value)));
         let http = match protocol {
             None => authority(&endpoint).ends_with(HTTP_PORT),
-            Some((_, value)) if value == "grpc" => false,
-            Some((_, value)) if value == "http/protobuf" => true,
+            Some((_, value)) if is(&value, "grpc") => false,
+            Some((_, value)) if is(&value, "http/protobuf") => true,
             Some((variable, value)) => {
                 let reason = "there are `grpc` and `http/protobuf`";
                 return Err(Unusable { variable, value, reason });
@@ -102,6 +102,11 @@ impl fmt::Display for Way {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.endpoint)
     }
+}
+
+/// OpenTelemetry's values are not case-sensitive.
+fn is(value: &str, word: &str) -> bool {
+    value.trim().eq_ignore_ascii_case(word)
 }
 
 /// Host and port of an address.
@@ -147,7 +152,7 @@ mod tests {
             (Some("http://ours:4318"), &[], ["http http://ours:4318/v1/traces", "http http://ours:4318/v1/metrics", "http http://ours:4318/v1/logs"]),
             (Some("http://ours:4318"), &[(PROTOCOL, "grpc")], ["grpc http://ours:4318"; 3]),
             // One signal has a receiver of its own, one is left out.
-            (None, &[(ALL, "http://theirs:4317"), ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "http://traces:4318/in"), ("OTEL_LOGS_EXPORTER", "none")],
+            (None, &[(ALL, "http://theirs:4317"), ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "http://traces:4318/in"), ("OTEL_LOGS_EXPORTER", "NONE")],
                 ["http http://traces:4318/in", "grpc http://theirs:4317", ""]),
             (ours, &[("OTEL_SDK_DISABLED", "True")], [""; 3]),
             (ours, &[("OTEL_EXPORTER_OTLP_METRICS_PROTOCOL", "http/json"), ("OTEL_LOGS_EXPORTER", "console")],
