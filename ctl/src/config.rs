@@ -116,6 +116,10 @@ pub(crate) fn load(
         let endpoints = vec![format!("{UNIX}{}", socket.display())];
         return Ok(Config { endpoints, security: Security::Local });
     }
+    if says_nothing(connection, &file) && is_stopped(socket) {
+        let hint = "`systemctl start lvs-agent` starts it; `lvsctl doctor --local` examines the machine without it";
+        return Err(Failure::usage("lvs-agent is not running on this machine").hint(hint));
+    }
     let given = given(connection, &file);
     let endpoints = given.iter().map(|text| endpoint(text)).collect::<Result<Vec<_>, _>>()?;
     let security = match endpoints.iter().all(|endpoint| is_local(endpoint)) {
@@ -145,6 +149,11 @@ fn says_nothing(connection: &Connection, file: &File) -> bool {
 fn may_be_asked(socket: &Path) -> bool {
     let refusal = fs::File::open(socket).err().map(|error| error.kind());
     !matches!(refusal, Some(ErrorKind::NotFound | ErrorKind::PermissionDenied))
+}
+
+/// Whether an agent has run here and its socket is gone. The unit keeps the directory.
+fn is_stopped(socket: &Path) -> bool {
+    socket.try_exists().is_ok_and(|exists| !exists) && socket.parent().is_some_and(Path::is_dir)
 }
 
 /// The endpoints as somebody wrote them, also several in one text.

@@ -232,7 +232,7 @@ pub enum CallError {
         hint: Option<String>,
     },
     /// No page is served: by that node, or by any that answers.
-    #[error("{} serves no page", name.as_ref().map_or_else(|| "no node that answers".to_owned(), |name| format!("node `{name}`")))]
+    #[error("the web UI is not enabled on {}", name.as_ref().map_or_else(|| "any node that answers".to_owned(), |name| format!("node `{name}`")))]
     NoPage { name: Option<String> },
     /// A step failed that should not be able to.
     #[error("cannot {doing}: {reason}")]

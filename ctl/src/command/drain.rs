@@ -57,7 +57,7 @@ struct Alone {
     service: String,
 }
 
-/// Give real servers no new connection, and wait until the old ones have ended.
+/// Give real servers no new connections; with --wait, wait until the old ones have ended.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Drain {

@@ -183,7 +183,13 @@ fn the_agent_of_this_machine_is_asked_by_its_socket_if_nothing_else_is_said() {
     let ask = |connection: &Connection, home: &tempfile::TempDir| {
         super::load(connection, Some(home.path()), &path)
     };
-    assert_eq!(ask(&nothing, &empty).unwrap_err().exit, Exit::Usage, "no agent runs here");
+    let stopped = ask(&nothing, &empty).unwrap_err();
+    assert_eq!(
+        (stopped.exit, &*stopped.message),
+        (Exit::Usage, "lvs-agent is not running on this machine")
+    );
+    let elsewhere = super::load(&nothing, Some(empty.path()), &path.join("none")).unwrap_err();
+    assert!(elsewhere.message.starts_with("no certificate"), "{}", elsewhere.message);
 
     let _listener = UnixListener::bind(&path).unwrap();
     let found = ask(&nothing, &empty).unwrap();
