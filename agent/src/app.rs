@@ -211,6 +211,8 @@ impl Parts {
             credentials: credentials.clone(),
             traffic: Traffic::new(config.telemetry.real_servers),
             exemplars: telemetry.exemplars(),
+            undelivered: Undelivered::default(),
+            unpublished: Undelivered::default(),
             node: config.name.clone(),
         };
         let told = sources.clone();
@@ -231,6 +233,7 @@ impl Parts {
             opinion: Arc::default(),
             tracked: watch::Sender::new(Tracked::new(config.track.programs.commands.keys())),
             connected: watch::Sender::default(),
+            unprobed: watch::Sender::default(),
             listeners: Listeners::default(),
             pushed: Pushed::default(),
             pace,
@@ -247,9 +250,9 @@ impl Parts {
             lease_ring,
             certificate_lifetime: config.certificate_lifetime,
             tries: Tries::default(),
-            undelivered: Undelivered::default(),
+            undelivered: sources.undelivered.clone(),
             memory: telemetry.memory(),
-            unpublished: Undelivered::default(),
+            unpublished: sources.unpublished.clone(),
             door,
             portrait,
             shutdown: stop,
@@ -285,7 +288,7 @@ impl Parts {
         };
         let shown = parts.context.opinion.clone();
         let opinions = health::opinion::run(serving.clone(), means.clone(), shown, stop());
-        let probes = health::run(serving, means, stop());
+        let probes = health::run(serving, means, parts.context.unprobed.clone(), stop());
         let script = notices::Ear {
             way: notices::Way::Command(config.notify.clone()),
             pools: config.notify_pools,
@@ -373,7 +376,10 @@ impl Parts {
         spawn.part("the membership check", belonging::run(inquiry, stop()));
         let node = context.identity.name.clone();
         spawn.part("the overrides", overrides::run(context.serving.clone(), node.clone(), stop()));
-        spawn.part("the trial", trial::run(context.raft.clone(), node, stop()));
+        spawn.part(
+            "the trial",
+            trial::run(context.raft.clone(), context.report.clone(), node, stop()),
+        );
         spawn.part("the report", report::run(context.clone(), stop()));
         spawn.part("the lookout", lookout::run(context.clone(), stop()));
         spawn.part("the notifications", notifications::run(context.clone(), stop()));

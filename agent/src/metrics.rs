@@ -10,6 +10,7 @@ mod traffic;
 
 use std::sync::{Arc, Once};
 use std::time::Duration;
+use std::time::SystemTime;
 
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{AsyncInstrument, Meter};
@@ -17,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::fleet::belonging::Belonging;
+use crate::fleet::undelivered::Undelivered;
 use crate::lease::{LeaseHandle, Reason, Tenure, Unleased};
 use crate::raft::{RaftHandle, RaftStatus};
 use crate::reconcile::NodeReport;
@@ -25,7 +27,7 @@ use crate::wire::tls::Credentials;
 
 pub use sample::Sample;
 use sample::{count, flag, labelled, one};
-use state::{nodes, real_servers, sorry};
+use state::{nodes, real_servers, services, sorry, sources};
 pub use traffic::Traffic;
 
 /// What the samples are read from.
@@ -47,6 +49,10 @@ pub struct Sources {
     pub exemplars: Exemplars,
     /// The state that this node serves.
     pub served: watch::Receiver<crate::raft::Applied>,
+    /// Notification targets that fail.
+    pub undelivered: Undelivered,
+    /// Registries that fail.
+    pub unpublished: Undelivered,
     /// This node's name.
     pub node: String,
 }
@@ -185,6 +191,11 @@ const MEASURES: &[Measure] = &[
     gauge("real_server.weight", "Weight that the real server has in this director's kernel", |s| s.traffic.real_servers(|it| it.weight)),
     gauge("real_server.up", "1 unless the leader's probes hold the real server for down", |s| real_servers(&s.served.borrow().state)),
     gauge("service.sorry", "1 while a sorry pool serves in place of the service's own", |s| sorry(&s.served.borrow().state)),
+    gauge("service.up", "1 while a real server, of a sorry pool too, gets new connections of the service", |s| services(&s.served.borrow().state)),
+    gauge("pool.source_failed", "1 while the pool's discovery source is stale or has never answered", |s| sources(&s.served.borrow().state)),
+    gauge("notifications.failing", "Mail and webhook targets that this node cannot deliver to", |s| count(s.undelivered.len())),
+    gauge("publishing.failing", "Registries that this node cannot publish to", |s| count(s.unpublished.len())),
+    gauge("certificate.expiring", "1 while this node warns that its certificate or CA expires soon, has expired or is not valid yet", |s| s.credentials.iter().flat_map(|files| flag(files.warning(SystemTime::now()).is_some())).collect()),
     gauge("node.ready", "1 if the node confirmed its realserver side without a fault", |s| nodes(&s.raft.state.borrow().state)),
 ];
 

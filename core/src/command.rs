@@ -217,6 +217,7 @@ pub struct Try {
     /// How long there is to confirm it, in milliseconds.
     pub within_ms: u64,
     /// Names of services that had enough real servers before. If one of them has too little for some time, the change is taken back at once.
+    /// VIP groups that are served stand here as `vips/NAME`.
     pub well: Vec<String>,
 }
 

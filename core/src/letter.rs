@@ -137,7 +137,8 @@ fn standing(state: &State, views: &[ServiceView]) -> String {
         });
     }
     let mut services: Vec<(u8, String)> = Vec::new();
-    for view in views {
+    // Without a holder no service runs, whatever its real servers do.
+    for view in views.iter().filter(|_| !known.unheld) {
         let (name, ready, total) = (&view.name, view.ready(), view.real_servers.len());
         services.push(match view.stand_in() {
             Some(sorry) => (1, format!("Service {name} is on its sorry pool {}.", sorry.pool)),

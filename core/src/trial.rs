@@ -6,7 +6,7 @@
 //! time. So the next leader goes on where the last one stopped, also one that has just been started. While nobody leads, time goes by all the same on every
 //! node that runs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::command::Fate;
@@ -100,6 +100,27 @@ pub fn shortage(state: &State) -> Option<String> {
     let well: BTreeSet<&str> = state.trial()?.well.iter().map(String::as_str).collect();
     let views = explain(state);
     views.iter().filter(|view| well.contains(view.name.as_str())).find_map(lack)
+}
+
+/// The VIP groups that are served, as `vips/NAME`. `unclaimable`: those that the leader cannot claim, with the reasons.
+#[must_use]
+pub fn served_groups(state: &State, unclaimable: &BTreeMap<String, String>) -> Vec<String> {
+    let groups = state.document().vips.iter().filter(|_| !state.events().known().unheld);
+    groups
+        .filter(|vip| !unclaimable.contains_key(&vip.name))
+        .map(|vip| format!("vips/{}", vip.name))
+        .collect()
+}
+
+/// Names a VIP group that was served before the change on trial, and is not any more.
+#[must_use]
+pub fn lost_group(state: &State, unclaimable: &BTreeMap<String, String>) -> Option<String> {
+    let before = state.trial()?.well.iter().filter_map(|name| name.strip_prefix("vips/"));
+    before.filter(|name| state.document().vip(name).is_some()).find_map(|name| {
+        let unheld = state.events().known().unheld.then_some("no director holds the VIPs");
+        let why = unclaimable.get(name).map(String::as_str).or(unheld)?;
+        Some(format!("VIP group {name} is down: {why}"))
+    })
 }
 
 fn lack(view: &ServiceView) -> Option<String> {

@@ -378,3 +378,40 @@ fn the_agent_does_not_list_the_addresses_of_other_interfaces() {
     // One listing of all addresses has 230 kB.
     assert!((1..200_000).contains(&received), "{received} bytes");
 }
+
+#[test]
+fn a_change_on_trial_that_takes_a_vip_group_down_is_rolled_back_early() {
+    let cluster = Cluster::fleet("strict", true);
+    let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
+    let broken = cluster.document().yaml().replace("interface: eth0", "interface: eth9");
+    let _applied = cluster.ctl(LVS_1.0).apply(&broken, &["--confirm-within", "1h"]).succeeded();
+    happens(&cluster, LVS_1.0, "VIP group web is down");
+    clients.await_answer_of(LVS_1.0);
+}
+
+#[test]
+fn an_unusable_telemetry_variable_does_not_stop_the_agent() {
+    let mut cluster = Cluster::fleet("strict", false);
+    cluster.restart_with(LVS_2.0, "export OTEL_METRICS_EXPORTER=prometheus");
+    cluster.settle();
+    assert!(cluster.agents[LVS_2.0].logged().contains("OTEL_METRICS_EXPORTER=prometheus"));
+}
+
+#[test]
+fn a_health_check_that_cannot_run_is_a_warning_until_it_is_gone() {
+    let cluster = Cluster::fleet("strict", true);
+    let check = "{ kind: command, command: absent, interval: 500ms }";
+    let rest = format!(
+        "pools: [{{ name: web, real_servers: [{{ address: {}, port: 80 }}], check: {check} }}]\n",
+        RS_2.1
+    );
+    let _applied = cluster
+        .ctl(LVS_1.0)
+        .apply(&Document { rest, ..cluster.document() }.yaml(), &[])
+        .succeeded();
+    cluster.until(LVS_2.0, "the status says so", warns("the health of 192.168.3.4:80 is unknown"));
+    assert!(cluster.ctl(LVS_1.0).run(&["doctor"]).out.contains("absent"));
+    let _listener = backend(&cluster);
+    apply_pool(&cluster);
+    cluster.until(LVS_2.0, "the warning is gone", |status| !warns("is unknown")(status));
+}

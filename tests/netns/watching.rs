@@ -20,6 +20,18 @@ fn status(fleet: &Fleet, who: &Files, path: &str) -> String {
 }
 
 #[test]
+fn healthy_fleets_raise_no_alert_and_each_fault_raises_its_own() {
+    let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("netns/watching/alerts.yml");
+    let tested = Command::new("promtool").args(["test", "rules"]).arg(cases).output();
+    let tested = tested.expect("prometheus is installed");
+    assert!(
+        tested.status.success(),
+        "{}",
+        String::from_utf8_lossy(&[tested.stdout, tested.stderr].concat())
+    );
+}
+
+#[test]
 fn every_query_of_the_alerts_and_the_dashboard_finds_data() {
     let rules = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/prometheus/alerts.yml");
     let checked = Command::new("promtool").args(["check", "rules"]).arg(&rules).output();
@@ -48,8 +60,9 @@ fn every_query_of_the_alerts_and_the_dashboard_finds_data() {
         !["_connections_", "_traffic_", "_active"].iter().any(|of| query.contains(of))
     });
     assert!(queries.len() > 20, "{queries:?}");
-    let (of_services, others): (Vec<_>, Vec<_>) =
-        queries.iter().partition(|query| query.contains("lvsmesh_service_sorry"));
+    let (of_services, others): (Vec<_>, Vec<_>) = queries
+        .iter()
+        .partition(|query| query.contains("lvsmesh_service_") || query.contains("lvsmesh_pool_"));
     let find = |query: &String| {
         eventually(&format!("{query} finds data"), Duration::from_secs(60), || {
             prometheus.series(query).filter(|found| *found > 0)
@@ -66,7 +79,7 @@ fn every_query_of_the_alerts_and_the_dashboard_finds_data() {
     });
 
     // Only now, for where the kernel cannot forward, a service takes the VIP from its holder.
-    let rest = "pools: [{ name: web, real_servers: [], sorry: page }, { name: page, real_servers: [] }]\nservices: [{ name: web, vip: web, port: 80, protocol: tcp, scheduler: wlc, forwarding: dr, pool: web }]\n";
+    let rest = "pools: [{ name: web, real_servers: [], sorry: page }, { name: page, real_servers: [] }, { name: found, discovery: { file: { path: /nonexistent.json } } }]\nservices: [{ name: web, vip: web, port: 80, protocol: tcp, scheduler: wlc, forwarding: dr, pool: web }]\n";
     fleet.apply(&Document { rest: rest.to_owned(), ..Document::vip_alone() });
     assert!(!of_services.is_empty());
     of_services.into_iter().for_each(find);

@@ -75,6 +75,13 @@ impl Context {
         }
         findings.extend(self.uplinks(known));
         findings.extend(self.strict_pair(&state));
+        findings.extend(self.unprobed.borrow().iter().map(|what| {
+            Finding::warning(
+                Check::Configuration,
+                what,
+                "give every director the check's file or program, or change the check",
+            )
+        }));
         findings.extend(member.map(missing_addresses).unwrap_or_default());
         findings.extend(diverged);
         doctor::sort(&mut findings);

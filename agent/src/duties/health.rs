@@ -17,6 +17,7 @@ mod probe;
 mod tests;
 pub mod track;
 mod under_way;
+mod unprobed;
 
 use std::time::Duration;
 
@@ -30,6 +31,7 @@ use self::checks::Checks;
 pub use self::checks::Means;
 pub use self::command::Allowed;
 use self::under_way::UnderWay;
+use self::unprobed::Unprobed;
 use super::leading::{self, Proposer};
 use crate::fleet::serving::Serving;
 use crate::raft::Applied;
@@ -40,11 +42,19 @@ const GATHER: Duration = Duration::from_millis(20);
 /// After a proposal that was not accepted.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// Probes the pools that ask for it while this node leads or holds, and proposes what changed, until `shutdown` turns true.
-pub async fn run(serving: Serving, means: Means, shutdown: watch::Receiver<bool>) {
+/// Probes the pools that ask for it while this node leads or holds, and proposes what changed, until `shutdown` turns true. `unprobed` gets a warning
+/// while a check cannot run.
+pub async fn run(
+    serving: Serving,
+    means: Means,
+    unprobed: watch::Sender<Option<String>>,
+    shutdown: watch::Receiver<bool>,
+) {
     leading::serve(serving, shutdown, |proposer, state| {
         let rounds = Rounds::with_room(means.most());
-        lead(proposer, state, Checks::new(means.clone(), rounds), means.most())
+        let mut checks = Checks::new(means.clone(), rounds);
+        checks.unprobed = Unprobed::shown_in(unprobed.clone());
+        lead(proposer, state, checks, means.most())
     })
     .await;
 }

@@ -19,10 +19,10 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 
-use self::message::Message;
+use self::message::{Delivery, Message};
 use super::leading::{self, Proposer};
 use crate::fleet::context::Context;
-use crate::fleet::undelivered::Undelivered;
+use crate::fleet::undelivered::{Undelivered, redacted};
 use crate::raft::Applied;
 use crate::wire::secrets::Secrets;
 
@@ -48,7 +48,7 @@ async fn lead<P: Proposer>(
 ) {
     let mut tasks = JoinSet::new();
     let mut running: BTreeMap<String, (Target, AbortHandle)> = BTreeMap::new();
-    undelivered.forget(|_| false);
+    let _forgets = Forgets(undelivered.clone());
     state.mark_changed();
     while state.changed().await.is_ok() {
         let wanted = targets(&state.borrow_and_update().state.document().fleet.notifications);
@@ -80,6 +80,15 @@ async fn lead<P: Proposer>(
     }
 }
 
+/// A node that no longer sends has no failing targets.
+struct Forgets(Undelivered);
+
+impl Drop for Forgets {
+    fn drop(&mut self) {
+        self.0.forget(|_| false);
+    }
+}
+
 /// Somebody who is told.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Target {
@@ -102,9 +111,9 @@ impl Target {
         }
     }
 
-    async fn send(&self, secrets: &Secrets, message: &Message) -> Result<(), String> {
+    async fn send(&self, secrets: &Secrets, message: &Message) -> Result<Delivery, String> {
         match self {
-            Self::Mail(mail) => mail::send(secrets, mail, message).await,
+            Self::Mail(mail) => mail::send(secrets, mail, message).await.map(|()| Delivery::Taken),
             Self::Webhook(hook) => webhook::send(secrets, hook, message).await,
         }
     }
@@ -159,18 +168,31 @@ impl<P: Proposer> Teller<P> {
             return;
         }
         match self.target.send(&self.secrets, &message).await {
-            Ok(()) => {
+            Ok(delivery) => {
                 rhythm.sent(raw_now());
                 let target = self.name.clone();
                 while !self.note(Fact::Sent { target: target.clone(), upto }).await {}
                 // Only now would another leader not repeat it.
-                self.undelivered.delivered(&self.name);
-                tracing::info!(target = self.name, message = message.id, "delivered");
+                let target = redacted(&self.name);
+                match delivery {
+                    Delivery::Taken => {
+                        self.undelivered.delivered(&self.name);
+                        tracing::info!(target, message = message.id, "delivered");
+                    }
+                    Delivery::Rejected(reason) => {
+                        self.undelivered.failed(&self.name, &reason);
+                        tracing::warn!(target, message = message.id, reason, "rejected");
+                    }
+                }
             }
             Err(reason) => {
                 rhythm.failed(raw_now());
                 if self.undelivered.failed(&self.name, &reason) {
-                    tracing::warn!(target = self.name, reason, "cannot be delivered, trying again");
+                    tracing::warn!(
+                        target = redacted(&self.name),
+                        reason,
+                        "cannot be delivered, trying again"
+                    );
                 }
             }
         }

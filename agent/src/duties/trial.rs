@@ -1,33 +1,42 @@
-//! Takes a change back that nobody has confirmed in time, or with which a service has too little.
+//! Takes a change back that nobody has confirmed in time, or with which a VIP group is down or a service has too little.
 //!
 //! *In*: the change on trial, and this node's monotonic clock. *Out*: from the leader, [`Command::Trial`]. [`lvsmesh_core::trial`] says what is due.
 
 use std::time::Duration;
 
 use lvsmesh_core::command::Command;
+use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::trial::{Countdown, shortage};
+use lvsmesh_core::trial::{Countdown, lost_group, shortage};
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 use super::leading::Proposer;
 use crate::raft::{Applied, RaftHandle};
+use crate::reconcile::NodeReport;
 
 /// Between two looks at a change on trial.
 const LOOK: Duration = Duration::from_millis(500);
 
 /// Works on every node, so that each knows how much time is left when it comes to lead; until `shutdown` turns true. The node has that name.
-pub async fn run(raft: RaftHandle, node: String, mut shutdown: watch::Receiver<bool>) {
+pub async fn run(
+    raft: RaftHandle,
+    report: watch::Receiver<NodeReport>,
+    node: String,
+    mut shutdown: watch::Receiver<bool>,
+) {
     let (state, status) = (raft.state.clone(), raft.status.clone());
     let leads = move || {
         let status = status.borrow();
         status.settled && status.backed
     };
+    let lack =
+        |state: &State| lost_group(state, &report.borrow().unclaimable).or_else(|| shortage(state));
     tokio::select! {
         biased;
         _ = shutdown.wait_for(|stop| *stop) => {}
-        () = keep(raft, state, leads, &node, raw_now) => {}
+        () = keep(raft, state, leads, lack, &node, raw_now) => {}
     }
 }
 
@@ -36,6 +45,7 @@ async fn keep<P: Proposer>(
     proposer: P,
     mut state: watch::Receiver<Applied>,
     leads: impl Fn() -> bool,
+    lack: impl Fn(&State) -> Option<String>,
     node: &str,
     clock: impl Fn() -> Mono,
 ) {
@@ -43,7 +53,7 @@ async fn keep<P: Proposer>(
     loop {
         let applied = state.borrow_and_update().state.clone();
         let leads = leads();
-        let lack = if leads { shortage(&applied) } else { None };
+        let lack = if leads { lack(&applied) } else { None };
         let due = countdown.look(clock(), applied.trial(), lack.as_deref());
         if let Some(due) = due.filter(|_| leads) {
             let fate = due.fate(format!("node/{node}"), unix_ms());
@@ -53,8 +63,13 @@ async fn keep<P: Proposer>(
                 tracing::debug!(%error, "what becomes of a change on trial is not committed, trying again");
             }
         }
-        if applied.trial().is_some() {
-            sleep(LOOK).await;
+        if let Some(trial) = applied.trial() {
+            // The countdown restarts with each entry about it, so that must be seen at once.
+            let next =
+                state.wait_for(|now| now.state.trial().is_none_or(|it| it.index != trial.index));
+            if timeout(LOOK, next).await.is_ok_and(|changed| changed.is_err()) {
+                return;
+            }
         } else if state.changed().await.is_err() {
             return;
         }
@@ -71,7 +86,7 @@ mod tests {
     use lvsmesh_core::time::nanos;
     use lvsmesh_core::trial::GRACE;
     use tokio::task::JoinHandle;
-    use tokio::time::timeout;
+    use tokio::time::sleep;
 
     use super::*;
     use crate::fixtures::{LVS_2, TestFleet, WEB_1, document};
@@ -137,7 +152,7 @@ mod tests {
                     count.fetch_add(1, Ordering::SeqCst);
                     Mono(now.load(Ordering::SeqCst))
                 };
-                keep(log, state.subscribe(), leads, "lvs-1", clock).await;
+                keep(log, state.subscribe(), leads, shortage, "lvs-1", clock).await;
             });
             Self { clock, looks, leads, seen, duty }
         }

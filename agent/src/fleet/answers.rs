@@ -59,6 +59,7 @@ impl Context {
         let unleased = outlook.unleased.filter(|_| holding);
         let tracked = self.tracked.borrow().clone();
         let log = self.raft.fault();
+        let unprobed = self.unprobed.borrow().clone();
         let uncommitted = self.serving.net();
         let local = self.serving.is_local().then(|| serving::uncommitted(&uncommitted));
         let fitness = self.fitness();
@@ -77,12 +78,13 @@ impl Context {
                 unserved,
                 report.warnings,
                 tracked.fault().into_iter().collect(),
+                unprobed.into_iter().collect(),
                 self.copies(&applied),
                 self.differences.to_vec(),
                 self.ending(),
                 deaf(&unheard),
                 if status.leading { self.remarks.shown() } else { vec![] },
-                if self.serving.is_in_charge() { self.undelivered.untold() } else { Vec::new() },
+                self.undelivered.untold(),
                 self.unpublished.unpublished(),
             ]
             .concat(),

@@ -80,6 +80,8 @@ pub struct Context {
     pub tracked: watch::Sender<Tracked>,
     /// By VIP group, whether its gateway or an arbiter answers.
     pub connected: watch::Sender<BTreeMap<String, bool>>,
+    /// The warning that a health check cannot run on this node.
+    pub unprobed: watch::Sender<Option<String>>,
     /// Whether programs listen where clients' packets arrive.
     pub listeners: Listeners,
     /// What clients say of pools that they fill.

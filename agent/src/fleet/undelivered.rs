@@ -24,12 +24,15 @@ impl Undelivered {
         self.lock().retain(|target, _| stays(target));
     }
 
+    /// How many targets fail.
+    pub(crate) fn len(&self) -> usize {
+        self.lock().len()
+    }
+
     /// One line for each target of `fleet.notifications`.
     pub(crate) fn untold(&self) -> Vec<String> {
         let line = |(target, reason): (&String, &String)| {
-            // The path in a webhook's URL may be a secret. That of a `url_file` is none.
-            let parts = if target.starts_with('/') { usize::MAX } else { 3 };
-            let target = target.split('/').take(parts).collect::<Vec<_>>().join("/");
+            let target = redacted(target);
             format!(
                 "`fleet.notifications`: {target} is not told what happens, trying again: {reason}"
             )
@@ -50,4 +53,11 @@ impl Undelivered {
     fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, String>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// A notification target as it may be shown. The path in a webhook's URL may be a secret; that of a `url_file` is none.
+pub(crate) fn redacted(target: &str) -> String {
+    let parts = if target.starts_with('/') { usize::MAX } else { 3 };
+    let origin = target.split('/').take(parts).collect::<Vec<_>>().join("/");
+    origin.split(['?', '#']).next().unwrap_or_default().to_owned()
 }

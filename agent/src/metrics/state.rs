@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 
+use lvsmesh_core::command::SourceStatus;
 use lvsmesh_core::model::PoolSource;
-use lvsmesh_core::placement::on_sorry;
+use lvsmesh_core::placement::{RealServerView, ServiceView, explain, on_sorry};
 use lvsmesh_core::state::State;
 
 use super::sample::{Sample, labelled};
@@ -32,6 +33,25 @@ pub(super) fn sorry(state: &State) -> Vec<Sample> {
     let sample =
         |(service, on): (&str, bool)| labelled(&[("service", service)], f64::from(u8::from(on)));
     on_sorry(state).into_iter().flat_map(sample).collect()
+}
+
+pub(super) fn services(state: &State) -> Vec<Sample> {
+    let sample = |view: &ServiceView| {
+        let serving = view.stand_in().map_or(&view.real_servers, |sorry| &sorry.real_servers);
+        let up = serving.iter().any(RealServerView::is_ready);
+        labelled(&[("service", &view.name)], f64::from(u8::from(up)))
+    };
+    explain(state).iter().flat_map(sample).collect()
+}
+
+/// Only pools whose discovery source has been asked.
+pub(super) fn sources(state: &State) -> Vec<Sample> {
+    let found = state.document().pools.iter().filter_map(|pool| state.discovered(&pool.name));
+    found
+        .flat_map(|it| {
+            labelled(&[("pool", &it.pool)], f64::from(u8::from(it.status != SourceStatus::Synced)))
+        })
+        .collect()
 }
 
 pub(super) fn nodes(state: &State) -> Vec<Sample> {

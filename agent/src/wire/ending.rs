@@ -76,7 +76,9 @@ impl Ending {
         }
         let left = self.at - now;
         let what = || format!("{what} ends in {}", rough(left));
-        (left <= self.notice).then(|| Finding::warning(Check::Certificate, what(), remedy))
+        // The fleet renews its own while at least a quarter is left.
+        let notice = if given { self.notice.min(self.lifetime / 5) } else { self.notice };
+        (left <= notice).then(|| Finding::warning(Check::Certificate, what(), remedy))
     }
 
     /// Whether the certificate is not valid yet, because this clock or its issuer's was wrong.
@@ -148,6 +150,13 @@ mod tests {
         let day = |part| ending.renewal(part).duration_since(UNIX_EPOCH).unwrap().as_secs() / DAY;
         assert_eq!((day(0), day(255)), (80, 90));
         assert!((80..90).contains(&day(100)));
+        let due = Ending { notice: NOTICE.min(ending.lifetime / 3), ..ending };
+        assert_eq!(
+            due.finding(ending.renewal(255), true),
+            None,
+            "no warning before the last renewal"
+        );
+        assert!(due.finding(UNIX_EPOCH + Duration::from_secs(93 * DAY), true).is_some());
         let said = ending.finding(UNIX_EPOCH + Duration::from_secs(101 * DAY), true);
         let said = said.unwrap().to_string();
         assert!(said.starts_with("this node's certificate ended 1 day ago"), "{said}");

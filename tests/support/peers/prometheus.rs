@@ -90,7 +90,11 @@ fn panels() -> BTreeSet<String> {
     let panels = board["panels"].as_array().expect("it has panels");
     let targets = panels.iter().filter_map(|panel| panel["targets"].as_array()).flatten();
     let query = |target: &Value| {
-        target["expr"].as_str().expect("a query").replace("$__rate_interval", "1m")
+        target["expr"]
+            .as_str()
+            .expect("a query")
+            .replace("$__rate_interval", "1m")
+            .replace("=\"$fleet\"", "!=\"\"")
     };
     targets.map(query).collect()
 }

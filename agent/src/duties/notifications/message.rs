@@ -18,6 +18,14 @@ pub(super) struct Message {
     pub(super) at: SystemTime,
 }
 
+/// What became of a message that is not sent again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Delivery {
+    Taken,
+    /// The target will never take it, for this reason.
+    Rejected(String),
+}
+
 impl Message {
     /// The events after `done`, up to that one; `None` if there are none.
     pub(super) fn of(state: &State, done: u64, upto: u64) -> Option<Self> {

@@ -32,7 +32,7 @@ impl Proposer for Log {
 /// Path, token, and body of each post.
 type Posts = Arc<Mutex<Vec<(String, String, Value)>>>;
 
-/// A web server that refuses the first post to `/shut`.
+/// A web server that refuses the first post to `/shut`, events at `/small`, and a lost node at `/picky`.
 async fn server() -> (String, Posts) {
     let posts = Posts::default();
     let seen = Arc::clone(&posts);
@@ -40,8 +40,14 @@ async fn server() -> (String, Posts) {
         let token = headers.get(AUTHORIZATION).map_or("", |token| token.to_str().unwrap());
         let mut posts = seen.lock().unwrap();
         let refused = path == "shut" && posts.iter().all(|(other, _, _)| *other != path);
+        let rejected = (path == "small" && body.contains("\"kind\""))
+            || (path == "picky" && body.contains(" lost"));
         posts.push((path, token.to_owned(), serde_json::from_str(&body).unwrap()));
-        if refused { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::NO_CONTENT }
+        match (refused, rejected) {
+            (true, _) => StatusCode::SERVICE_UNAVAILABLE,
+            (false, true) => StatusCode::BAD_REQUEST,
+            (false, false) => StatusCode::NO_CONTENT,
+        }
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -108,6 +114,44 @@ async fn each_webhook_is_told_everything_whatever_becomes_of_the_others() {
 }
 
 #[tokio::test]
+async fn a_rejected_message_is_shortened_or_dropped_and_blocks_no_other() {
+    let (url, posts) = server().await;
+    let name = |path: &str| format!("{url}/{path}");
+    let hook =
+        |path| Webhook { url: WebhookUrl::Inline(name(path)), token_file: None, verify: true };
+    let (mut fleet, mut document) = (TestFleet::new(), document());
+    document.fleet.notifications.webhooks = vec![hook("small"), hook("picky")];
+    fleet.apply(document);
+    let (state, seen) = watch::channel(fleet.applied());
+    let log = Log { fleet: Arc::new(Mutex::new(fleet)), state };
+    let undelivered = Undelivered::default();
+    let secrets = Secrets::below(std::path::Path::new("/nonexistent"));
+    let duty = tokio::spawn(lead(log.clone(), seen.clone(), undelivered.clone(), secrets));
+    let tell = async |fact| {
+        log.propose(Command::Seen(vec![fact])).await.unwrap();
+        let mut seen = seen.clone();
+        let told = seen.wait_for(|applied| {
+            let known = applied.state.events().known();
+            known.told.values().all(|told| told.done == known.last)
+        });
+        timeout(Duration::from_secs(60), told).await.expect("told in time").unwrap();
+    };
+
+    tell(Fact::Silent(WEB_1)).await;
+    let [warning] = &undelivered.untold()[..] else { panic!("{:?}", undelivered.untold()) };
+    assert!(warning.contains("was dropped") && !warning.contains("picky"), "{warning}");
+    tell(Fact::Answers(WEB_1)).await;
+    assert_eq!(undelivered.untold(), [""; 0]);
+    duty.abort();
+    let posts = posts.lock().unwrap();
+    let (_, _, last) = posts.iter().rfind(|(path, _, _)| path == "small").unwrap();
+    assert_eq!(
+        (&last["subject"], &last["truncated"]),
+        (&"blue: node web-1 back".into(), &true.into())
+    );
+}
+
+#[tokio::test]
 async fn a_url_is_read_from_its_file_for_each_post_and_is_in_no_error() {
     let (url, posts) = server().await;
     let directory = tempfile::tempdir().unwrap();
@@ -124,8 +168,8 @@ async fn a_url_is_read_from_its_file_for_each_post_and_is_in_no_error() {
     };
 
     // As Windows saves it.
-    assert_eq!(send(format!("\u{feff}{url}/s3cret\r\n")).await, Ok(()));
-    assert_eq!(send(format!("{url}/renewed")).await, Ok(()));
+    assert_eq!(send(format!("\u{feff}{url}/s3cret\r\n")).await, Ok(Delivery::Taken));
+    assert_eq!(send(format!("{url}/renewed")).await, Ok(Delivery::Taken));
     let paths: Vec<String> = posts.lock().unwrap().iter().map(|post| post.0.clone()).collect();
     assert_eq!(paths, ["s3cret", "renewed"]);
     let error = send("chat.example/s3cret".to_owned()).await.unwrap_err();

@@ -2,24 +2,28 @@
 
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use lvsmesh_core::document::is_url;
 use lvsmesh_core::events::Event;
 use lvsmesh_core::model::{Webhook, WebhookUrl, text};
 use serde_json::{Map, Value, json};
 use tokio::time::timeout;
 
-use super::message::Message;
+use super::message::{Delivery, Message};
 use crate::wire::secrets::Secrets;
 use crate::wire::web::Page;
 
 /// A server that has not answered by then has failed.
 const PATIENCE: Duration = Duration::from_secs(10);
 
+/// Characters of text in a shortened message. Chat services take several times as many.
+const SHORT_TEXT: usize = 2000;
+
 pub(super) async fn send(
     secrets: &Secrets,
     hook: &Webhook,
     message: &Message,
-) -> Result<(), String> {
+) -> Result<Delivery, String> {
     let Webhook { url, token_file, verify } = hook;
     let url = match url {
         WebhookUrl::Inline(url) => url.clone(),
@@ -31,10 +35,38 @@ pub(super) async fn send(
         }
     };
     let page = Page { url: &url, token_file: token_file.as_deref(), verify: *verify };
-    let answer = timeout(PATIENCE, page.ask(secrets, Some(written(message).to_string()), 0)).await;
-    let answer = answer.map_err(|_| format!("no answer within {PATIENCE:?}"))??;
-    let status = answer.status;
-    if status.is_success() { Ok(()) } else { Err(format!("answered {status}")) }
+    let post = async |body: Value| {
+        let answer = timeout(PATIENCE, page.ask(secrets, Some(body.to_string()), 0)).await;
+        Ok::<_, String>(answer.map_err(|_| format!("no answer within {PATIENCE:?}"))??.status)
+    };
+    let mut status = post(written(message)).await?;
+    if rejects_body(status) {
+        status = post(shortened(message)).await?;
+    }
+    if status.is_success() {
+        Ok(Delivery::Taken)
+    } else if rejects_body(status) {
+        Ok(Delivery::Rejected(format!(
+            "answered {status}, also to a shortened message, which was dropped"
+        )))
+    } else {
+        Err(format!("answered {status}"))
+    }
+}
+
+/// Whether the same message would always get this answer. Other 4xx answers are about the URL or the token, which can be put right.
+fn rejects_body(status: StatusCode) -> bool {
+    [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY]
+        .contains(&status)
+}
+
+/// Without events, and with the beginning of the text.
+fn shortened(message: &Message) -> Value {
+    let mut body = written(message);
+    body["text"] = message.letter.text.chars().take(SHORT_TEXT).collect::<String>().into();
+    body["events"] = json!([]);
+    body["truncated"] = true.into();
+    body
 }
 
 fn written(message: &Message) -> Value {
