@@ -239,7 +239,7 @@ fn exporter<T, E: Into<Box<dyn Error + Send + Sync>>>(
     let way = way.map_err(|error| unusable.push(error.into())).ok()??;
     let made = make(&way);
     made.map_err(|error| {
-        unusable.push(TelemetryError::Exporter { endpoint: way, source: error.into() })
+        unusable.push(TelemetryError::Exporter { endpoint: way, source: error.into() });
     })
     .ok()
 }
