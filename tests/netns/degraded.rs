@@ -96,9 +96,12 @@ fn a_holder_with_a_frozen_disk_hands_over_only_if_another_can_be_elected() {
     );
     let drained = cluster.ctl(LVS_2.0).run(&["drain", BACKEND]);
     assert!(drained.code == 0 && drained.err.contains("local to the holder lvs-1"), "{drained:?}");
-    pace::throughout("the VIP stays", Duration::from_secs(2), || {
+    // Long enough for the standby to find the backend down too, which the log does not say.
+    pace::throughout("the VIP stays", Duration::from_secs(12), || {
         clients.served_by().filter(|by| by != LVS_1.0)
     });
+    let status = cluster.ctl(LVS_2.0).run(&["status"]).out;
+    assert!(!status.contains("does not reach"), "{status}");
     clients.await_answer_of(LVS_1.0);
 
     cluster.start(RS_1.0);
@@ -189,13 +192,15 @@ fn restore_an_older_image(cluster: &mut Cluster) {
     let data = cluster.agents[LVS_2.0].data();
     let image = data.with_extension("image");
     cluster.kill(LVS_2.0);
-    assert!(Command::new("cp").arg("-a").args([&data, &image]).status().unwrap().success());
+    assert!(
+        Command::new("cp").arg("-a").args([&data, &image]).status().expect("cp runs").success()
+    );
     cluster.start(LVS_2.0);
     cluster.settle();
     apply_pool(cluster);
     cluster.kill(LVS_2.0);
-    std::fs::remove_dir_all(&data).unwrap();
-    std::fs::rename(&image, &data).unwrap();
+    std::fs::remove_dir_all(&data).expect("the directory exists");
+    std::fs::rename(&image, &data).expect("the image exists");
 }
 
 fn refuses_to_run(cluster: &Cluster, why: &str) {
@@ -209,7 +214,7 @@ fn id(cluster: &Cluster, name: &str) -> u64 {
     cluster
         .until(name, "it knows itself", |status| status.node(name).is_some())
         .node(name)
-        .unwrap()
+        .expect("it is a member")
         .id
 }
 

@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::ranking::{Criterion, Damping, Deficit, Fitness, successor};
 use lvsmesh_core::vrrp::fallback::Policy;
@@ -14,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::handover::{self, Wish};
+use crate::fleet::answers::heard;
 use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
 use crate::lease::Tenure;
@@ -66,15 +66,15 @@ async fn keep(context: &Context) {
 /// The best other director, if it is better than this one and could be elected.
 async fn better_than(context: &Context, own: &Fitness) -> Option<(Member, Deficit)> {
     let (state, voters) = (context.applied(), context.raft.status.borrow().voters.clone());
-    let members = voters.iter().filter_map(|id| state.member(*id));
     let answers =
-        join_all(members.map(async |member| Some((member, context.ask(member).await.ok()?))));
-    let answers: Vec<_> = answers.await.into_iter().flatten().collect();
+        context.answers_of(voters.iter().filter_map(|id| state.member(*id).cloned())).await;
+    let answers: Vec<_> =
+        heard(&answers).filter_map(|(id, answer)| Some((state.member(id)?, answer))).collect();
     let others = answers
         .iter()
         .filter(|(member, answer)| answer.eligible && member.id != context.identity.id);
-    let ranked = handover::ranked(&state, others.map(|(member, answer)| (*member, answer)));
-    let voting = answers.iter().filter(|(_, answer)| Fitness::from(answer).log.is_none());
+    let ranked = handover::ranked(&state, others.copied());
+    let voting = answers.iter().filter(|(_, answer)| Fitness::from(*answer).log.is_none());
     let majority = voting.count() > voters.len() / 2;
     let (member, deficit) =
         successor(own, ranked, state.document().vips.len(), majority, policy(context))?;

@@ -11,7 +11,7 @@ use lvsmesh_core::probing::Opinion;
 use lvsmesh_core::ranking::{Fitness, Programs, disconnected};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;
-use lvsmesh_proto::convert::encode_entry_at;
+use lvsmesh_proto::convert::{Entry, decode_entry, encode_entry_at};
 use lvsmesh_proto::internal::v1::{
     self as internal, Ends, HashedService, SelfRequest, SelfResponse,
 };
@@ -40,6 +40,12 @@ pub(crate) fn holder(answers: &Answers) -> Option<(NodeId, &SelfResponse)> {
     heard(answers)
         .filter(|(_, answer)| answer.holding)
         .max_by_key(|(_, answer)| (answer.unleased.is_empty(), answer.epoch))
+}
+
+/// The changes that the holder serves by and the log lacks.
+pub(crate) fn uncommitted(answers: &Answers) -> impl Iterator<Item = Entry> {
+    let holders = heard(answers).filter(|(_, answer)| answer.holding);
+    holders.flat_map(|(_, answer)| &answer.uncommitted).filter_map(|it| decode_entry(it).ok())
 }
 
 impl Context {
@@ -209,6 +215,11 @@ impl Context {
     /// Asks every member for its status, all at once.
     pub async fn answers(&self) -> Answers {
         let members = self.raft.state.borrow().state.members().cloned().collect::<Vec<_>>();
+        self.answers_of(members).await
+    }
+
+    /// Asks these members for their status, all at once.
+    pub(crate) async fn answers_of(&self, members: impl IntoIterator<Item = Member>) -> Answers {
         let mut tasks = JoinSet::new();
         let mut answers = Answers::new();
         for member in members {
@@ -226,6 +237,13 @@ impl Context {
                 }
                 Err(error) => tracing::error!(%error, "asking a node for its status panicked"),
             }
+        }
+        // Standbys compare their health checks with the log, which may be behind the holder.
+        let local = uncommitted(&answers).map(|entry| entry.command).collect::<Vec<_>>();
+        for wire in answers.values_mut().flatten().filter_map(|answer| answer.opinion.as_mut()) {
+            let mut opinion = Opinion::from(wire.clone());
+            opinion.discount(&local);
+            *wire = (&opinion).into();
         }
         answers
     }

@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use lvsmesh_core::command::Command;
 use lvsmesh_core::state::State;
-use lvsmesh_proto::convert::decode_entry;
 use tonic::Status;
 
 use super::acts::act;
-use super::answers::Answers;
+use super::answers::{Answers, uncommitted};
 use super::call_error::CallError;
 use super::context::Context;
 use super::leader::{Errand, refusal};
@@ -78,10 +77,7 @@ impl Context {
 
 /// The state that the holder serves: the replicated one with the holder's uncommitted changes.
 pub(crate) fn served(mut state: Arc<State>, answers: &Answers) -> Arc<State> {
-    let holders = answers.values().flatten().filter(|answer| answer.holding);
-    for entry in
-        holders.flat_map(|answer| &answer.uncommitted).filter_map(|bytes| decode_entry(bytes).ok())
-    {
+    for entry in uncommitted(answers) {
         Arc::make_mut(&mut state).apply_locally(entry.unix_ms, entry.command);
     }
     state

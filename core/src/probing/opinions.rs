@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use super::rounds::Rounds;
+use crate::command::Command;
 use crate::health::Unhealthy;
 use crate::time::Mono;
 
@@ -62,6 +63,20 @@ impl Opinions {
 }
 
 impl Opinion {
+    /// Compares with the holder's results instead of the log's, which lacks these commands of the holder.
+    pub fn discount(&mut self, uncommitted: &[Command]) {
+        let changes = uncommitted.iter().flat_map(|command| match command {
+            Command::Health(changes) => changes.as_slice(),
+            _ => &[],
+        });
+        let changes: BTreeSet<(SocketAddr, bool)> =
+            changes.map(|change| (change.real_server, change.fault.is_some())).collect();
+        for (_, down) in changes {
+            let differing = if down { &mut self.missed } else { &mut self.reached };
+            differing.count = differing.count.saturating_sub(1);
+        }
+    }
+
     /// What differs, in one line about that director; nothing if it finds what the fleet knows.
     #[must_use]
     pub fn told(&self) -> Option<String> {
