@@ -65,9 +65,8 @@ impl Opinions {
 impl Opinion {
     /// Compares with the holder's results instead of the log's, which lacks these commands of the holder.
     pub fn discount(&mut self, uncommitted: &[Command]) {
-        let changes = uncommitted.iter().flat_map(|command| match command {
-            Command::Health(changes) => changes.as_slice(),
-            _ => &[],
+        let changes = uncommitted.iter().flat_map(|command| {
+            if let Command::Health(changes) = command { changes.as_slice() } else { &[] }
         });
         let changes: BTreeSet<(SocketAddr, bool)> =
             changes.map(|change| (change.real_server, change.fault.is_some())).collect();
