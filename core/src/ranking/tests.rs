@@ -108,3 +108,15 @@ fn a_difference_that_does_not_last_moves_nothing() {
         assert!(!damping.look(Mono(look * 100_000_000), better), "{look}");
     }
 }
+
+#[test]
+fn a_better_director_succeeds_only_if_it_and_a_majority_can_write_their_logs() {
+    let holder = Fitness { programs: Programs::Fail("haproxy".into()), ..Fitness::default() };
+    let succeeds = |log: Option<&str>, majority| {
+        let other = Fitness { log: log.map(str::to_owned), ..Fitness::default() };
+        successor(&holder, vec![((), other)], 1, majority, Policy::Strict).is_some()
+    };
+    assert!(succeeds(None, true));
+    assert!(!succeeds(None, false));
+    assert!(!succeeds(Some("the disk is full"), true));
+}
