@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use self::message::{Delivery, Message};
 use super::leading::{self, Proposer};
 use crate::fleet::context::Context;
-use crate::fleet::undelivered::{Undelivered, redacted};
+use crate::fleet::undelivered::{Forgetful, Undelivered, redacted};
 use crate::raft::Applied;
 use crate::wire::secrets::Secrets;
 
@@ -48,7 +48,7 @@ async fn lead<P: Proposer>(
 ) {
     let mut tasks = JoinSet::new();
     let mut running: BTreeMap<String, (Target, AbortHandle)> = BTreeMap::new();
-    let _forgets = Forgets(undelivered.clone());
+    let _forgets = Forgetful(undelivered.clone());
     state.mark_changed();
     while state.changed().await.is_ok() {
         let wanted = targets(&state.borrow_and_update().state.document().fleet.notifications);
@@ -77,15 +77,6 @@ async fn lead<P: Proposer>(
         }
         // Aborted tasks are only collected.
         while tasks.try_join_next().is_some() {}
-    }
-}
-
-/// A node that no longer sends has no failing targets.
-struct Forgets(Undelivered);
-
-impl Drop for Forgets {
-    fn drop(&mut self) {
-        self.0.forget(|_| false);
     }
 }
 

@@ -27,7 +27,7 @@ use self::dns::Dns;
 use self::etcd::Etcd;
 use self::registry::Registry;
 use crate::fleet::context::Context;
-use crate::fleet::undelivered::Undelivered;
+use crate::fleet::undelivered::{Forgetful, Undelivered};
 use crate::lease::Outlook;
 use crate::raft::{Applied, RaftStatus};
 use crate::wire::secrets::Secrets;
@@ -156,15 +156,6 @@ async fn lead(mut state: watch::Receiver<Applied>, means: Means) {
         troubles.0.forget(|place| places.iter().any(|known| known == place));
         // Aborted tasks are only collected.
         while tasks.try_join_next().is_some() {}
-    }
-}
-
-/// Whoever no longer publishes has no troubles with it.
-struct Forgetful(Undelivered);
-
-impl Drop for Forgetful {
-    fn drop(&mut self) {
-        self.0.forget(|_| false);
     }
 }
 

@@ -55,6 +55,15 @@ impl Undelivered {
     }
 }
 
+/// Forgets all failures when it is dropped: a node that no longer sends has no failing targets.
+pub(crate) struct Forgetful(pub(crate) Undelivered);
+
+impl Drop for Forgetful {
+    fn drop(&mut self) {
+        self.0.forget(|_| false);
+    }
+}
+
 /// A notification target as it may be shown. The path in a webhook's URL may be a secret; that of a `url_file` is none.
 pub(crate) fn redacted(target: &str) -> String {
     let parts = if target.starts_with('/') { usize::MAX } else { 3 };
