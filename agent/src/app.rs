@@ -40,6 +40,7 @@ use crate::duties::{
 use crate::fleet::belonging::{self, Belonging, Inquiry};
 use crate::fleet::context::{Context, FailbackHandle};
 use crate::fleet::leader::Leader;
+use crate::fleet::observer::Observer;
 use crate::fleet::pace::Pace;
 use crate::fleet::portrait::Portrait;
 use crate::fleet::pushed::Pushed;
@@ -204,6 +205,8 @@ impl Parts {
         let serving = Serving::new(raft.clone(), lease.tenure.clone());
         let sources = Sources {
             served: serving.subscribe(),
+            observer: Observer::new(&lease, report_seen.clone()),
+            survival: watch::Sender::default(),
             raft: raft.clone(),
             lease: lease.clone(),
             report: report_seen.clone(),
@@ -232,8 +235,8 @@ impl Parts {
             remarks: Remarks::default(),
             opinion: Arc::default(),
             tracked: watch::Sender::new(Tracked::new(config.track.programs.commands.keys())),
-            connected: watch::Sender::default(),
-            unprobed: watch::Sender::default(),
+            observer: sources.observer.clone(),
+            survival: sources.survival.clone(),
             listeners: Listeners::default(),
             pushed: Pushed::default(),
             pace,
@@ -288,7 +291,7 @@ impl Parts {
         };
         let shown = parts.context.opinion.clone();
         let opinions = health::opinion::run(serving.clone(), means.clone(), shown, stop());
-        let probes = health::run(serving, means, parts.context.unprobed.clone(), stop());
+        let probes = health::run(serving, means, parts.context.observer.checks.clone(), stop());
         let script = notices::Ear {
             way: notices::Way::Command(config.notify.clone()),
             pools: config.notify_pools,
@@ -378,13 +381,17 @@ impl Parts {
         spawn.part("the overrides", overrides::run(context.serving.clone(), node.clone(), stop()));
         spawn.part(
             "the trial",
-            trial::run(context.raft.clone(), context.report.clone(), node, stop()),
+            trial::run(context.raft.clone(), context.observer.clone(), node, stop()),
         );
         spawn.part("the report", report::run(context.clone(), stop()));
         spawn.part("the lookout", lookout::run(context.clone(), stop()));
         spawn.part("the notifications", notifications::run(context.clone(), stop()));
         spawn.part("the publishing", publishing::run(context.clone(), stop()));
         spawn.part("the failback", failback::run(context.clone(), stop()));
+        spawn.part(
+            "the readiness for a failure",
+            crate::duties::survival::run(context.clone(), stop()),
+        );
         spawn.part("the ranking", ranking::run(context.clone(), stop()));
         if context.config.roles.contains(&Role::Director) {
             // Listing routes and addresses blocks.

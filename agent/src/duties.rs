@@ -33,6 +33,7 @@ pub mod report;
 pub mod rotation;
 pub mod slow_start;
 pub mod standing;
+pub mod survival;
 pub mod takeover;
 pub mod trial;
 pub mod uplinks;

@@ -18,6 +18,8 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::fleet::belonging::Belonging;
+use crate::fleet::observer::Observer;
+use crate::fleet::survival::Survival;
 use crate::fleet::undelivered::Undelivered;
 use crate::lease::{LeaseHandle, Reason, Tenure, Unleased};
 use crate::raft::{RaftHandle, RaftStatus};
@@ -55,6 +57,10 @@ pub struct Sources {
     pub unpublished: Undelivered,
     /// This node's name.
     pub node: String,
+    /// What verdicts need beside the state.
+    pub observer: Observer,
+    /// Whether the fleet would survive a failure.
+    pub survival: watch::Sender<Survival>,
 }
 
 impl Sources {
@@ -191,7 +197,11 @@ const MEASURES: &[Measure] = &[
     gauge("real_server.weight", "Weight that the real server has in this director's kernel", |s| s.traffic.real_servers(|it| it.weight)),
     gauge("real_server.up", "1 unless the leader's probes hold the real server for down", |s| real_servers(&s.served.borrow().state)),
     gauge("service.sorry", "1 while a sorry pool serves in place of the service's own", |s| sorry(&s.served.borrow().state)),
-    gauge("service.up", "1 while a real server, of a sorry pool too, gets new connections of the service", |s| services(&s.served.borrow().state)),
+    gauge("service.verdict", "1 for the service's verdict: serving, degraded, down or unknown; only on the holder and the leader", verdicts),
+    gauge("single_points_of_failure", "Nodes whose failure would take VIPs down, in a fleet with several directors; only on the holder and the leader", |s| s.survival.borrow().single_points.map(count).unwrap_or_default()),
+    gauge("takeover.obstacles", "Programs, files and kernel modules that this director lacks and would need as the holder", |s| { let found = s.survival.borrow(); count(found.lacks.len() + found.missing_modules.len()) }),
+    Measure { unit: "s", ..gauge("raft.fsync_max", "The slowest write to the log, with its fsync, in the last one to two minutes", |s| seconds(s.raft.slowest_write())) },
+    Measure { unit: "s", ..gauge("lease.lag_max", "The longest that the lease thread was woken too late, in the last one to two minutes", |s| seconds(s.lease.counters.lag.get())) },
     gauge("pool.source_failed", "1 while the pool's discovery source is stale or has never answered", |s| sources(&s.served.borrow().state)),
     gauge("notifications.failing", "Mail and webhook targets that this node cannot deliver to", |s| count(s.undelivered.len())),
     gauge("publishing.failing", "Registries that this node cannot publish to", |s| count(s.unpublished.len())),
@@ -270,6 +280,19 @@ fn authority(sources: &Sources) -> Vec<Sample> {
         labelled(&[("kind", kind.map_or("lease", Unleased::name))], value)
     };
     kinds.into_iter().flat_map(sample).collect()
+}
+
+fn verdicts(sources: &Sources) -> Vec<Sample> {
+    let holds = matches!(*sources.lease.tenure.borrow(), Tenure::Holding { .. });
+    if !holds && !status(sources).leading {
+        return Vec::new();
+    }
+    let state = Arc::clone(&sources.served.borrow().state);
+    services(&state, &sources.observer.facts(&state))
+}
+
+fn seconds(span: Duration) -> Vec<Sample> {
+    vec![Sample { labels: Vec::new(), value: span.as_secs_f64() }]
 }
 
 fn odd_adverts(sources: &Sources) -> Vec<Sample> {

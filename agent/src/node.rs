@@ -6,4 +6,5 @@ pub mod keys;
 pub mod lease_ring;
 pub mod listeners;
 pub mod owned;
+pub mod peak;
 pub mod tracked;

@@ -5,6 +5,7 @@
 
 mod exemplars;
 pub mod memory;
+mod one_line;
 pub mod propagate;
 mod recent;
 mod sampler;
@@ -124,7 +125,10 @@ impl Telemetry {
         let tracer = telemetry.tracer();
         let traces =
             tracing_opentelemetry::layer().with_tracer(tracer).with_filter(filter_fn(ours));
-        let recent = fmt::layer().with_writer(telemetry.recent.clone()).with_ansi(false);
+        let recent = fmt::layer()
+            .with_writer(telemetry.recent.clone())
+            .with_ansi(false)
+            .fmt_fields(one_line::OneLine);
         let mut lines = vec![log(config.log_format, writer), recent.boxed()];
         if let Some(logs) = &telemetry.logs {
             let bridge = OpenTelemetryTracingBridge::new(logs).with_filter(filter_fn(of_ours));
@@ -284,7 +288,7 @@ where
 {
     let layer = fmt::layer().with_writer(writer).with_ansi(io::stderr().is_terminal());
     match format {
-        LogFormat::Text => layer.boxed(),
+        LogFormat::Text => layer.fmt_fields(one_line::OneLine).boxed(),
         LogFormat::Json => layer.json().boxed(),
     }
 }

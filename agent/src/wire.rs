@@ -2,6 +2,7 @@
 
 pub mod browsers;
 pub mod channels;
+pub mod client;
 pub mod consul;
 pub mod dial;
 pub mod disk;

@@ -140,6 +140,17 @@ impl Command {
     pub fn level(&self) -> u32 {
         let delta = |amend: &Amend| level(&amend.amendment.new).max(Feature::Deltas.level());
         match self {
+            Self::Discovered(found) if !found.unhealthy.is_empty() => {
+                Feature::UnhealthyInstances.level()
+            }
+            Self::Seen(facts)
+                if facts.iter().any(|fact| matches!(fact, Fact::Fails { .. } | Fact::Works(_))) =>
+            {
+                Feature::FailureEvents.level()
+            }
+            Self::AddOperator { operator, .. } if operator.ahead_by.is_some() => {
+                Feature::RenewalAtRotation.level()
+            }
             Self::Admit(_)
             | Self::Remove { vacates: false, .. }
             | Self::Health(_)
@@ -303,6 +314,8 @@ pub struct Discovered {
     pub status: SourceStatus,
     /// The last good set, sorted by address and port; never empty unless the source has never answered.
     pub real_servers: Vec<RealServer>,
+    /// Those of them that the source reports as unhealthy: they are down.
+    pub unhealthy: BTreeSet<SocketAddr>,
 }
 
 /// How current a source's set is.

@@ -7,7 +7,7 @@ mod intake;
 mod targets;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use crate::command::{Discovered, SourceStatus};
 use crate::model::{Document, RealServer};
@@ -73,6 +73,7 @@ fn digest(
                 pool: pool.to_owned(),
                 status: SourceStatus::Synced,
                 real_servers: by_address.into_values().collect(),
+                unhealthy: BTreeSet::new(),
             };
         }
         Ok(_) => "the source answered, but named no real server".to_owned(),
@@ -84,7 +85,26 @@ fn digest(
     } else {
         SourceStatus::Stale(failure)
     };
-    Discovered { pool: pool.to_owned(), status, real_servers }
+    Discovered { pool: pool.to_owned(), status, real_servers, unhealthy: BTreeSet::new() }
+}
+
+/// Adds which instances the source reports as unhealthy. While it is stale its last report stands. Unless the cluster version makes that `recordable`,
+/// they get weight 0.
+pub fn note_unhealthy(
+    next: &mut Discovered,
+    reported: &BTreeSet<SocketAddr>,
+    last: Option<&Discovered>,
+    recordable: bool,
+) {
+    let stale = last.filter(|_| next.status != SourceStatus::Synced);
+    let reported = stale.map_or(reported, |last| &last.unhealthy);
+    for server in next.real_servers.iter_mut().filter(|it| reported.contains(&it.socket_addr())) {
+        if recordable {
+            next.unhealthy.insert(server.socket_addr());
+        } else {
+            server.weight = 0;
+        }
+    }
 }
 
 #[cfg(test)]
@@ -102,6 +122,7 @@ mod tests {
             pool: "web".into(),
             status: SourceStatus::Synced,
             real_servers: vec![rs(3, 80, 1)],
+            unhealthy: [].into(),
         };
         let empty = "the source answered, but named no real server";
         let stale = |why: &str| SourceStatus::Stale(why.into());
@@ -118,7 +139,8 @@ mod tests {
             ("failed after good",       Err("timed out".into()),                Some(&good),    stale("timed out"),     vec![rs(3, 80, 1)]),
         ];
         for (why, answer, last, status, real_servers) in cases {
-            let expected = Discovered { pool: "web".into(), status, real_servers };
+            let expected =
+                Discovered { pool: "web".into(), status, real_servers, unhealthy: [].into() };
             assert_eq!(digest("web", answer, last), expected, "{why}");
         }
     }

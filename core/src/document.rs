@@ -23,10 +23,11 @@ mod publishing;
 mod real_server;
 mod service;
 mod sorry;
+mod tls;
 mod vip;
 mod vrrp;
 
-pub use advice::{STRICT_PAIR, advice, advice_on_voters};
+pub use advice::{STRICT_PAIR, advice, advice_on_voters, refused_by_dh};
 pub use discovery::is_url;
 use grammar::{At, Difference, Faults, Findings, Map, object, values};
 pub use grammar::{Change, Detail, Effect, Fault, Object, Value};

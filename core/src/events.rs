@@ -5,12 +5,14 @@
 
 mod fact;
 mod lookout;
+mod partners;
 mod rhythm;
 
 use std::fmt;
 
-pub use fact::Fact;
+pub use fact::{Fact, Partner};
 pub use lookout::{Leads, Look, Lookout};
+pub use partners::Partners;
 pub use rhythm::{Patience, Rhythm, Turn};
 
 /// One thing that happened.
@@ -38,6 +40,8 @@ pub struct Event {
     pub author: String,
     /// Of a drain: its author's reason.
     pub message: String,
+    /// The registry or the notification target that it is about.
+    pub target: String,
 }
 
 /// Kinds of events.
@@ -80,11 +84,23 @@ pub enum Kind {
     DirectorsDisagree,
     /// It reaches the same again.
     DirectorsAgree,
+    /// A pool's discovery source is stale, or has never answered.
+    SourceFailed,
+    /// It answers again.
+    SourceBack,
+    /// Services cannot be published to a registry.
+    PublishingFailed,
+    /// They can again.
+    PublishingBack,
+    /// A mail or a webhook cannot be delivered.
+    NotificationFailed,
+    /// It can again.
+    NotificationBack,
 }
 
 impl Kind {
     /// All of them.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 24] = [
         Self::VipsMoved,
         Self::VipsLost,
         Self::RealServerDown,
@@ -103,6 +119,12 @@ impl Kind {
         Self::TakenBack,
         Self::DirectorsDisagree,
         Self::DirectorsAgree,
+        Self::SourceFailed,
+        Self::SourceBack,
+        Self::PublishingFailed,
+        Self::PublishingBack,
+        Self::NotificationFailed,
+        Self::NotificationBack,
     ];
 
     /// The word for it, which stays.
@@ -127,6 +149,12 @@ impl Kind {
             Self::TakenBack => "taken-back",
             Self::DirectorsDisagree => "directors-disagree",
             Self::DirectorsAgree => "directors-agree",
+            Self::SourceFailed => "source-failed",
+            Self::SourceBack => "source-back",
+            Self::PublishingFailed => "publishing-failed",
+            Self::PublishingBack => "publishing-back",
+            Self::NotificationFailed => "notification-failed",
+            Self::NotificationBack => "notification-back",
         }
     }
 
@@ -148,7 +176,7 @@ impl Event {
 impl fmt::Display for Event {
     /// In one line, without number and time: `real server 192.0.2.3:80 of pool web is down: connection refused`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { kind, node, from, pool, real_server, service, reason, .. } = self;
+        let Self { kind, node, from, pool, real_server, service, reason, target, .. } = self;
         let because = if reason.is_empty() { String::new() } else { format!(": {reason}") };
         let alone =
             if service.is_empty() { String::new() } else { format!(" of service {service}") };
@@ -177,6 +205,12 @@ impl fmt::Display for Event {
             Kind::NoQuorum => format!("there was no quorum {reason}"),
             Kind::CertificateEnds => format!("{node}: {reason}"),
             Kind::OnTrial | Kind::Confirmed | Kind::TakenBack => reason.clone(),
+            Kind::SourceFailed => format!("discovery for pool {pool} fails{because}"),
+            Kind::SourceBack => format!("discovery for pool {pool} no longer fails"),
+            Kind::PublishingFailed => format!("publishing to {target} fails{because}"),
+            Kind::PublishingBack => format!("publishing to {target} no longer fails"),
+            Kind::NotificationFailed => format!("notifications to {target} fail{because}"),
+            Kind::NotificationBack => format!("notifications to {target} no longer fail"),
             Kind::DirectorsDisagree => format!("director {node} {reason}"),
             Kind::DirectorsAgree => {
                 format!("director {node} reaches the same real servers as the leader again")

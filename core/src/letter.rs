@@ -10,6 +10,7 @@ use crate::events::{Event, Kind};
 use crate::model::text;
 use crate::placement::{ServiceView, explain};
 use crate::state::State;
+use crate::verdict::{Facts, Holding, Level, Reason};
 
 /// Things that a subject names at most.
 const HEADLINES: usize = 3;
@@ -30,11 +31,11 @@ pub struct Letter {
 
 /// A letter about these events, of which there is at least one. `lost`: how many came before them and are no longer kept.
 #[must_use]
-pub fn letter(state: &State, events: &[&Event], lost: u64) -> Letter {
+pub fn letter(state: &State, facts: &Facts, events: &[&Event], lost: u64) -> Letter {
     let views = explain(state);
-    let headlines = headlines(state, &views, events);
+    let headlines = headlines(state, facts, &views, events);
     let subject = format!("{}: {}", state.fleet(), headlines.join(", "));
-    let mut text = standing(state, &views);
+    let mut text = standing(state, facts, &views);
     if !text.is_empty() {
         text.push('\n');
     }
@@ -49,7 +50,12 @@ pub fn letter(state: &State, events: &[&Event], lost: u64) -> Letter {
 }
 
 /// The worst first.
-fn headlines(state: &State, views: &[ServiceView], events: &[&Event]) -> Vec<String> {
+fn headlines(
+    state: &State,
+    facts: &Facts,
+    views: &[ServiceView],
+    events: &[&Event],
+) -> Vec<String> {
     // How each thing was at the end.
     let mut servers: BTreeMap<[&str; 3], bool> = BTreeMap::new();
     let mut nodes: BTreeMap<&str, bool> = BTreeMap::new();
@@ -75,6 +81,14 @@ fn headlines(state: &State, views: &[ServiceView], events: &[&Event]) -> Vec<Str
             Kind::Confirmed => _ = rest.insert("a change confirmed".to_owned()),
             Kind::TakenBack => _ = rest.insert("a change TAKEN BACK".to_owned()),
             Kind::NoQuorum => _ = rest.insert("there was no quorum".to_owned()),
+            Kind::SourceFailed => _ = rest.insert(format!("discovery for {} fails", event.pool)),
+            Kind::SourceBack => {
+                _ = rest.insert(format!("discovery for {} works again", event.pool));
+            }
+            Kind::PublishingFailed => _ = rest.insert("publishing fails".to_owned()),
+            Kind::PublishingBack => _ = rest.insert("publishing works again".to_owned()),
+            Kind::NotificationFailed => _ = rest.insert("notifications fail".to_owned()),
+            Kind::NotificationBack => _ = rest.insert("notifications work again".to_owned()),
             Kind::DirectorsDisagree => _ = rest.insert("directors disagree".to_owned()),
             Kind::DirectorsAgree => _ = rest.insert("directors agree again".to_owned()),
         }
@@ -86,9 +100,9 @@ fn headlines(state: &State, views: &[ServiceView], events: &[&Event]) -> Vec<Str
         .collect();
     let touched = |view: &&ServiceView| touched.contains(view.name.as_str());
     let (down, up): (Vec<&ServiceView>, Vec<&ServiceView>) =
-        views.iter().filter(touched).partition(|view| view.ready() == 0);
+        views.iter().filter(touched).partition(|view| facts.verdict(view).level() == Level::Down);
     let (spared, down): (Vec<&ServiceView>, Vec<&ServiceView>) =
-        down.into_iter().partition(|view| view.stand_in().is_some());
+        down.into_iter().partition(|view| !facts.verdict(view).is_dark());
     let service = |views: Vec<&ServiceView>, one: &str, many: &str| match views.as_slice() {
         [] => None,
         [view] => Some(format!("service {} {one}", view.name)),
@@ -125,29 +139,30 @@ fn headlines(state: &State, views: &[ServiceView], events: &[&Event]) -> Vec<Str
 }
 
 /// Whether the services run.
-fn standing(state: &State, views: &[ServiceView]) -> String {
+fn standing(state: &State, facts: &Facts, views: &[ServiceView]) -> String {
     let known = state.events().known();
     let mut lines = Vec::new();
-    if !state.document().vips.is_empty() {
-        lines.push(match (known.unheld, known.holder.as_str()) {
-            (true, _) | (false, "") => {
-                "Nobody holds the VIPs: clients reach no service.".to_owned()
-            }
-            (false, holder) => format!("{holder} holds the VIPs."),
-        });
+    let unheld = facts.holding == Holding::Nobody;
+    if unheld && !state.document().vips.is_empty() {
+        lines.push("Nobody holds the VIPs: clients reach no service.".to_owned());
+    } else if !known.holder.is_empty() && !state.document().vips.is_empty() {
+        lines.push(format!("{} holds the VIPs.", known.holder));
     }
     let mut services: Vec<(u8, String)> = Vec::new();
-    // Without a holder no service runs, whatever its real servers do.
-    for view in views.iter().filter(|_| !known.unheld) {
+    for view in views.iter().filter(|_| !unheld) {
         let (name, ready, total) = (&view.name, view.ready(), view.real_servers.len());
-        services.push(match view.stand_in() {
-            Some(sorry) => (1, format!("Service {name} is on its sorry pool {}.", sorry.pool)),
-            None if ready == 0 => {
-                (0, format!("Service {name} is DOWN: no real server gets traffic."))
+        services.push(match facts.verdict(view).0.first() {
+            Some(Reason::Sorry { pool, .. }) => {
+                (1, format!("Service {name} is on its sorry pool {pool}."))
             }
-            None if ready < total => {
+            Some(it) if it.level() == Level::Down => (0, format!("Service {name} is DOWN: {it}.")),
+            Some(it) if it.level() == Level::Unknown => {
+                (1, format!("Service {name} may be down: {it}."))
+            }
+            Some(_) | None if ready < total => {
                 (2, format!("Service {name} runs on {ready} of {total} real servers."))
             }
+            Some(it) => (2, format!("Service {name} runs, but {it}.")),
             None => (3, format!("Service {name} runs.")),
         });
     }
@@ -293,7 +308,7 @@ mod tests {
             state.apply_at(state.applied() + 1, 1_709_251_190_000 + step * 10_000, command);
         }
         let events: Vec<&Event> = state.events().after(before).collect();
-        let Letter { subject, text } = letter(state, &events, 0);
+        let Letter { subject, text } = letter(state, &Facts::recorded(state), &events, 0);
         format!("{subject}\n\n{text}")
     }
 

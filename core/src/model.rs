@@ -10,8 +10,10 @@ mod node;
 mod notifications;
 mod pool;
 mod publishing;
+mod secret;
 mod service;
 pub mod text;
+mod tls;
 mod vip;
 
 use std::time::Duration;
@@ -25,7 +27,9 @@ pub use node::*;
 pub use notifications::*;
 pub use pool::*;
 pub use publishing::*;
+pub use secret::Secret;
 pub use service::*;
+pub use tls::TlsFiles;
 pub use vip::*;
 
 /// Everything that operators may ask of a fleet: one document, one revision.

@@ -62,6 +62,8 @@ pub struct Operator {
     pub author: String,
     /// Its authority is being replaced, and the certificate ends with it.
     pub outgoing: bool,
+    /// The CA that signed it, if that was not yet the fleet's signer: the renewal of whoever began a rotation.
+    pub ahead_by: Option<[u8; 20]>,
 }
 
 impl Operator {
@@ -118,8 +120,10 @@ impl Operators {
     }
 
     /// Another authority signs from now on.
-    pub(crate) fn mark_outgoing(&mut self) {
-        self.0.values_mut().for_each(|operator| operator.outgoing = true);
+    pub(crate) fn mark_outgoing(&mut self, signer: Option<[u8; 20]>) {
+        self.0.values_mut().for_each(|operator| {
+            operator.outgoing = operator.ahead_by.is_none() || operator.ahead_by != signer;
+        });
     }
 
     /// The authority before the present one is gone, and the certificates that it made are good for nothing.
@@ -156,6 +160,7 @@ mod tests {
             end_ms,
             author: "local/lvs-1".into(),
             outgoing: false,
+            ahead_by: None,
         };
         let mut operators = Operators::default();
         for one in [of("ada", 1, 10), of("ada", 2, 20), of("bob", 3, 20), of("ada", 4, 20)] {
@@ -182,6 +187,7 @@ mod tests {
                 end_ms: 10,
                 author: String::new(),
                 outgoing: false,
+                ahead_by: None,
             }
         };
         let mut operators: Operators = (0..MOST_OPERATORS).map(of).collect();

@@ -21,8 +21,10 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod tiers;
+mod weights;
 
 pub use chain::{Chain, Link, PoolChains, chains, listens, named, wanted};
+pub use director::implied_sysctls;
 pub use explain::{
     RealServerView, ServiceView, SorryView, explain, listened, on_sorry, quorums, standings,
 };

@@ -9,9 +9,10 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use crate::model::{Listen, Marking, Protocol, Publication, Service};
-use crate::placement::{RealServerView, ServiceView, explain};
+use crate::model::{Listen, Marking, Protocol, Publication, Registry, Service};
+use crate::placement::{ServiceView, explain};
 use crate::state::State;
+use crate::verdict::{Facts, Level, Reason, Verdict};
 
 /// A service on one of its addresses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,13 +76,12 @@ pub enum Health {
 
 /// What the registry should have.
 #[must_use]
-pub fn wanted(state: &State, publication: &Publication) -> BTreeMap<Entry, Health> {
+pub fn wanted(state: &State, facts: &Facts, publication: &Publication) -> BTreeMap<Entry, Health> {
     let document = state.document();
     let chosen: BTreeSet<&str> = publication.services.iter().map(String::as_str).collect();
     let views = explain(state);
     let views: BTreeMap<&str, &ServiceView> =
         views.iter().map(|view| (view.name.as_str(), view)).collect();
-    let tells = publication.registry.tells_health();
     let mut wanted = BTreeMap::new();
     for service in &document.services {
         if !chosen.is_empty() && !chosen.contains(service.name.as_str()) {
@@ -89,13 +89,11 @@ pub fn wanted(state: &State, publication: &Publication) -> BTreeMap<Entry, Healt
         }
         let vip = document.vip(&service.vip);
         let Some((vip, view)) = vip.zip(views.get(service.name.as_str())) else { continue };
-        let mut health = health(view);
-        if !tells {
-            if health == Health::Critical {
-                continue;
-            }
-            health = Health::Passing;
-        }
+        let health = match (&publication.registry, health(&facts.verdict(view))) {
+            (Registry::Etcd(_), Health::Critical) => continue,
+            (Registry::Etcd(_) | Registry::Dns(_), Health::Warning(_)) => Health::Passing,
+            (Registry::Consul(_) | Registry::Dns(_) | Registry::Etcd(_), health) => health,
+        };
         wanted.extend(service.served(vip).map(|address| {
             let (fleet, name) = (document.fleet.name.clone(), service.name.clone());
             (Entry { fleet, service: name, address, port: port(service) }, health.clone())
@@ -115,22 +113,18 @@ fn port(service: &Service) -> Option<(Protocol, u16)> {
     }
 }
 
-fn health(view: &ServiceView) -> Health {
-    let stand_in = view.stand_in();
-    let serving = stand_in.map_or(&view.real_servers, |sorry| &sorry.real_servers);
-    let mut ready = serving.iter().filter(|server| RealServerView::is_ready(server)).peekable();
-    if ready.peek().is_none() {
+fn health(verdict: &Verdict) -> Health {
+    if verdict.is_dark() {
         return Health::Critical;
     }
-    let trouble = if let Some(sorry) = stand_in {
-        let because = sorry.because.as_deref().unwrap_or_default();
-        Some(format!("pool {} stands in: {because}", sorry.pool))
-    } else if ready.all(|server| server.failing) {
-        Some("every real server fails its check".to_owned())
-    } else {
-        view.shortage.clone()
-    };
-    trouble.map_or(Health::Passing, Health::Warning)
+    // Consul's clients may avoid a service that warns, which these do not justify.
+    let minor =
+        |it: &Reason| it.level() == Level::Degraded && !matches!(it, Reason::BelowQuorum(_));
+    verdict
+        .0
+        .iter()
+        .find(|it| !minor(it))
+        .map_or(Health::Passing, |it| Health::Warning(it.to_string()))
 }
 
 /// What the fleet has in a registry, as far as its leader knows.

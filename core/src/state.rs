@@ -16,6 +16,7 @@ mod past;
 mod perform;
 mod placed;
 mod ratings;
+mod reported;
 mod said;
 mod shares;
 mod short;
@@ -424,9 +425,38 @@ impl State {
         Outcome::Noted
     }
 
+    /// Why a real server is down, by its health check or by its discovery source.
+    #[must_use]
+    pub fn fault(&self, pool: &str, real_server: SocketAddr) -> Option<&Unhealthy> {
+        self.health_fault(pool, real_server)
+            .or_else(|| reported::fault(self.discovered(pool)?, real_server))
+    }
+
+    /// Takes a source's answer. A real server that changes its health gets its event and its slow start.
+    fn follow_reports(&mut self, next: Discovered) {
+        let pool = next.pool.clone();
+        let mut changed =
+            self.discovered(&pool).map(|last| reported::changed(last, &next)).unwrap_or_default();
+        changed.retain(|at| self.health_fault(&pool, *at).is_none());
+        let rested: Vec<_> = changed.iter().map(|at| self.rests_at(&(pool.clone(), *at))).collect();
+        self.discovered.insert(pool.clone(), next);
+        for (at, rested) in changed.into_iter().zip(rested) {
+            let key = (pool.clone(), at);
+            if let Some(rested) = rested {
+                let rests = self.rests_at(&key);
+                self.shares.follow(key, rested, rests);
+            }
+            let reason = self.fault(&pool, at).map(ToString::to_string);
+            let kind = if reason.is_some() { Kind::RealServerDown } else { Kind::RealServerUp };
+            let (pool, real_server, reason) =
+                (pool.clone(), at.to_string(), reason.unwrap_or_default());
+            self.events.note(Event { pool, real_server, reason, ..Event::new(kind) });
+        }
+    }
+
     fn note_discovered(&mut self, discovered: Discovered) -> Outcome {
         if self.document().pool(&discovered.pool).is_some_and(|pool| source(pool).is_some()) {
-            self.discovered.insert(discovered.pool.clone(), discovered);
+            self.follow_reports(discovered);
             self.forget_health();
             self.forget_left();
         }
@@ -468,7 +498,12 @@ impl State {
                 real_servers.sort_unstable_by_key(RealServer::socket_addr);
                 let status =
                     SourceStatus::Stale("the source is new and has not answered yet".to_owned());
-                let kept = Discovered { pool: pool.name.clone(), status, real_servers };
+                let kept = Discovered {
+                    pool: pool.name.clone(),
+                    status,
+                    real_servers,
+                    unhealthy: BTreeSet::new(),
+                };
                 self.discovered.insert(pool.name.clone(), kept);
             }
         }
@@ -586,7 +621,7 @@ impl State {
 
     /// Whether a real server is up as far as its check and operators say.
     fn is_up(&self, pool: &Pool, real_server: &RealServer) -> bool {
-        let well = self.health_fault(&pool.name, real_server.socket_addr()).is_none();
+        let well = self.fault(&pool.name, real_server.socket_addr()).is_none();
         self.said.is_up(real_server, well)
     }
 

@@ -6,14 +6,15 @@
 //! time. So the next leader goes on where the last one stopped, also one that has just been started. While nobody leads, time goes by all the same on every
 //! node that runs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::command::Fate;
 use crate::model::text;
-use crate::placement::{ServiceView, explain};
+use crate::placement::explain;
 use crate::state::{State, Trial};
 use crate::time::Mono;
+use crate::verdict::{Facts, Level, Reason};
 
 /// A service may have too little for so long: after a change, real servers set up their sides and new ones are probed.
 pub const GRACE: Duration = Duration::from_secs(10);
@@ -87,52 +88,38 @@ impl Due {
     }
 }
 
-/// Names of the services that have enough real servers.
+/// The services that work, and as `vips/NAME` the VIP groups that are served: what a change on trial must not break.
 #[must_use]
-pub fn well(state: &State) -> Vec<String> {
-    let views = explain(state);
-    views.iter().filter(|view| lack(view).is_none()).map(|view| view.name.clone()).collect()
+pub fn well(state: &State, facts: &Facts) -> Vec<String> {
+    let services =
+        explain(state).into_iter().filter(|view| facts.verdict(view).failure().is_none());
+    let groups = state.document().vips.iter().filter(|vip| lost(facts, &vip.name).is_none());
+    services.map(|view| view.name).chain(groups.map(|vip| format!("vips/{}", vip.name))).collect()
 }
 
-/// What a service lacks now that had enough before the change on trial.
+/// What worked before the change on trial, and no longer does.
 #[must_use]
-pub fn shortage(state: &State) -> Option<String> {
-    let well: BTreeSet<&str> = state.trial()?.well.iter().map(String::as_str).collect();
-    let views = explain(state);
-    views.iter().filter(|view| well.contains(view.name.as_str())).find_map(lack)
+pub fn shortage(state: &State, facts: &Facts) -> Option<String> {
+    broken(state, facts, &state.trial()?.well).into_iter().next()
 }
 
-/// The VIP groups that are served, as `vips/NAME`. `unclaimable`: those that the leader cannot claim, with the reasons.
+/// Those of `well` that still exist and no longer work, one line each.
 #[must_use]
-pub fn served_groups(state: &State, unclaimable: &BTreeMap<String, String>) -> Vec<String> {
-    let groups = state.document().vips.iter().filter(|_| !state.events().known().unheld);
+pub fn broken(state: &State, facts: &Facts, well: &[String]) -> Vec<String> {
+    let well: BTreeSet<&str> = well.iter().map(String::as_str).collect();
+    let groups =
+        state.document().vips.iter().filter(|vip| well.contains(&*format!("vips/{}", vip.name)));
+    let groups = groups.filter_map(|vip| {
+        Some(format!("VIP group {} is down: {}", vip.name, lost(facts, &vip.name)?))
+    });
+    let services = explain(state).into_iter().filter(|view| well.contains(view.name.as_str()));
     groups
-        .filter(|vip| !unclaimable.contains_key(&vip.name))
-        .map(|vip| format!("vips/{}", vip.name))
+        .chain(services.filter_map(|view| Some(facts.verdict(&view).failure()?.about(&view.name))))
         .collect()
 }
 
-/// Names a VIP group that was served before the change on trial, and is not any more.
-#[must_use]
-pub fn lost_group(state: &State, unclaimable: &BTreeMap<String, String>) -> Option<String> {
-    let before = state.trial()?.well.iter().filter_map(|name| name.strip_prefix("vips/"));
-    before.filter(|name| state.document().vip(name).is_some()).find_map(|name| {
-        let unheld = state.events().known().unheld.then_some("no director holds the VIPs");
-        let why = unclaimable.get(name).map(String::as_str).or(unheld)?;
-        Some(format!("VIP group {name} is down: {why}"))
-    })
-}
-
-fn lack(view: &ServiceView) -> Option<String> {
-    let name = &view.name;
-    if let Some(sorry) = view.stand_in() {
-        return Some(format!("service {name} is on its sorry pool {}", sorry.pool));
-    }
-    if view.ready() == 0 {
-        return Some(format!("service {name} has no real server that gets traffic"));
-    }
-    let shortage = view.shortage.as_ref()?;
-    Some(format!("service {name} is below its quorum: {shortage}"))
+fn lost(facts: &Facts, group: &str) -> Option<Reason> {
+    facts.of_group(group).filter(|reason| reason.level() == Level::Down)
 }
 
 #[cfg(test)]

@@ -47,11 +47,19 @@ pub enum Feature {
     Level4Keys,
     /// Readiness by VIP, tunnel and rule; a machine that serves keeps serving when it joins.
     ItemReadiness,
+    /// Instances that a discovery source reports as unhealthy.
+    UnhealthyInstances,
+    /// Events for failing discovery sources, registries and notification targets.
+    FailureEvents,
+    /// Voters test the lease port between each other.
+    LinkProbes,
+    /// Whoever rotates the CA gets a certificate from the new one.
+    RenewalAtRotation,
 }
 
 impl Feature {
     /// All of them, oldest first.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 16] = [
         Self::Level3Keys,
         Self::Drains,
         Self::Overrides,
@@ -64,6 +72,10 @@ impl Feature {
         Self::LeaseKeyRotation,
         Self::Level4Keys,
         Self::ItemReadiness,
+        Self::UnhealthyInstances,
+        Self::FailureEvents,
+        Self::LinkProbes,
+        Self::RenewalAtRotation,
     ];
 
     /// The cluster version that it needs.
@@ -80,7 +92,12 @@ impl Feature {
             | Self::Vacating
             | Self::OwnCa
             | Self::LeaseKeyRotation => 3,
-            Self::Level4Keys | Self::ItemReadiness => 4,
+            Self::Level4Keys
+            | Self::ItemReadiness
+            | Self::UnhealthyInstances
+            | Self::FailureEvents
+            | Self::LinkProbes
+            | Self::RenewalAtRotation => 4,
         }
     }
 
@@ -100,7 +117,15 @@ impl Feature {
             Self::Vacating => "lvsctl node remove stops traffic to the node",
             Self::OwnCa => return None,
             Self::LeaseKeyRotation => "a new lease key after a node is removed",
-            Self::Level4Keys => "fleet.notifications.webhooks[].url_file",
+            Self::Level4Keys => {
+                "url_file and format of webhooks; ca_file, cert_file and key_file for HTTPS"
+            }
+            Self::UnhealthyInstances => {
+                "instances that a registry reports as unhealthy are down, not only without weight"
+            }
+            Self::FailureEvents => "events for failing discovery, publishing and notifications",
+            Self::RenewalAtRotation => "lvsctl ca rotate renews the login of its caller",
+            Self::LinkProbes => "status tests the lease port between voters",
             Self::ItemReadiness => {
                 "a real server's readiness by service, and joining without losing traffic"
             }

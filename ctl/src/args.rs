@@ -59,6 +59,19 @@ fn name(matches: &ArgMatches) -> String {
     words.join(" ")
 }
 
+/// The command for what people type by analogy with kubectl.
+pub(crate) fn instead(arguments: impl Iterator<Item = OsString>) -> Option<&'static str> {
+    let words: Vec<String> = arguments.filter_map(|word| word.into_string().ok()).collect();
+    words.windows(2).find_map(|pair| match (pair[0].as_str(), pair[1].as_str()) {
+        ("get", "node" | "nodes") => Some("node list"),
+        ("service", "list") => Some("get services"),
+        ("pool" | "realserver", "list") => Some("get pools"),
+        ("vip", "list") => Some("vip status"),
+        ("node", "drain") => Some("drain NODE"),
+        _ => None,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

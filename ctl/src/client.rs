@@ -55,6 +55,11 @@ impl Client {
         Ok(Self { endpoints: config.endpoints, tls, timeout })
     }
 
+    /// To the same agents, with another login.
+    pub(crate) fn with_certificates(self, certificates: Certificates) -> Self {
+        Self { tls: Some(certificates), ..self }
+    }
+
     /// Asks the agents in turn until one answers. An agent that says that there is no quorum is not the last word while there are others:
     /// it may be the one that is cut off.
     pub(crate) async fn call<Q: Clone, A>(

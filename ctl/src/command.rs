@@ -67,6 +67,7 @@ mod open;
 mod operator;
 mod overrule;
 mod plan;
+mod pool;
 mod realserver;
 mod rollback;
 mod service;
@@ -94,6 +95,8 @@ commands! {
         Edit(edit::Edit),
         Diff(diff::Diff),
         Rollback(rollback::Rollback),
+        #[command(subcommand)]
+        Pool(pool::Pool),
         #[command(subcommand)]
         Service(service::Service),
         #[command(subcommand)]

@@ -135,6 +135,13 @@ impl Failure {
         if message.is_empty() {
             message = status.code().description().to_owned();
         }
+        for (field, option) in
+            [("lifetime_ms:", "--for:"), ("confirm_within_ms:", "--confirm-within:")]
+        {
+            if let Some(reason) = message.strip_prefix(field) {
+                message = format!("invalid {option}{reason}");
+            }
+        }
         if no_quorum && !message.contains("no quorum") {
             message = format!("no quorum: {message}");
         }

@@ -58,6 +58,10 @@ pub fn main() -> ExitCode {
         Err(error) => {
             // Help goes to stdout, complaints to stderr; a reader that has left has seen enough.
             drop(error.print());
+            if let Some(command) = args::instead(std::env::args_os()).filter(|_| error.use_stderr())
+            {
+                output::tell(&format!("hint: use `lvsctl {command}`"));
+            }
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
         }
     };
@@ -94,21 +98,14 @@ fn finish(result: Result<Done, Failure>) -> u8 {
         Ok(Done { text, complaint, exit }) => (text, complaint, exit),
         Err(failure) => (String::new(), failure.render(), failure.exit),
     };
-    let printed = print(&mut std::io::stdout().lock(), &text);
-    // Nobody is left to tell if this fails.
-    drop(print(&mut std::io::stderr().lock(), &complaint));
+    let printed = output::write(&text);
+    complaint.lines().for_each(output::tell);
     match printed {
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
-            let failure = Failure::new(Exit::Failed, format!("cannot write to stdout: {error}"));
-            drop(print(&mut std::io::stderr().lock(), &failure.render()));
+        Err(failure) => {
+            failure.render().lines().for_each(output::tell);
             failure.exit.code()
         }
         // `lvsctl status | head -1` has done what it was asked to.
-        Ok(()) | Err(_) => exit.code(),
+        Ok(_) => exit.code(),
     }
-}
-
-fn print(to: &mut impl std::io::Write, text: &str) -> std::io::Result<()> {
-    to.write_all(text.as_bytes())?;
-    to.flush()
 }

@@ -69,6 +69,15 @@ impl Options {
         Client::new(config, self.connection.timeout)
     }
 
+    /// The context whose certificate is used, with its name; `None` if the command line names one.
+    pub(crate) fn login(&self) -> Option<(String, config::file::File)> {
+        let contexts = config::contexts::Contexts::of(&PathBuf::from(std::env::var_os("HOME")?));
+        let named = self.connection.context.clone().filter(|name| !name.is_empty());
+        let name = named.or_else(|| contexts.current().ok())?;
+        let file = contexts.read(&name).ok().filter(|_| self.connection.tls.cert.is_none())?;
+        Some((name, file))
+    }
+
     /// The way to the agent of this machine, by its socket: the usual one, or one that `--endpoint` names.
     pub(crate) fn own_agent(&self) -> Result<Client, Failure> {
         let endpoints = match &self.connection.endpoint[..] {

@@ -2,12 +2,14 @@
 
 mod path;
 
+use std::io::IsTerminal as _;
 use std::io::Write as _;
 
 use clap::ValueEnum as _;
 use lvsmesh_core::document::Value;
 
 use crate::failure::{Exit, Failure};
+use crate::render::paint::printed;
 use crate::tree::Tree;
 use path::JsonPath;
 
@@ -98,7 +100,18 @@ pub(crate) fn present(
 
 /// Prints something that more may follow; false if nobody reads any more.
 pub(crate) fn write(text: &str) -> Result<bool, Failure> {
+    write_after("", text)
+}
+
+/// Prints a line on standard error. Whoever has closed that need not know.
+pub(crate) fn tell(line: &str) {
+    let _told = writeln!(std::io::stderr(), "{}", printed(line, false));
+}
+
+/// As [`write`](fn@write), after a command to the terminal.
+pub(crate) fn write_after(command: &str, text: &str) -> Result<bool, Failure> {
     let mut out = std::io::stdout().lock();
+    let text = format!("{command}{}", printed(text, out.is_terminal()));
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(false),

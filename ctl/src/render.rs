@@ -21,6 +21,7 @@ pub(crate) mod top;
 pub(crate) mod trace;
 pub(crate) mod trial;
 pub(crate) mod upgrade;
+pub(crate) mod verdict;
 pub(crate) mod vip;
 
 pub(crate) use lvsmesh_core::model::text::time;
@@ -34,14 +35,21 @@ enum Align {
     Right,
 }
 
+/// Text of others, where a line end would make a row of its own.
+fn one_line(text: &str) -> String {
+    lvsmesh_core::model::text::printable(text, &[])
+}
+
 /// Rows below their headings, two blanks between columns, none at the end of a line. Widths are counted in characters.
 fn columns<const N: usize>(
     headings: [(&str, Align); N],
     rows: &[[String; N]],
     indent: &str,
 ) -> String {
+    let rows: Vec<[String; N]> =
+        rows.iter().map(|row| row.each_ref().map(|cell| one_line(cell))).collect();
     let mut widths = headings.map(|(heading, _)| heading.chars().count());
-    for row in rows {
+    for row in &rows {
         for (width, cell) in widths.iter_mut().zip(row) {
             *width = (*width).max(cell.chars().count());
         }
@@ -57,7 +65,7 @@ fn columns<const N: usize>(
         format!("{}\n", text.trim_end())
     };
     let mut text = line(headings.map(|(heading, _)| heading));
-    for row in rows {
+    for row in &rows {
         text += &line(row.each_ref().map(String::as_str));
     }
     text

@@ -101,6 +101,12 @@ impl Certificates {
                 Failure::new(Exit::Failed, format!("cannot read {}: {error}", path.display()))
             }),
         };
+        let read = |pem: &Pem| match read(pem)? {
+            bytes if bytes.trim_ascii().is_empty() => {
+                Err(Failure::new(Exit::Failed, format!("{pem:?} is empty: expected PEM")))
+            }
+            bytes => Ok(bytes),
+        };
         Ok(Self { ca: read(ca)?, cert: read(cert)?, key: read(key)? })
     }
 

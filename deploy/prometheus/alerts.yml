@@ -56,12 +56,33 @@ groups:
           summary: "Service {{ $labels.service }} is on its sorry pool"
           description: "Too little of its own pool is up: `lvsctl status` says why."
       - alert: LvsmeshServiceDown
-        expr: min by (fleet, service) (lvsmesh_service_up) == 0
+        expr: max by (fleet, service) (lvsmesh_service_verdict{verdict="down"}) == 1
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "Service {{ $labels.service }} has no real server that gets traffic"
+          summary: "Service {{ $labels.service }} is down: its pool serves no client"
           description: "`lvsctl status` says why."
+      - alert: LvsmeshServiceUnknown
+        expr: max by (fleet, service) (lvsmesh_service_verdict{verdict="unknown"}) == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "Service {{ $labels.service }} may be down"
+          description: "`lvsctl status` says why."
+      - alert: LvsmeshSinglePointOfFailure
+        expr: max by (fleet) (lvsmesh_single_points_of_failure) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The failure of one node would take the VIPs down"
+          description: "`lvsctl status` names the node and the reason."
+      - alert: LvsmeshNotReadyToTakeOver
+        expr: lvsmesh_takeover_obstacles > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} lacks something that it needs as the holder"
+          description: "`lvsctl doctor --all` names it."
       - alert: LvsmeshDiscoveryFails
         expr: max by (fleet, pool) (lvsmesh_pool_source_failed) == 1
         for: 5m

@@ -389,7 +389,11 @@ impl FakeState {
             return Err(Errno::EEXIST.into());
         }
         self.valid_spec(key, spec)?;
-        let service = VirtualService { spec: spec.clone(), destinations: BTreeMap::new() };
+        let service = VirtualService {
+            spec: spec.clone(),
+            destinations: BTreeMap::new(),
+            resting: [].into(),
+        };
         self.table()?.insert(key, service);
         Ok(())
     }

@@ -135,7 +135,7 @@ impl Ipvs {
         for (key, (spec, statistics)) in services {
             listing.services.insert(key, statistics);
             let destinations = self.list_destinations(key, &mut listing).await?;
-            listing.table.insert(key, VirtualService { spec, destinations });
+            listing.table.insert(key, VirtualService { spec, destinations, resting: [].into() });
         }
         Ok(listing)
     }
@@ -188,7 +188,7 @@ impl Ipvs {
                 Some((_, spec, _)) => {
                     let mut uncounted = Listing::default();
                     let destinations = self.list_destinations(key, &mut uncounted).await?;
-                    table.insert(key, VirtualService { spec, destinations });
+                    table.insert(key, VirtualService { spec, destinations, resting: [].into() });
                 }
                 None => {
                     let detail = Failure::Malformed("it names no service".into());

@@ -5,7 +5,8 @@
 //! ```
 //!
 //! Prints a Markdown table with the median downtime for new clients. Exits with 1 if lvsmesh is down where keepalived serves, except under
-//! `strict` without a majority, or if it answers twice under `strict`. Where the kernel has no IPVS, the rows that need it run in `tests/vm/boot`.
+//! `strict` without a majority, if it answers twice under `strict`, or if `status` contradicts the clients.
+//! Where the kernel has no IPVS, the rows that need it run in `tests/vm/boot`.
 
 use std::io::{self, Write as _};
 use std::process::{Command, ExitCode};
@@ -32,6 +33,8 @@ struct Seen {
     down: bool,
     downtime: Duration,
     double_answers: usize,
+    /// `status` contradicted the clients.
+    misreported: bool,
 }
 
 fn round(accident: &Accident, software: Software) -> Seen {
@@ -43,7 +46,9 @@ fn round(accident: &Accident, software: Software) -> Seen {
         std::thread::sleep(Duration::from_millis(100));
     }
     let double_answers = capture.answered_twice(accident.vip).len();
-    Seen { down: !clients.are_served(), downtime: clients.downtime(began), double_answers }
+    let (down, downtime) = (!clients.are_served(), clients.downtime(began));
+    let misreported = accident.contradiction(&cluster, &clients).is_some();
+    Seen { down, downtime, double_answers, misreported }
 }
 
 /// The median downtime; down if any round was, and all double answers.
@@ -53,11 +58,13 @@ fn summary(mut rounds: Vec<Seen>) -> Seen {
         down: rounds.iter().any(|seen| seen.down),
         downtime: rounds[rounds.len() / 2].downtime,
         double_answers: rounds.iter().map(|seen| seen.double_answers).sum(),
+        misreported: rounds.iter().any(|seen| seen.misreported),
     }
 }
 
-fn cell(Seen { down, downtime, double_answers }: Seen) -> String {
+fn cell(Seen { down, downtime, double_answers, misreported }: Seen) -> String {
     let time = if down { "down".to_owned() } else { format!("{:.2} s", downtime.as_secs_f64()) };
+    let time = if misreported { format!("{time}, misreported") } else { time };
     if double_answers == 0 { time } else { format!("{time}, {double_answers} answered twice") }
 }
 
@@ -86,6 +93,8 @@ fn main() -> io::Result<ExitCode> {
         let seen = [0, 1, 2].map(|column| summary(all.iter().map(|round| round[column]).collect()));
         let [keepalived, strict, fallback] = seen;
         failed |= strict.double_answers > 0
+            || strict.misreported
+            || fallback.misreported
             || (!keepalived.down && (fallback.down || (strict.down && accident.majority)));
         let name = accident.name.replace('_', " ").replace("standbys", "standby's");
         writeln!(out, "| {name} | {} |", seen.map(cell).join(" | "))?;

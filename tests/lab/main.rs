@@ -3,6 +3,7 @@
 //! Every test here has `ipvs_` in its path: `tests/run` leaves such tests out on a kernel without IPVS and runs them on one that has it.
 
 mod ipvs_checks;
+mod ipvs_combined;
 mod ipvs_degraded;
 mod ipvs_doctor;
 mod ipvs_drain;

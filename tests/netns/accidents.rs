@@ -19,6 +19,7 @@ fn survives(name: &str) {
         clients.served_by().filter(|by| by != accident.survivor)
     });
     clients.await_answer_of(accident.survivor);
+    assert_eq!(accident.contradiction(&cluster, &clients), None);
     if cluster.agents.len() > 2 {
         // A member's adverts come from an address that no configuration lists.
         let logged = cluster.agents[accident.survivor].logged();

@@ -35,6 +35,11 @@ const TRIED: &str = "
     ! service add dns vip=web port=80 protocol=udp pool=wbe
     ! service set dns scheduler=rr
     ! service remove dns
+    pool add api check.kind=tcp --dry-run
+    ! pool add web check.kind=tcp
+    pool set web min_healthy=1 --dry-run
+    ! pool set api min_healthy=1
+    ! pool remove api
     vip add mail addresses=[192.168.3.110] interface=eth0 vrrp.vrid=52 --wait
     ! vip add more addresses=[192.168.3.110] interface=eth0 vrrp.vrid=53
     vip set mail vrrp.vrid=53 --wait
@@ -74,6 +79,8 @@ const TRIED: &str = "
     upgrade finalize
     ! upgrade finalize 4
     ! node list all
+    node can-stop rs-1
+    ! node can-stop rs-9
     ! node remove nobody -y
     ~ vip status
     ! vip status mail
@@ -132,7 +139,7 @@ const TRIED: &str = "
 
 /// Commands that other tests try: they need IPVS (lab `ipvs_views::`, `ipvs_explain::`, `ipvs_import::`), a fleet that makes its own certificates (`certificates::`,
 /// `page::`), another master (`migration::`), time (`holder::`), or a service (`lvsmesh-ctl`).
-const ELSEWHERE: [&str; 28] = [
+const ELSEWHERE: [&str; 29] = [
     "ca rotate",
     "ca status",
     "context remove",
@@ -155,6 +162,7 @@ const ELSEWHERE: [&str; 28] = [
     "operator list",
     "operator revoke",
     "service remove",
+    "pool remove",
     "service set",
     "token create",
     "token list",

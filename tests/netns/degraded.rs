@@ -414,7 +414,7 @@ fn a_health_check_that_cannot_run_is_a_warning_until_it_is_gone() {
         .ctl(LVS_1.0)
         .apply(&Document { rest, ..cluster.document() }.yaml(), &[])
         .succeeded();
-    cluster.until(LVS_2.0, "the status says so", warns("the health of 192.168.3.4:80 is unknown"));
+    cluster.until(LVS_2.0, "the status says so", warns("the health of pool web is unknown"));
     assert!(cluster.ctl(LVS_1.0).run(&["doctor"]).out.contains("absent"));
     let _listener = backend(&cluster);
     apply_pool(&cluster);

@@ -103,6 +103,7 @@ fn a_fleet_examines_itself_and_finds_each_fault_that_is_made() {
         format!("{} vrrp", LVS_2.0),
         format!("{} vrid", LVS_2.0),
         format!("{} vrid", LVS_1.0),
+        format!("{} redundancy", LVS_1.0),
         format!("{} certificate", RS_1.0),
     ]);
     finds(&fleet, "others that are in the way", &expected);
@@ -140,6 +141,7 @@ fn a_fleet_examines_itself_and_finds_each_fault_that_is_made() {
     fleet.agent_mut(RS_1.0).end(Signal::SIGTERM);
     expected.retain(|line| !line.starts_with(RS_1.0));
     expected.insert(format!("{} unreachable", RS_1.0));
+    expected.extend(Lab::has_ipvs().then(|| format!("{} redundancy", LVS_1.0)));
     finds(&fleet, "a node that is silent is a line like the others", &expected);
 }
 

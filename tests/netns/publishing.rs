@@ -66,7 +66,11 @@ fn others_find<R: Registry>() {
     fleet.agent_mut(&leader.leader).start();
 
     fleet.apply(&document(&[WEB, (MAIL.0, MAIL.1, 0)], Some(&target)));
-    becomes(&registry, "nobody would answer", MAIL, false);
+    if R::FORGETS {
+        becomes(&registry, "nobody would answer", MAIL, false);
+    } else {
+        pace::throughout("a name keeps its last address", TTL / 2, || wrong(&registry, MAIL, true));
+    }
 
     registry.crash();
     fleet.until("the registry's end is reported", Duration::from_secs(40), |status| {
@@ -95,7 +99,8 @@ fn others_find<R: Registry>() {
 }
 
 #[test]
-fn others_find_services_by_consuls_dns() {
+fn ipvs_others_find_services_by_consuls_dns() {
+    lvsmesh_tests::Lab::require_ipvs();
     others_find::<Catalogue>();
 }
 
@@ -105,6 +110,31 @@ fn others_find_services_in_a_zone() {
 }
 
 #[test]
-fn others_find_services_in_etcd() {
+fn ipvs_others_find_services_in_etcd() {
+    lvsmesh_tests::Lab::require_ipvs();
     others_find::<Keys>();
+}
+
+#[test]
+fn consul_is_told_that_a_service_is_down_while_nobody_can_serve_its_vip() {
+    let fleet = Fleet::start();
+    let registry = Catalogue::start(&fleet);
+    let document = document(&[WEB], Some(&registry.target())).yaml().replace("eth0", "eth9");
+    let _applied = fleet.ctl.apply(&document, &[]).succeeded();
+    eventually("its check is critical", Duration::from_secs(60), || {
+        let checks = registry.checks("web");
+        (checks.contains("critical") && registry.find("web").is_empty()).then_some(())
+    });
+    pace::throughout("and stays so", TTL / 2, || wrong(&registry, WEB, false));
+}
+
+#[test]
+fn a_record_that_was_in_the_zone_before_stays_when_publishing_ends() {
+    let fleet = Fleet::start();
+    let zone = Zone::with(&fleet, &format!("web IN A {VIP}\n_web._tcp IN SRV 0 1 80 web"));
+    fleet.apply(&document(&[WEB, MAIL], Some(&zone.target())));
+    becomes(&zone, "published", MAIL, true);
+    fleet.apply(&document(&[WEB, MAIL], None));
+    becomes(&zone, "published no more", MAIL, false);
+    pace::throughout("the zone's own records stay", TTL / 2, || wrong(&zone, WEB, true));
 }

@@ -202,7 +202,7 @@ fn table_of(keys: impl Strategy<Value = ServiceKey>, most: usize) -> impl Strate
                     .into_iter()
                     .map(|(last, settings)| (real(last), settings))
                     .collect();
-                (key, VirtualService { spec, destinations })
+                (key, VirtualService { spec, destinations, resting: [].into() })
             });
         services.collect()
     })

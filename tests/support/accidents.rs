@@ -28,6 +28,33 @@ pub struct Accident {
 }
 
 impl Accident {
+    /// How `status` contradicts what clients get, if it does so for several seconds on a node that answers.
+    #[must_use]
+    pub fn contradiction(&self, cluster: &Cluster, clients: &NewClients) -> Option<String> {
+        let asked = if self.survivor == RS_1.0 { HOLDER } else { self.survivor };
+        let ctl = cluster.agents.contains_key(asked).then(|| cluster.ctl(asked))?;
+        let look = || {
+            let (status, served) = (ctl.run(&["status", "-o", "json"]), clients.are_served());
+            let said: serde_json::Value = serde_json::from_str(&status.out).unwrap_or_default();
+            let all = |list: &str| said[list].as_array().into_iter().flatten();
+            let is_ours = |vip: &&serde_json::Value| vip["addresses"][0] == self.vip.to_string();
+            let unheld = said["quorum"] == true
+                && all("vips").filter(is_ours).any(|vip| vip["holder"] == "");
+            let down = unheld || all("services").any(|service| service["verdict"] == "down");
+            match (served, status.code) {
+                (false, 0) => Some("status exits with 0 while clients fail"),
+                (true, _) if down => Some("status says down while clients are served"),
+                _ => None,
+            }
+        };
+        let mut last = look()?;
+        for _ in 0..5 {
+            sleep(crate::pace::scaled(Duration::from_secs(1)));
+            last = look()?;
+        }
+        Some(last.to_owned())
+    }
+
     /// Prepares the cluster, and returns clients that the first director serves.
     pub fn stage(&self, cluster: &mut Cluster) -> NewClients {
         (self.prepare)(cluster);

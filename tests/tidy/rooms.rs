@@ -12,7 +12,7 @@ use source::{Files, Imports, imports};
 #[rustfmt::skip]
 const ROOMS: [(&str, &[&str]); 4] = [
     ("core", &[
-        "lib", "doctor", "letter", "trace", "trial", "foresight", "publishing", "placement", "notices", "plan", "discovery", "ranking", "probing", "failback", "state", "membership", "command", "events", "authorities", "lease_keys", "tokens", "operators",
+        "lib", "doctor", "letter", "trace", "trial", "foresight", "publishing", "verdict", "survival", "placement", "notices", "plan", "discovery", "ranking", "probing", "failback", "state", "membership", "command", "events", "authorities", "lease_keys", "tokens", "operators",
         "document", "health", "lease", "vrrp",
         "ndp", "arp", "model", "time", "version",
     ]),

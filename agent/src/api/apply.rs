@@ -4,6 +4,7 @@ use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection};
 use lvsmesh_core::document;
 use lvsmesh_core::document::level::{Need, beyond, keep_hidden};
 use lvsmesh_core::model::{Amendment, Document};
+use lvsmesh_core::placement::implied_sysctls;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::{Feature, OLDEST, UNDECLARED};
 use lvsmesh_kernel::clock::unix_ms;
@@ -241,6 +242,10 @@ async fn propose(
 pub(super) async fn remarks(context: &Context, document: &Document) -> Vec<String> {
     let mut warnings = interfaces::missing(context, document).await;
     warnings.extend(document::advice(document));
+    let before = implied_sysctls(context.applied().document());
+    for (name, why) in implied_sysctls(document).into_iter().filter(|it| !before.contains(it)) {
+        warnings.push(format!("fleet.ipvs.sysctls: {name} is set to 1 {why}. It applies to every IPVS service on the directors; write 0 under `values` to keep it off"));
+    }
     warnings.extend(on_voters(document, &context.applied(), &context.raft.status.borrow()));
     warnings
 }

@@ -59,7 +59,7 @@ pub struct Rpc {
 
 /// Every RPC there is, with the least role that may call it. One that is not here is refused.
 #[rustfmt::skip]
-pub const RPCS: [Rpc; 64] = [
+pub const RPCS: [Rpc; 65] = [
     Rpc { path: "/lvsmesh.v1.Control/Apply",                   access: Role(Editor),        span: Some("api.apply") },
     Rpc { path: "/lvsmesh.v1.Control/ApplyOnTrial",            access: Role(Editor),        span: Some("api.apply_on_trial") },
     Rpc { path: "/lvsmesh.v1.Control/Plan",                    access: Role(Viewer),        span: Some("api.plan") },
@@ -114,6 +114,7 @@ pub const RPCS: [Rpc; 64] = [
     Rpc { path: "/lvsmesh.internal.v1.Peer/Merge",             access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Resign",            access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/SyncLog",           access: Access::Member,              span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/Ping",              access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Rejoin",            access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/HashState",         access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Entrust",           access: Access::Member,              span: None },

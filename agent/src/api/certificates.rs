@@ -6,6 +6,7 @@ use lvsmesh_core::authorities::{Lack, Next, Turn};
 use lvsmesh_core::command::Command;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
+use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::internal::v1::{FetchLeaseKeyRequest, FetchLeaseKeyResponse, LeaseKey};
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
@@ -129,12 +130,17 @@ async fn rotate_here(
     if !without.is_empty() {
         context.leader.propose(Command::Authority(Turn::Without(without))).await?;
     }
+    let ending =
+        state.operators().all().filter(|it| it.end_ms > unix_ms() && it.ahead_by != Some(to));
+    let signs = state.authorities().rotation.as_ref().is_some_and(|rotation| rotation.signs);
+    let ending = ending.filter(|it| it.outgoing || !signs).map(Into::into).collect();
+    let renewed = super::operators::renew(context, errand, &message.renewal, to).await?;
     let to = Pin::from(to).to_string();
     if !under_way {
         context.remember(errand, "ca rotate".to_owned()).await?;
     }
     tracing::info!(to, under_way, author = errand.author, "the fleet's authority is replaced");
-    Ok(v1::RotateAuthorityResponse { to, under_way, tokens })
+    Ok(v1::RotateAuthorityResponse { to, under_way, tokens, ending, renewed })
 }
 
 /// A key of lease datagrams, for a member that lacks it.

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use lvsmesh_core::command::{Command, Drain, Place};
+use lvsmesh_core::document::refused_by_dh;
 use lvsmesh_core::model::RealServer;
+use lvsmesh_core::model::{Connections, Scheduler};
 use lvsmesh_core::placement;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
@@ -78,6 +80,9 @@ async fn drain_here(
         true => Command::Rebooted { places },
         false => Command::Drain { places, drain },
     };
+    if !request.undo {
+        answer.warnings.extend(harm(&state, &request.service, &meant));
+    }
     answer.warnings.extend(context.steer(errand, act(request), command).await?);
     tracing::info!(
         what = request.what,
@@ -87,6 +92,32 @@ async fn drain_here(
         "drain"
     );
     Ok(answer)
+}
+
+/// What draining these real servers does to clients, of that service or of all. `state` is from before.
+fn harm(state: &State, only: &str, drained: &BTreeSet<SocketAddr>) -> Vec<String> {
+    let ipvs = &state.document().fleet.ipvs;
+    let hashed_alone = ipvs.connections == Connections::Keep && ipvs.sync.is_none();
+    let mut lines = Vec::new();
+    for view in placement::explain(state).iter().filter(|view| only.is_empty() || view.name == only)
+    {
+        let ready = view.real_servers.iter().filter(|it| it.is_ready());
+        let (leaving, staying): (Vec<_>, Vec<_>) =
+            ready.partition(|it| drained.contains(&it.address));
+        let name = &view.name;
+        if leaving.is_empty() {
+            continue;
+        } else if staying.is_empty() {
+            let then = if view.sorry.is_empty() { "are refused" } else { "go to its sorry pool" };
+            lines.push(format!("service {name} has no other real server: new clients {then}"));
+        } else if view.scheduler == Scheduler::Dh.name() {
+            lines.push(refused_by_dh(name));
+        }
+        if hashed_alone && view.scheduler == Scheduler::Mh.name() {
+            lines.push(format!("without `fleet.ipvs.sync`, a failover cuts the open connections of service {name} to a drained real server"));
+        }
+    }
+    lines
 }
 
 /// The command that does it, for the history.

@@ -14,10 +14,12 @@ use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 use tonic::Request;
 
+use super::status::quorum;
 use super::table;
 use crate::fleet::answers::listing;
 use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
+use crate::fleet::facts::facts;
 use crate::fleet::leader::Errand;
 use crate::fleet::steering::served;
 
@@ -60,6 +62,12 @@ pub(super) async fn explain(
     let unheard = unheard.collect();
     let holder = holder.map(|member| member.name.clone()).unwrap_or_default();
     let mut answer = answer(&state, &service, holder, &pools, &directors);
+    let quorum = quorum(&context.raft.status.borrow(), &answers).is_some();
+    if let Some(view) = placement::explain(&state).iter().find(|view| view.name == service) {
+        let verdict = facts(&state, &answers, quorum).verdict(view);
+        verdict.level().name().clone_into(&mut answer.verdict);
+        answer.reasons = verdict.0.iter().map(Into::into).collect();
+    }
     answer.pools.iter_mut().for_each(|pool| note_unheard(pool, &answer.listens, &unheard));
     Ok(answer)
 }
@@ -197,6 +205,7 @@ fn answer(
             })
             .collect(),
         unread: unread.collect(),
+        ..Default::default()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Warns of a VIP group whose interface a director does not have: the document is sound, and that director could never hold.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::model::Document;
 use lvsmesh_core::state::State;
@@ -16,6 +16,23 @@ pub(super) async fn missing(context: &Context, document: &Document) -> Vec<Strin
         return Vec::new();
     }
     lacking(&state, &context.answers().await, document)
+}
+
+/// The document's VIP groups whose interface no director that answers has, each with the reason.
+pub(super) async fn unclaimable(
+    context: &Context,
+    document: &Document,
+) -> BTreeMap<String, String> {
+    let directors: Vec<_> =
+        context.applied().members().filter(|it| it.is_director()).cloned().collect();
+    let answers = context.answers_of(directors).await;
+    let known: BTreeSet<&String> =
+        answers.values().flatten().flat_map(|said| &said.interfaces).collect();
+    let lacking =
+        document.vips.iter().filter(|vip| !known.is_empty() && !known.contains(&vip.interface));
+    lacking
+        .map(|vip| (vip.name.clone(), format!("no director has an interface `{}`", vip.interface)))
+        .collect()
 }
 
 fn interfaces(document: &Document) -> impl Iterator<Item = &str> {

@@ -3,7 +3,7 @@
 use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection, Try};
 use lvsmesh_core::model::Amendment;
 use lvsmesh_core::state::State;
-use lvsmesh_core::trial::{served_groups, well};
+use lvsmesh_core::trial::well;
 use lvsmesh_proto::v1;
 
 use crate::fleet::call_error::CallError;
@@ -43,8 +43,7 @@ pub(super) async fn propose(
             message: apply.message.clone(),
             unix_ms: apply.unix_ms,
         };
-        let groups = served_groups(&state, &context.report.borrow().unclaimable);
-        let tried = Try { amend, within_ms, well: [well(&state), groups].concat() };
+        let tried = Try { amend, within_ms, well: well(&state, &context.observer.facts(&state)) };
         match context.propose_once(errand, request, String::new(), Command::Try(tried)).await {
             Err(CallError::Rejected(Rejection::Stale { .. }))
                 if apply.expected_revision.is_none() && attempt < ATTEMPTS =>

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use lvsmesh_core::authorities;
 use lvsmesh_core::command::Command;
 use lvsmesh_core::model::text;
 use lvsmesh_core::operators::{Operator, OperatorRole};
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::chain;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
@@ -18,6 +20,7 @@ use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
 use crate::fleet::leader::Errand;
 use crate::node::keys::Keys;
+use crate::wire::issuer::Issuer;
 use crate::wire::issuer::{self, Subject};
 use crate::wire::peer::{Caller, PeerKind};
 
@@ -67,7 +70,7 @@ pub(super) async fn create(
         .leader
         .call(
             &errand,
-            || issue(context, keys, &wish, &errand),
+            || async { issue(context, &*context.issuer(keys).await?, None, &wish, &errand).await },
             async |channels, address| {
                 channels
                     .control(address)
@@ -79,14 +82,42 @@ pub(super) async fn create(
         .await
 }
 
+/// A certificate from the CA `to` for the operator who asks, with the same name, role and end. `None` for root on a node, who has no login.
+pub(super) async fn renew(
+    context: &Context,
+    errand: &Errand,
+    request: &[u8],
+    to: authorities::Pin,
+) -> Result<Option<v1::CreateOperatorResponse>, CallError> {
+    let state = context.applied();
+    let name = errand
+        .author
+        .strip_prefix("operator/")
+        .filter(|_| !request.is_empty() && state.allows(Feature::RenewalAtRotation));
+    let own = state
+        .operators()
+        .all()
+        .filter(|it| Some(it.name.as_str()) == name && it.role == OperatorRole::Admin);
+    let issuer =
+        context.keys.iter().flat_map(Keys::issuers).find(|issuer| issuer.pin() == to.into());
+    let Some((own, issuer)) = own.max_by_key(|it| it.end_ms).zip(issuer) else { return Ok(None) };
+    let wish = Wish::of(&v1::CreateOperatorRequest {
+        name: own.name.clone(),
+        role: own.role.to_string(),
+        lifetime_ms: own.end_ms.saturating_sub(unix_ms()),
+        request: request.to_vec(),
+    })?;
+    issue(context, &issuer, Some(to), &wish, errand).await.map(Some)
+}
+
 /// What the leader does.
 async fn issue(
     context: &Context,
-    keys: &Keys,
+    issuer: &Issuer,
+    ahead_by: Option<authorities::Pin>,
     wish: &Wish,
     errand: &Errand,
 ) -> Result<v1::CreateOperatorResponse, CallError> {
-    let issuer = context.issuer(keys).await?;
     let fleet = context.identity.fleet.clone();
     let subject = Subject { fleet: &fleet, name: &wish.name };
     let certificate = issuer
@@ -101,6 +132,7 @@ async fn issue(
         end_ms: unix_ms.saturating_add(lifetime),
         author: errand.author.clone(),
         outgoing: false,
+        ahead_by,
     };
     let what = format!("operator create {} --role {}", wish.name, wish.role);
     let command = Command::AddOperator { operator: operator.clone(), unix_ms };
@@ -196,6 +228,10 @@ pub(super) fn who_am_i(
         let (_, certificate) = X509Certificate::from_der(chain.first()?).ok()?;
         u64::try_from(certificate.validity().not_after.timestamp()).ok()
     });
+    // With the fleet's own CA, the leader takes no change from an operator through a real server.
+    let state = context.applied();
+    let passes_on = state.doors().are_unused()
+        || state.member(context.identity.id).is_none_or(|own| own.is_director());
     v1::WhoAmIResponse {
         name: errand.author,
         role: errand.role.to_string(),
@@ -203,7 +239,7 @@ pub(super) fn who_am_i(
         from: errand.from.map_or_else(String::new, |address| address.to_string()),
         end_unix_ms: end.map_or(0, |seconds| seconds.saturating_mul(1000)),
         node: context.identity.name.clone(),
-        permissions: permissions(errand.role, own),
+        permissions: permissions(if passes_on { errand.role } else { OperatorRole::Viewer }, own),
     }
 }
 

@@ -183,9 +183,25 @@ impl Peer for PeerService {
 
     async fn self_(
         &self,
-        _: Request<wire::SelfRequest>,
+        request: Request<wire::SelfRequest>,
     ) -> Result<Response<wire::SelfResponse>, Status> {
-        Ok(Response::new(self.context.own()))
+        let (own, state) = (self.context.own(), self.context.applied());
+        let removed = |name: &str| {
+            state.member_by_name(name).is_none() && state.departed().any(|it| it.name == name)
+        };
+        if matches!(request.extensions().get(), Some(Caller::Certified(peer)) if removed(&peer.name) && peer.name != self.context.identity.name)
+        {
+            // A removed node learns who answers here, and no more.
+            let status = own
+                .status
+                .map(|it| lvsmesh_proto::v1::NodeStatus { id: it.id, ..Default::default() });
+            return Ok(Response::new(wire::SelfResponse {
+                status,
+                incarnation: own.incarnation,
+                ..Default::default()
+            }));
+        }
+        Ok(Response::new(own))
     }
 
     async fn hash_state(
@@ -239,6 +255,13 @@ impl Peer for PeerService {
         let deadline = Errand::from_call(&request, "", true).deadline;
         self.context.accept_resignation(request.into_inner(), deadline).await?;
         Ok(Response::new(wire::ResignResponse {}))
+    }
+
+    async fn ping(
+        &self,
+        _: Request<wire::PingRequest>,
+    ) -> Result<Response<wire::PingResponse>, Status> {
+        Ok(Response::new(wire::PingResponse {}))
     }
 
     async fn sync_log(

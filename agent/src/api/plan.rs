@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use lvsmesh_core::command::{Amend, Apply, Command};
+use lvsmesh_core::foresight::Ahead;
 use lvsmesh_core::model::{Amendment, Document, Member};
+use lvsmesh_core::trial::{broken, well};
+use lvsmesh_core::verdict::{Facts, Holder, Holding};
 use lvsmesh_proto::convert::{Refused, encode_entry};
 use lvsmesh_proto::internal::v1::ForeseeRequest;
 use lvsmesh_proto::v1;
@@ -13,6 +16,7 @@ use tonic::{Code, Status};
 
 use super::apply::{complete, need, rehearse, remarks};
 use super::foresee;
+use super::interfaces;
 use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
 use crate::fleet::leader::Errand;
@@ -45,6 +49,7 @@ pub(super) async fn plan(
         context.check_members(&need).await?;
         warnings.extend(remarks(context, &document).await);
         warnings.extend(versions::would_raise(&need, &state));
+        let unclaimable = interfaces::unclaimable(context, &document).await;
         let (author, message) = (errand.author.clone(), String::new());
         let amendment = Amendment::between(state.document(), &document);
         let apply =
@@ -58,6 +63,11 @@ pub(super) async fn plan(
         let message = String::new();
         command =
             Some(Command::Amend(Amend { base: revision, amendment, author, message, unix_ms: 0 }));
+        if let Ok(ahead) = Ahead::of(&state, command.clone()) {
+            let holding = Holding::By(Holder { unclaimable, ..Holder::default() });
+            let well = well(&state, &Facts::held(true));
+            answer.outages = broken(&ahead.settled, &Facts { holding, ..Facts::default() }, &well);
+        }
     }
     answer.nodes = ask(context, errand, members, command, revision).await;
     Ok(answer)

@@ -5,6 +5,7 @@
 
 mod directors;
 mod past;
+mod services;
 mod warnings;
 
 use std::collections::BTreeMap;
@@ -12,18 +13,23 @@ use std::collections::BTreeMap;
 use lvsmesh_core::command::{Drain, Override, Place, SourceStatus, Verdict};
 use lvsmesh_core::document::advice_on_voters;
 use lvsmesh_core::model::{Document, Member, NodeId, PoolSource};
-use lvsmesh_core::placement::{self, RealServerView, ServiceView};
+use lvsmesh_core::placement::{self, ServiceView};
 use lvsmesh_core::ranking::Fitness;
 use lvsmesh_core::state::State;
+use lvsmesh_core::survival::Loss;
+use lvsmesh_core::verdict::Facts;
 use lvsmesh_core::version::Feature;
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
 pub(super) use self::past::past_status;
+use self::services::{of_services, pending_checks, service};
 use self::warnings::{Warnings, Weight};
 use super::certificates;
-use crate::fleet::answers::{Answers, heard, holder, listing, node_status};
+use crate::fleet::answers::{Answers, heard, holder, node_status};
 use crate::fleet::belonging::Outcast;
+use crate::fleet::facts::facts;
+use crate::fleet::risks::{Risks, indispensable};
 use crate::node::identity::Identity;
 use crate::raft::RaftStatus;
 
@@ -39,6 +45,20 @@ pub fn fleet_status(
     let leader = quorum.or_else(|| believed_leader(answers));
     let name = |id: NodeId| state.member(id).map_or(String::new(), |member| member.name.clone());
     let services = placement::explain(state);
+    let (facts, risks) =
+        (facts(state, answers, quorum.is_some()), Risks::of(state, &raft.voters, answers));
+    let mut needed = indispensable(state, &services);
+    let service = |view| v1::ServiceStatus {
+        pending_checks: pending_checks(view, state, answers),
+        ..service(view, &facts)
+    };
+    let node = |member: &Member| v1::NodeStatus {
+        stop_outage: Some(
+            risks.outage(member.id, Loss::Stop).or(needed.remove(&member.name)).unwrap_or_default(),
+        ),
+        failure_outage: risks.outage(member.id, Loss::Crash).unwrap_or_default(),
+        ..node(member, raft, answers.get(&member.id))
+    };
     let mut response = v1::StatusResponse {
         fleet: state.fleet().to_owned(),
         leader: leader.map_or(String::new(), name),
@@ -46,7 +66,7 @@ pub fn fleet_status(
         revision: state.revision(),
         vips: vips(state, answers),
         services: services.iter().map(service).collect(),
-        nodes: state.members().map(|member| node(member, raft, answers.get(&member.id))).collect(),
+        nodes: state.members().map(node).collect(),
         warnings: Vec::new(),
         concerns: Vec::new(),
         answered_by: answered_by.to_owned(),
@@ -57,7 +77,7 @@ pub fn fleet_status(
         revisions: Vec::new(),
     };
     (response.warnings, response.concerns) =
-        all_warnings(state, raft, answers, &services, &response).finish();
+        all_warnings(state, raft, answers, &services, (&facts, &risks), &response).finish();
     response
 }
 
@@ -98,7 +118,7 @@ pub fn cast_out(status: &mut v1::StatusResponse, identity: &Identity, outcast: &
 
 /// The leader that a majority of the voters, itself included, names for the same term. A leader that has lost its majority does not count, nor one that
 /// the voters only remember.
-fn quorum(raft: &RaftStatus, answers: &Answers) -> Option<NodeId> {
+pub(super) fn quorum(raft: &RaftStatus, answers: &Answers) -> Option<NodeId> {
     let mut behind = BTreeMap::<(u64, u64), usize>::new();
     for id in &raft.voters {
         if let Some(Ok(answer)) = answers.get(id) {
@@ -162,49 +182,6 @@ fn vips(state: &State, answers: &Answers) -> Vec<v1::VipStatus> {
 fn authority(holder: &SelfResponse) -> String {
     let word = if holder.unleased.is_empty() { "lease" } else { &holder.unleased };
     word.to_owned()
-}
-
-fn service(view: &ServiceView) -> v1::ServiceStatus {
-    let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-    v1::ServiceStatus {
-        name: view.name.clone(),
-        listens: view.listens.iter().map(listing).collect(),
-        scheduler: view.scheduler.to_owned(),
-        ready: count(view.ready()),
-        total: count(view.real_servers.len()),
-        real_servers: real_servers(&view.real_servers, view.stand_in().is_none()),
-        sorry: view
-            .sorry
-            .iter()
-            .map(|sorry| v1::SorryStatus {
-                pool: sorry.pool.clone(),
-                reason: sorry.because.clone().unwrap_or_default(),
-                real_servers: real_servers(&sorry.real_servers, sorry.because.is_some()),
-            })
-            .collect(),
-    }
-}
-
-/// Those of one pool, which serves, or another in its place.
-fn real_servers(views: &[RealServerView], pool_serves: bool) -> Vec<v1::RealServerStatus> {
-    let status = |view: &RealServerView| v1::RealServerStatus {
-        address: view.address.to_string(),
-        weight: view.weight,
-        serving: view.serving,
-        node: view.node.clone().unwrap_or_default(),
-        reason: view.reason.clone().unwrap_or_default(),
-        state: match () {
-            () if view.is_ready() => "serves",
-            () if !pool_serves && !view.failing && (view.meant || view.reason.is_none()) => {
-                "stands-by"
-            }
-            () if view.reason.is_none() => "idle",
-            () if view.meant => "drains",
-            () => "down",
-        }
-        .to_owned(),
-    };
-    views.iter().map(status).collect()
 }
 
 fn drained((place, drain): (&Place, &Drain)) -> v1::DrainStatus {
@@ -281,6 +258,7 @@ fn all_warnings(
     raft: &RaftStatus,
     answers: &Answers,
     services: &[ServiceView],
+    (facts, risks): (&Facts, &Risks<'_>),
     status: &v1::StatusResponse,
 ) -> Warnings {
     let mut lines = Warnings::default();
@@ -332,7 +310,13 @@ fn all_warnings(
             None => lines.push(format!("node {name} ({address}) was not asked")),
         }
     }
-    of_services(&mut lines, services);
+    of_services(&mut lines, services, facts);
+    lines.follow(Weight::Trouble, "lvsctl doctor --all");
+    lines.extend(risks.broken_links());
+    // A strict pair has its own line, with the remedy.
+    if raft.voters.len() != 2 || on_voters(state.document(), state, raft).is_none() {
+        lines.extend(risks.warnings());
+    }
     lines.follow(Weight::Trouble, format!("journalctl -u lvs-agent  # on {}", status.leader));
     lines.extend(
         status.pools.iter().filter(|pool| !matches!(pool.state.as_str(), "" | "synced")).map(
@@ -377,30 +361,6 @@ fn all_warnings(
     }
     lines.extend(on_voters(state.document(), state, raft));
     lines
-}
-
-/// Services and real servers without traffic.
-fn of_services(lines: &mut Warnings, services: &[ServiceView]) {
-    for view in services {
-        let dark = view.stand_in().is_none() && view.ready() == 0;
-        let weight = if dark { Weight::Outage } else { Weight::Trouble };
-        lines.follow(weight, format!("lvsctl explain {}", view.name));
-        if let Some(sorry) = view.stand_in() {
-            let because = sorry.because.as_deref().unwrap_or_default();
-            lines.push(format!(
-                "service {} is on its sorry pool {}: {because}",
-                view.name, sorry.pool
-            ));
-        } else if dark {
-            lines.push(format!("service {} has no real server that gets traffic", view.name));
-        } else if let Some(shortage) = &view.shortage {
-            lines.push(format!("service {} is below its quorum: {shortage}", view.name));
-        }
-        lines.unserved(&view.name, view.real_servers.iter());
-    }
-    for view in services {
-        lines.unserved(&view.name, view.sorry.iter().flat_map(|sorry| &sorry.real_servers));
-    }
 }
 
 /// Whether a document's `no_quorum` fits the voters.

@@ -242,6 +242,7 @@ mod tests {
             end_ms: 9,
             author: String::new(),
             outgoing: false,
+            ahead_by: None,
         };
         fleet.state = fleet.state.clone().with_doors(doors);
         fleet.run(Command::AddOperator { operator, unix_ms: 0 });

@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 
 use super::{read, replicas};
 use crate::fleet::context::Context;
+use crate::fleet::risks::Risks;
 use crate::lease::{Outlook, Ungated};
 
 impl Context {
@@ -75,17 +76,56 @@ impl Context {
         }
         findings.extend(self.uplinks(known));
         findings.extend(self.strict_pair(&state));
-        findings.extend(self.unprobed.borrow().iter().map(|what| {
-            Finding::warning(
-                Check::Configuration,
-                what,
-                "give every director the check's file or program, or change the check",
-            )
-        }));
+        findings.extend(self.unready());
+        findings.extend(self.risks(&state).await);
         findings.extend(member.map(missing_addresses).unwrap_or_default());
         findings.extend(diverged);
         doctor::sort(&mut findings);
         findings
+    }
+
+    /// Checks that cannot run here, or could not after a takeover.
+    fn unready(&self) -> Vec<Finding> {
+        let checks = self.observer.checks.borrow().clone();
+        let lines = [checks.warnings(), self.survival.borrow().warnings(&checks)].concat();
+        let remedy = "give every director what the document names, or change the document";
+        lines.into_iter().map(|what| Finding::warning(Check::Configuration, what, remedy)).collect()
+    }
+
+    /// On the holder: broken links between voters, and nodes whose failure would take the VIPs down.
+    async fn risks(&self, state: &State) -> Vec<Finding> {
+        if !self.serving.is_in_charge() {
+            return Vec::new();
+        }
+        let voters = self.raft.status.borrow().voters.clone();
+        let answers =
+            self.answers_of(voters.iter().filter_map(|id| state.member(*id).cloned())).await;
+        let risks = Risks::of(state, &voters, &answers);
+        let links = risks.broken_links().into_iter().map(|what| {
+            Finding::warning(
+                Check::Port,
+                what,
+                "open both ports between all voters, in both directions",
+            )
+        });
+        let points = risks.warnings().into_iter().filter(|_| self.strict_pair(state).is_none());
+        let points = points.map(|what| {
+            Finding::warning(
+                Check::Redundancy,
+                what,
+                "repair what `lvsctl status` warns of before any maintenance",
+            )
+        });
+        links.chain(points).collect()
+    }
+
+    /// The kernel modules that this node would need as the holder. Whether there is IPVS at all is in its report.
+    pub(crate) fn needed_modules(&self, state: &State) -> BTreeSet<String> {
+        let outlook = self.lease.outlook.borrow().clone();
+        let mut modules = needed(&self.purpose(state, state.member(self.identity.id), &outlook));
+        modules
+            .retain(|name| name.starts_with("ip_vs_") && self.report.borrow().ineligible.is_none());
+        modules
     }
 
     /// Whether a crash of this node or the other voter would be an outage.

@@ -16,15 +16,17 @@ mod source;
 mod tests;
 mod usage;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, SourceStatus};
-use lvsmesh_core::discovery::{Intake, Targets, usable};
+use lvsmesh_core::discovery::{Intake, Targets, note_unhealthy, usable};
 use lvsmesh_core::model::{Discovery, Guard, PoolSource, RealServer};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::{Mono, nanos};
+use lvsmesh_core::version::Feature;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
@@ -155,9 +157,11 @@ impl<P: Proposer, U: Usage> Follower<P, U> {
     async fn follow(mut self, mut source: impl Source) {
         let origin = Instant::now();
         loop {
-            let (answer, ignored) = match source.snapshot().await {
-                Ok(Targets { real_servers, ignored }) => (Ok(real_servers), ignored),
-                Err(reason) => (Err(reason), Vec::new()),
+            let (answer, unhealthy, ignored) = match source.snapshot().await {
+                Ok(Targets { real_servers, unhealthy, ignored }) => {
+                    (Ok(real_servers), unhealthy, ignored)
+                }
+                Err(reason) => (Err(reason), BTreeSet::new(), Vec::new()),
             };
             let (answer, left_out) = usable(answer, self.state.borrow().state.document());
             let unused = [ignored, left_out].concat();
@@ -166,7 +170,7 @@ impl<P: Proposer, U: Usage> Follower<P, U> {
             // The same answer comes to something else when time has passed.
             loop {
                 let now = Mono(nanos(origin.elapsed()));
-                match self.take(answer.clone(), &unused, now).await {
+                match self.take(answer.clone(), &unhealthy, &unused, now).await {
                     Ok((changed, again)) => {
                         if changed {
                             rest = Instant::now() + PACE;
@@ -193,12 +197,15 @@ impl<P: Proposer, U: Usage> Follower<P, U> {
     async fn take(
         &mut self,
         answer: Result<Vec<RealServer>, String>,
+        unhealthy: &BTreeSet<SocketAddr>,
         unused: &[String],
         now: Mono,
     ) -> Result<(bool, Option<Mono>), String> {
         let in_use = if self.intake.drains() { self.means.usage.in_use().await } else { None };
         let last = self.state.borrow().state.discovered(&self.pool).cloned();
-        let taken = self.intake.take(&self.pool, answer, last.as_ref(), in_use.as_ref(), now);
+        let mut taken = self.intake.take(&self.pool, answer, last.as_ref(), in_use.as_ref(), now);
+        let recordable = self.state.borrow().state.allows(Feature::UnhealthyInstances);
+        note_unhealthy(&mut taken.discovered, unhealthy, last.as_ref(), recordable);
         let restless = taken.restless.iter().map(|at| {
             format!("{at} comes and goes, and gets new connections when it has stayed for a while")
         });

@@ -13,11 +13,11 @@ mod knock;
 mod leaving;
 pub mod opinion;
 mod probe;
+mod progress;
 #[cfg(test)]
 mod tests;
 pub mod track;
 mod under_way;
-mod unprobed;
 
 use std::time::Duration;
 
@@ -30,30 +30,34 @@ use tokio::time::{Instant, sleep_until};
 use self::checks::Checks;
 pub use self::checks::Means;
 pub use self::command::Allowed;
+use self::progress::Progress;
 use self::under_way::UnderWay;
-use self::unprobed::Unprobed;
 use super::leading::{self, Proposer};
+use crate::fleet::observer::CheckProgress;
 use crate::fleet::serving::Serving;
 use crate::raft::Applied;
 
 /// Changes are gathered for this long: real servers of one machine fail together.
 const GATHER: Duration = Duration::from_millis(20);
 
+/// Between two updates of the progress, each of which looks at every check.
+const SHOW: Duration = Duration::from_millis(250);
+
 /// After a proposal that was not accepted.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// Probes the pools that ask for it while this node leads or holds, and proposes what changed, until `shutdown` turns true. `unprobed` gets a warning
-/// while a check cannot run.
+/// Probes the pools that ask for it while this node leads or holds, and proposes what changed, until `shutdown` turns true. `progress` says
+/// which checks have no result.
 pub async fn run(
     serving: Serving,
     means: Means,
-    unprobed: watch::Sender<Option<String>>,
+    progress: watch::Sender<CheckProgress>,
     shutdown: watch::Receiver<bool>,
 ) {
     leading::serve(serving, shutdown, |proposer, state| {
         let rounds = Rounds::with_room(means.most());
         let mut checks = Checks::new(means.clone(), rounds);
-        checks.unprobed = Unprobed::shown_in(unprobed.clone());
+        checks.progress = Progress::shown_in(progress.clone());
         lead(proposer, state, checks, means.most())
     })
     .await;
@@ -69,7 +73,7 @@ async fn lead<P: Proposer>(
 ) {
     let mut probes = UnderWay::new(most);
     let mut proposals = JoinSet::new();
-    let mut flush_at = Instant::now();
+    let (mut flush_at, mut show_at) = (Instant::now(), Instant::now());
     state.mark_changed();
     loop {
         let had_news = checks.has_news();
@@ -107,6 +111,10 @@ async fn lead<P: Proposer>(
                     let sent = changes.clone();
                     proposer.propose(Command::Health(changes)).await.map_err(|error| (error, sent))
                 });
+            }
+            () = sleep_until(show_at), if checks.progress.is_stale() => {
+                checks.progress.show(&checks.rounds);
+                show_at = Instant::now() + SHOW;
             }
             changes = probes.step(&mut checks) => {
                 if !had_news && checks.has_news() {

@@ -3,11 +3,12 @@
 //! *In*: Raft's status, the tenure, and what each node says of itself. *Out*: [`Command::Seen`] with what is news to the replicated state.
 //! [`lvsmesh_core::events::Lookout`] says which silence is one.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lvsmesh_core::command::Command;
-use lvsmesh_core::events::{Fact, Leads, Look, Lookout};
-use lvsmesh_core::model::{Member, NodeId};
+use lvsmesh_core::command::{Command, SourceStatus};
+use lvsmesh_core::events::{Fact, Leads, Look, Lookout, Partner, Partners};
+use lvsmesh_core::model::{Member, NodeId, redacted};
 use lvsmesh_core::probing::Opinion;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
@@ -39,6 +40,7 @@ async fn keep(context: &Context) {
     let mut looks = interval(LOOK);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut asked = Instant::now();
+    let mut partners = Partners::default();
     loop {
         tokio::select! {
             changed = tenure.changed() => if changed.is_err() { return },
@@ -57,6 +59,13 @@ async fn keep(context: &Context) {
             heard: &status.heard,
         });
         tell(context, facts).await;
+        let state = context.serving.state();
+        if context.serving.is_in_charge() && state.allows(Feature::FailureEvents) {
+            let recorded = &state.events().known().failing;
+            tell(context, partners.look(raw_now(), &failing(context, &state), recorded)).await;
+        } else {
+            partners = Partners::default();
+        }
         if holds && leads != Leads::Own {
             let ask = asked.elapsed() >= ASK;
             if ask {
@@ -103,6 +112,8 @@ async fn tell(context: &Context, mut facts: Vec<Fact>) {
             | Fact::Repaired { .. }
             | Fact::Ends { .. }
             | Fact::Regained { .. }
+            | Fact::Fails { .. }
+            | Fact::Works(_)
             | Fact::Sending { .. }
             | Fact::Sent { .. } => {}
         }
@@ -110,6 +121,26 @@ async fn tell(context: &Context, mut facts: Vec<Fact>) {
     if let Err(error) = context.serving.submit(Command::Seen(facts)).await {
         tracing::debug!(%error, "what this leader sees was not committed, trying again");
     }
+}
+
+/// The discovery sources, registries and notification targets that fail, each with the reason.
+fn failing(context: &Context, state: &State) -> BTreeMap<Partner, String> {
+    let sources = state.document().pools.iter().filter_map(|pool| {
+        match &state.discovered(&pool.name)?.status {
+            SourceStatus::Stale(why) | SourceStatus::Lost(why) => {
+                Some((Partner::Source(pool.name.clone()), why.clone()))
+            }
+            SourceStatus::Synced => None,
+        }
+    });
+    let registries =
+        context.unpublished.all().into_iter().map(|(place, why)| (Partner::Registry(place), why));
+    let targets = context
+        .undelivered
+        .all()
+        .into_iter()
+        .map(|(name, why)| (Partner::Target(redacted(&name)), why));
+    sources.chain(registries).chain(targets).collect()
 }
 
 fn opinion(answer: &SelfResponse) -> Opinion {

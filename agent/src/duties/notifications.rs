@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use lvsmesh_core::command::Command;
 use lvsmesh_core::events::{Fact, Patience, Rhythm, Turn};
-use lvsmesh_core::model::{Mail, Notifications, Webhook};
+use lvsmesh_core::model::{Mail, Notifications, Webhook, redacted};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::raw_now;
 use tokio::sync::watch;
@@ -22,7 +22,8 @@ use tokio::time::sleep;
 use self::message::{Delivery, Message};
 use super::leading::{self, Proposer};
 use crate::fleet::context::Context;
-use crate::fleet::undelivered::{Forgetful, Undelivered, redacted};
+use crate::fleet::observer::Observer;
+use crate::fleet::undelivered::{Forgetful, Undelivered};
 use crate::raft::Applied;
 use crate::wire::secrets::Secrets;
 
@@ -34,7 +35,7 @@ pub async fn run(context: Context, shutdown: watch::Receiver<bool>) {
     let undelivered = &context.undelivered;
     let secrets = Secrets::below(&context.config.secrets);
     leading::serve(context.serving.clone(), shutdown, |serving, state| {
-        lead(serving, state, undelivered.clone(), secrets.clone())
+        lead(serving, state, undelivered.clone(), secrets.clone(), context.observer.clone())
     })
     .await;
 }
@@ -45,6 +46,7 @@ async fn lead<P: Proposer>(
     mut state: watch::Receiver<Applied>,
     undelivered: Undelivered,
     secrets: Secrets,
+    observer: Observer,
 ) {
     let mut tasks = JoinSet::new();
     let mut running: BTreeMap<String, (Target, AbortHandle)> = BTreeMap::new();
@@ -70,6 +72,7 @@ async fn lead<P: Proposer>(
                 proposer: proposer.clone(),
                 undelivered: undelivered.clone(),
                 secrets: secrets.clone(),
+                observer: observer.clone(),
             };
             let state = state.clone();
             let task = tasks.spawn(async move { teller.run(state).await });
@@ -117,6 +120,7 @@ struct Teller<P> {
     proposer: P,
     undelivered: Undelivered,
     secrets: Secrets,
+    observer: Observer,
 }
 
 impl<P: Proposer> Teller<P> {
@@ -152,7 +156,9 @@ impl<P: Proposer> Teller<P> {
 
     async fn send(&self, rhythm: &mut Rhythm, state: &State, upto: u64) {
         let Some(told) = state.events().known().told.get(&self.name) else { return };
-        let Some(message) = Message::of(state, told.done, upto) else { return };
+        let Some(message) = Message::of(state, &self.observer.facts(state), told.done, upto) else {
+            return;
+        };
         let target = self.name.clone();
         // Before it is sent, so that another leader repeats this message and makes no other of the same events.
         if told.begun < upto && !self.note(Fact::Sending { target, upto }).await {

@@ -27,6 +27,7 @@ use self::dns::Dns;
 use self::etcd::Etcd;
 use self::registry::Registry;
 use crate::fleet::context::Context;
+use crate::fleet::observer::Observer;
 use crate::fleet::undelivered::{Forgetful, Undelivered};
 use crate::lease::Outlook;
 use crate::raft::{Applied, RaftStatus};
@@ -45,11 +46,12 @@ const FAREWELL: Duration = Duration::from_secs(600);
 /// Runs until `shutdown` turns true. What is published then stays: another leader goes on with it.
 pub async fn run(context: Context, mut shutdown: watch::Receiver<bool>) {
     let means = Means {
+        observer: context.observer.clone(),
         troubles: context.unpublished.clone(),
         secrets: Secrets::below(&context.config.secrets),
     };
     let (status, outlook) = (context.raft.status.clone(), context.lease.outlook.clone());
-    let state = context.raft.state.clone();
+    let state = context.serving.subscribe();
     tokio::select! {
         biased;
         _ = shutdown.wait_for(|stop| *stop) => {}
@@ -60,6 +62,7 @@ pub async fn run(context: Context, mut shutdown: watch::Receiver<bool>) {
 /// What every registry's task needs beside the state.
 #[derive(Clone, Debug)]
 struct Means {
+    observer: Observer,
     troubles: Undelivered,
     secrets: Secrets,
 }
@@ -240,7 +243,11 @@ impl Publisher {
         ledger: &mut Ledger,
     ) -> Result<usize, String> {
         let state: Arc<State> = Arc::clone(&self.state.borrow_and_update().state);
-        let wanted = if self.leaving { BTreeMap::new() } else { wanted(&state, &self.publication) };
+        let wanted = if self.leaving {
+            BTreeMap::new()
+        } else {
+            wanted(&state, &self.means.observer.facts(&state), &self.publication)
+        };
         let place = self.publication.registry.place();
         let mut refused = Vec::new();
         for (service, change) in ledger.changes(&wanted) {

@@ -7,14 +7,14 @@ use std::time::Duration;
 use lvsmesh_core::command::Command;
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::trial::{Countdown, lost_group, shortage};
+use lvsmesh_core::trial::{Countdown, shortage};
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::leading::Proposer;
+use crate::fleet::observer::Observer;
 use crate::raft::{Applied, RaftHandle};
-use crate::reconcile::NodeReport;
 
 /// Between two looks at a change on trial.
 const LOOK: Duration = Duration::from_millis(500);
@@ -22,7 +22,7 @@ const LOOK: Duration = Duration::from_millis(500);
 /// Works on every node, so that each knows how much time is left when it comes to lead; until `shutdown` turns true. The node has that name.
 pub async fn run(
     raft: RaftHandle,
-    report: watch::Receiver<NodeReport>,
+    observer: Observer,
     node: String,
     mut shutdown: watch::Receiver<bool>,
 ) {
@@ -31,8 +31,7 @@ pub async fn run(
         let status = status.borrow();
         status.settled && status.backed
     };
-    let lack =
-        |state: &State| lost_group(state, &report.borrow().unclaimable).or_else(|| shortage(state));
+    let lack = |state: &State| shortage(state, &observer.facts(state));
     tokio::select! {
         biased;
         _ = shutdown.wait_for(|stop| *stop) => {}
@@ -88,6 +87,8 @@ mod tests {
     use tokio::task::JoinHandle;
     use tokio::time::sleep;
 
+    use lvsmesh_core::verdict::Facts;
+
     use super::*;
     use crate::fixtures::{LVS_2, TestFleet, WEB_1, document};
 
@@ -136,8 +137,8 @@ mod tests {
                 message: String::new(),
                 unix_ms: 0,
             };
-            let well = lvsmesh_core::trial::well(&fleet.state);
-            assert_eq!(well, ["web"]);
+            let well = lvsmesh_core::trial::well(&fleet.state, &Facts::held(true));
+            assert_eq!(well, ["web", "vips/web"]);
             fleet.run(Command::Try(Try { amend, within_ms: WITHIN_MS, well }));
             then(&mut fleet);
             let (state, seen) = watch::channel(fleet.applied());
@@ -152,7 +153,15 @@ mod tests {
                     count.fetch_add(1, Ordering::SeqCst);
                     Mono(now.load(Ordering::SeqCst))
                 };
-                keep(log, state.subscribe(), leads, shortage, "lvs-1", clock).await;
+                keep(
+                    log,
+                    state.subscribe(),
+                    leads,
+                    |state| shortage(state, &Facts::held(true)),
+                    "lvs-1",
+                    clock,
+                )
+                .await;
             });
             Self { clock, looks, leads, seen, duty }
         }

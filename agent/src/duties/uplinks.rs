@@ -52,7 +52,7 @@ async fn keep(context: &Context) {
             }));
         }
         let connected = uplinks.step();
-        context.connected.send_if_modified(|known| {
+        context.observer.connected.send_if_modified(|known| {
             *known != connected && {
                 *known = connected;
                 true

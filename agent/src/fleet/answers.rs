@@ -65,7 +65,8 @@ impl Context {
         let unleased = outlook.unleased.filter(|_| holding);
         let tracked = self.tracked.borrow().clone();
         let log = self.raft.fault();
-        let unprobed = self.unprobed.borrow().clone();
+        let (checks, survival) =
+            (self.observer.checks.borrow().clone(), self.survival.borrow().clone());
         let uncommitted = self.serving.net();
         let local = self.serving.is_local().then(|| serving::uncommitted(&uncommitted));
         let fitness = self.fitness();
@@ -84,7 +85,8 @@ impl Context {
                 unserved,
                 report.warnings,
                 tracked.fault().into_iter().collect(),
-                unprobed.into_iter().collect(),
+                checks.warnings(),
+                survival.warnings(&checks),
                 self.copies(&applied),
                 self.differences.to_vec(),
                 self.ending(),
@@ -137,6 +139,10 @@ impl Context {
             ending: self.ends(),
             opinion: (!status.leading).then(|| (&*self.opinion.borrow()).into()),
             unheard,
+            checks: checks.written(),
+            refused: report.refused.iter().map(ToString::to_string).collect(),
+            links: survival.links,
+            missing_modules: survival.missing_modules,
             uncommitted: uncommitted
                 .iter()
                 .map(|command| encode_entry_at(0, command, "", 0, 0))
@@ -160,7 +166,7 @@ impl Context {
         let tracked = self.tracked.borrow().clone();
         let leading = self.raft.status.borrow().leading;
         let unclaimable = self.report.borrow().unclaimable.clone();
-        let connected = self.connected.borrow().clone();
+        let connected = self.observer.connected.borrow().clone();
         let programs = match tracked.fault() {
             Some(fault) => Programs::Fail(fault),
             None if tracked.doubt().is_some() => Programs::Unknown,

@@ -1,6 +1,5 @@
 //! What the handlers of a call and the duties need of the agent's other parts.
 
-use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +15,7 @@ use super::belonging::Belonging;
 use super::call_error::CallError;
 use super::door::Door;
 use super::leader::Leader;
+use super::observer::Observer;
 use super::pace::Pace;
 use super::portrait::Portrait;
 use super::pushed::Pushed;
@@ -23,6 +23,7 @@ use super::remarks::Remarks;
 use super::resignations::Resignations;
 use super::roster::Roster;
 use super::serving::Serving;
+use super::survival::Survival;
 use super::tries::Tries;
 use super::undelivered::Undelivered;
 use crate::config::Config;
@@ -78,10 +79,10 @@ pub struct Context {
     pub opinion: Arc<watch::Sender<Opinion>>,
     /// What this director's tracked programs say.
     pub tracked: watch::Sender<Tracked>,
-    /// By VIP group, whether its gateway or an arbiter answers.
-    pub connected: watch::Sender<BTreeMap<String, bool>>,
-    /// The warning that a health check cannot run on this node.
-    pub unprobed: watch::Sender<Option<String>>,
+    /// What verdicts need beside the state.
+    pub observer: Observer,
+    /// Whether the fleet would survive a failure, as far as this node can tell.
+    pub survival: watch::Sender<Survival>,
     /// Whether programs listen where clients' packets arrive.
     pub listeners: Listeners,
     /// What clients say of pools that they fill.

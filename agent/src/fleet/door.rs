@@ -237,6 +237,7 @@ mod tests {
             end_ms: 1000,
             author: String::new(),
             outgoing: false,
+            ahead_by: None,
         };
         fleet.run(Command::AddOperator { operator, unix_ms: 0 });
         assert!(ada().may_look(&fleet.state, 1));

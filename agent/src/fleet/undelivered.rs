@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use lvsmesh_core::model::redacted;
+
 /// By target. One node alone tells, so that what others remember says nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Undelivered(Arc<Mutex<BTreeMap<String, String>>>);
@@ -22,6 +24,11 @@ impl Undelivered {
     /// Forgets targets that do not stay.
     pub(crate) fn forget(&self, stays: impl Fn(&str) -> bool) {
         self.lock().retain(|target, _| stays(target));
+    }
+
+    /// The failing targets, each with the reason.
+    pub(crate) fn all(&self) -> BTreeMap<String, String> {
+        self.lock().clone()
     }
 
     /// How many targets fail.
@@ -62,11 +69,4 @@ impl Drop for Forgetful {
     fn drop(&mut self) {
         self.0.forget(|_| false);
     }
-}
-
-/// A notification target as it may be shown. The path in a webhook's URL may be a secret; that of a `url_file` is none.
-pub(crate) fn redacted(target: &str) -> String {
-    let parts = if target.starts_with('/') { usize::MAX } else { 3 };
-    let origin = target.split('/').take(parts).collect::<Vec<_>>().join("/");
-    origin.split(['?', '#']).next().unwrap_or_default().to_owned()
 }

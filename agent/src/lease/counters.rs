@@ -1,11 +1,15 @@
 //! What the lease thread counts; read by the metrics page.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use lvsmesh_core::model::NodeId;
 use lvsmesh_core::time::{Mono, nanos};
 
 use super::heard::Reason;
+use crate::node::peak::Peak;
 
 /// Counts since the agent started. The lease thread writes, anyone reads.
 #[derive(Debug, Default)]
@@ -55,6 +59,10 @@ pub struct Counters {
     pub(super) lease_until: Moment,
     /// The length of the promises that are asked for; no count.
     pub promise: Length,
+    /// How much later than it asked for the thread was woken.
+    pub lag: Peak,
+    /// Whose probes have arrived.
+    pub(crate) probes: Senders,
 }
 
 impl Counters {
@@ -131,5 +139,23 @@ impl Counter {
     #[must_use]
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// Nodes that were heard from.
+#[derive(Debug, Default)]
+pub(crate) struct Senders(Mutex<BTreeSet<NodeId>>);
+
+impl Senders {
+    /// The lease thread never waits: this is then as if the datagram were lost.
+    pub(super) fn note(&self, sender: NodeId) {
+        if let Ok(mut senders) = self.0.try_lock() {
+            senders.insert(sender);
+        }
+    }
+
+    /// Those since the last call.
+    pub(crate) fn take(&self) -> BTreeSet<NodeId> {
+        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

@@ -53,6 +53,8 @@ pub enum Order {
     },
     /// Someone removed a VIP from its interface. If this node holds, it puts all of them back at once.
     Refresh,
+    /// Show the other voters that the way to their lease port is open.
+    Probe,
     /// Release the VIPs and end the thread.
     Stop,
 }

@@ -169,7 +169,10 @@ impl Thread {
                     }
                 }
                 Err(Refusal::Stranger) => self.shown.counters.auth_failures.add(),
-                Err(Refusal::Malformed) => self.shown.counters.malformed.add(),
+                Err(Refusal::Malformed) => match self.wire.seal.prober(&buffer[..length]) {
+                    Some(from) => self.shown.counters.probes.note(from),
+                    None => self.shown.counters.malformed.add(),
+                },
             }
         }
     }
@@ -230,6 +233,7 @@ impl Thread {
             std::thread::sleep(BREATH);
             0
         });
+        self.shown.counters.lag.note(self.clock.now().since(deadline.max(now)));
         self.pace.restless = early && ready == 0;
     }
 }

@@ -4,8 +4,9 @@ use std::net::SocketAddr;
 
 use lvsmesh_core::command::SourceStatus;
 use lvsmesh_core::model::PoolSource;
-use lvsmesh_core::placement::{RealServerView, ServiceView, explain, on_sorry};
+use lvsmesh_core::placement::{ServiceView, explain, on_sorry};
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::{Facts, Level};
 
 use super::sample::{Sample, labelled};
 
@@ -20,7 +21,7 @@ pub(super) fn real_servers(state: &State) -> Vec<Sample> {
         };
         for real_server in real_servers {
             let address = SocketAddr::new(real_server.address, real_server.port);
-            let up = state.health_fault(&pool.name, address).is_none();
+            let up = state.fault(&pool.name, address).is_none();
             let labels = [("pool", pool.name.as_str()), ("real_server", &address.to_string())];
             samples.extend(labelled(&labels, f64::from(u8::from(up))));
         }
@@ -35,13 +36,19 @@ pub(super) fn sorry(state: &State) -> Vec<Sample> {
     on_sorry(state).into_iter().flat_map(sample).collect()
 }
 
-pub(super) fn services(state: &State) -> Vec<Sample> {
-    let sample = |view: &ServiceView| {
-        let serving = view.stand_in().map_or(&view.real_servers, |sorry| &sorry.real_servers);
-        let up = serving.iter().any(RealServerView::is_ready);
-        labelled(&[("service", &view.name)], f64::from(u8::from(up)))
+/// One sample for each service and verdict.
+pub(super) fn services(state: &State, facts: &Facts) -> Vec<Sample> {
+    let samples = |view: &ServiceView| {
+        let found = facts.verdict(view).level();
+        let sample = |level: Level| {
+            labelled(
+                &[("service", &view.name), ("verdict", level.name())],
+                f64::from(u8::from(level == found)),
+            )
+        };
+        Level::ALL.map(sample).concat()
     };
-    explain(state).iter().flat_map(sample).collect()
+    explain(state).iter().flat_map(samples).collect()
 }
 
 /// Only pools whose discovery source has been asked.

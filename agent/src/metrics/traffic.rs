@@ -197,7 +197,9 @@ mod tests {
             let destinations = BTreeMap::from([(real, settings)]);
             let counted = Statistics { connections: 2, bytes_in: 500, ..Statistics::default() };
             let open = Counters { active: 1, ..Counters::default() };
-            listing.table.insert(key(last), VirtualService { spec, destinations });
+            listing
+                .table
+                .insert(key(last), VirtualService { spec, destinations, resting: [].into() });
             listing.services.insert(key(last), counted);
             listing.destinations.insert((key(last), real), counted);
             listing.counters.insert((key(last), real), open);

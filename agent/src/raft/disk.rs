@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use super::node::OnFailure;
 use super::status::RaftStatus;
 use super::storage::{LogStore, StoreError};
+use crate::node::peak::Peak;
 
 /// A write that has not finished after this hangs.
 const HANGS: Duration = Duration::from_secs(4);
@@ -26,6 +27,7 @@ const RETRY: Duration = Duration::from_millis(500);
 pub(super) struct Writes {
     /// When the write in progress began; 0 if there is none.
     since: AtomicU64,
+    longest: Peak,
     stopping: AtomicBool,
 }
 
@@ -34,8 +36,14 @@ impl Writes {
     pub(super) fn timed<T>(&self, write: impl FnOnce() -> T) -> T {
         self.since.store(raw_now().0, Ordering::Relaxed);
         let result = write();
-        self.since.store(0, Ordering::Relaxed);
+        self.longest.note(raw_now().since(Mono(self.since.swap(0, Ordering::Relaxed))));
         result
+    }
+
+    /// The longest of the recent writes, and of the one in progress.
+    pub(super) fn longest(&self) -> Duration {
+        let since = Some(self.since.load(Ordering::Relaxed)).filter(|since| *since != 0);
+        since.map_or(Duration::ZERO, |since| raw_now().since(Mono(since))).max(self.longest.get())
     }
 
     /// Says so if a write hangs.

@@ -75,6 +75,12 @@ impl RaftHandle {
         failed.or_else(|| self.writes.fault())
     }
 
+    /// How long the slowest recent write to the log took, with its fsync.
+    #[must_use]
+    pub fn slowest_write(&self) -> Duration {
+        self.writes.longest()
+    }
+
     /// Proposes a command, if this node leads, and waits until it is applied here.
     ///
     /// # Errors

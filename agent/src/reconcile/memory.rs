@@ -160,7 +160,10 @@ fn refresh(table: &mut Table, services: BTreeMap<ServiceKey, ServiceSpec>) -> BT
             Some(service) => service.spec = spec,
             None => {
                 new.insert(key);
-                table.insert(key, VirtualService { spec, destinations: BTreeMap::new() });
+                table.insert(
+                    key,
+                    VirtualService { spec, destinations: BTreeMap::new(), resting: [].into() },
+                );
             }
         }
     }

@@ -32,6 +32,8 @@ pub struct NodeReport {
     pub ineligible: Option<String>,
     /// VIP groups that this node cannot claim, each with the reason. It is ineligible only if that is all of them.
     pub unclaimable: BTreeMap<String, String>,
+    /// Services that the kernel refuses, or all of whose real servers it refuses.
+    pub refused: BTreeSet<ServiceKey>,
     /// Services in the kernel that are not ours.
     pub foreign: Vec<ServiceKey>,
     /// VIP addresses of the document that are on a VIP's interface here, or that the lease thread answers for, in order.
@@ -65,6 +67,7 @@ impl Default for NodeReport {
             items: BTreeMap::new(),
             ineligible: Some(why.to_owned()),
             unclaimable: BTreeMap::new(),
+            refused: BTreeSet::new(),
             foreign: vec![],
             vips_attached: vec![],
             hashed: BTreeMap::new(),

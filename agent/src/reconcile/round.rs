@@ -10,6 +10,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use lvsmesh_core::doctor::{Check, Finding};
 use lvsmesh_core::model::{Member, NodeId, Vip, text};
 use lvsmesh_core::placement::{Change, Interfaces, Placer, needs_table};
+use lvsmesh_core::plan::hashed::Resting;
 use lvsmesh_core::plan::{
     Action, Destination, Extent, NodePlan, Observed, Op, Owned, Plan, ServiceKey, TableAction,
     diff_within, director_fault, real_server_fault,
@@ -41,6 +42,7 @@ pub(super) struct Rounds<K> {
     /// The kernel may have services that only a holder may have.
     borrowed: bool,
     placer: Placer,
+    resting: Resting,
     /// How the plan has changed since the last round that could read the kernel.
     pending: Change,
     last: Option<Last>,
@@ -94,6 +96,7 @@ impl<K: Kernel> Rounds<K> {
             memory,
             borrowed: false,
             placer: Placer::new(own),
+            resting: Resting::default(),
             pending: Change::none(),
             last: None,
             report,
@@ -149,7 +152,40 @@ impl<K: Kernel> Rounds<K> {
             .collect();
         let performed = perform(&mut self.kernel, &ops).await;
         self.report.operations += performed.done;
+        self.resting.forget();
         if !performed.failures.is_empty() {
+            self.memory.forget();
+        }
+    }
+
+    fn resting_due(
+        &mut self,
+        extent: &Extent,
+        observed: &Observed,
+        plan: &NodePlan,
+    ) -> Vec<Action> {
+        let Some(table) = &observed.table else { return Vec::new() };
+        let keys: Vec<&ServiceKey> = match extent {
+            Extent::All => plan.table.keys().collect(),
+            Extent::Only(keys) => keys.iter().collect(),
+        };
+        let due = keys
+            .into_iter()
+            .flat_map(|key| self.resting.due(*key, table.get(key), plan.table.get(key)));
+        due.map(Into::into).collect()
+    }
+
+    /// Writes resting weights. They go to the kernel together, because a real server gets clients between its two.
+    async fn rest(&mut self, actions: &[Action]) {
+        if !actions.is_empty()
+            && self
+                .kernel
+                .perform_all(&actions.iter().collect::<Vec<_>>())
+                .await
+                .iter()
+                .any(Result::is_err)
+        {
+            self.resting.forget();
             self.memory.forget();
         }
     }
@@ -257,12 +293,15 @@ impl<K: Kernel> Rounds<K> {
             // Before the first operation. A pure director's table is meant to outlive its agent.
             guard.serve(&if borrowed { work.record.services.clone() } else { BTreeSet::new() });
         }
+        let resting = self.resting_due(&extent, &observed, plan);
         if work.ops.is_empty() {
+            self.rest(&resting).await;
             self.settle(&work.settled, borrowed)?;
             return Ok(Pass { observed, extent, left: work, failures: vec![], surprised: false });
         }
         let performed = perform(&mut self.kernel, &work.ops).await;
         self.report.operations += performed.done;
+        self.rest(&resting).await;
         if performed.failures.is_empty() {
             self.settle(&work.settled, borrowed)?;
         }
@@ -333,6 +372,19 @@ impl<K: Kernel> Rounds<K> {
         let fault = |item| if whole { None } else { real_server_fault(&observed, &item) };
         report.items =
             plan.real_server.items().into_iter().map(|(key, item)| (key, fault(item))).collect();
+        let is_empty = |key: &&ServiceKey| {
+            observed
+                .table
+                .as_ref()
+                .and_then(|table| table.get(*key))
+                .is_none_or(|it| it.destinations.is_empty())
+        };
+        let unfinished = left.ops.iter().filter_map(|op| op.action.service());
+        report.refused = unfinished
+            .filter(|key| plan.table.contains_key(key))
+            .filter(is_empty)
+            .copied()
+            .collect();
         report.vips_attached = attached(&observed, &plan.vips);
         report.look_at_services(&extent, &observed, plan, left.foreign);
         report.warnings.extend(left.withheld);

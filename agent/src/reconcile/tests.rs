@@ -84,7 +84,7 @@ fn foreign() -> (ServiceKey, VirtualService) {
         netmask: u32::MAX,
         engine: None,
     };
-    (key, VirtualService { spec, destinations: BTreeMap::new() })
+    (key, VirtualService { spec, destinations: BTreeMap::new(), resting: [].into() })
 }
 
 #[tokio::test]
@@ -216,7 +216,7 @@ async fn what_an_operator_made_is_left_alone_and_shown() {
 async fn one_bad_object_does_not_stop_the_others() {
     let mut two = document();
     two.services.push(lvsmesh_core::model::Service {
-        listen: lvsmesh_core::model::Listen::Port { protocol: Protocol::Udp, port: 80 },
+        listen: lvsmesh_core::model::Listen::Port { protocol: Protocol::Sctp, port: 80 },
         ..lvsmesh_core::model::Service::new("other", "web", 80, "web")
     });
     let mut machine = Machine::new(LVS_1);
@@ -226,6 +226,7 @@ async fn one_bad_object_does_not_stop_the_others() {
     assert!(!report.converged);
     let warning = report.warnings.iter().find(|line| line.contains("192.168.3.100:80")).unwrap();
     assert!(warning.contains("add service"), "{warning}");
+    assert_eq!(report.refused.len(), 1, "the verdict knows");
     let table = machine.kernel.state().table.clone().unwrap();
     assert_eq!(table.len(), 1, "the other service is there");
     assert_eq!(table.values().next().unwrap().destinations.len(), 2, "with its real servers");

@@ -173,7 +173,17 @@ impl Machine {
             [] => vec!["director".to_owned()],
             roles => roles.to_vec(),
         };
-        let read = || fs::read_to_string(path).map_err(system(format!("read {}", path.display())));
+        // A file in UTF-8 keeps its line ends.
+        let decoded = || {
+            lvsmesh_proto::text::file(path)
+                .map(|text| text.as_str().to_owned())
+                .map_err(io::Error::other)
+        };
+        let read = || {
+            fs::read_to_string(path)
+                .or_else(|_| decoded())
+                .map_err(system(format!("read {}", path.display())))
+        };
         let written = if is_there { Some(read()?) } else { None };
         let draft = Draft { path: path.to_owned(), written, missing, undecided };
         let config = Config::read(&draft.text(&name, &roles, address)).map_err(|faults| {

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use http::Method;
+use lvsmesh_core::model::TlsFiles;
 use tokio::time::timeout;
 
+use super::client::Request;
 use super::secrets::Secrets;
-use super::web::{Answer, Asked};
+use super::web::Answer;
 
 /// Of an answer, in bytes: half a million instances take less.
 const MOST: usize = 64 << 20;
@@ -17,17 +19,24 @@ pub struct Consul {
     url: String,
     token_file: Option<String>,
     verify: bool,
+    tls: TlsFiles,
     secrets: Secrets,
 }
 
 impl Consul {
     /// The one with its API there.
     #[must_use]
-    pub fn new(url: &str, token_file: Option<&str>, verify: bool, secrets: &Secrets) -> Self {
+    pub fn new(
+        url: &str,
+        token_file: Option<&str>,
+        (tls, verify): (&TlsFiles, bool),
+        secrets: &Secrets,
+    ) -> Self {
         Self {
             url: url.trim_end_matches('/').to_owned(),
             token_file: token_file.map(ToOwned::to_owned),
             verify,
+            tls: tls.clone(),
             secrets: secrets.clone(),
         }
     }
@@ -49,16 +58,11 @@ impl Consul {
         sent: Option<(Method, String)>,
         patience: Duration,
     ) -> Result<Answer, String> {
-        let token = self.token_file.as_ref().map(|file| self.secrets.read(file)).transpose();
-        let token = token.map_err(|reason| self.failed(&reason))?;
-        let question = Asked {
-            url: &format!("{}{path}", self.url),
-            authorization: token.map(|token| format!("Bearer {token}")),
-            authorities: None,
-            verify: self.verify,
-            sent,
-        };
-        let answer = timeout(patience, question.answer(MOST.into())).await;
+        let (url, token) = (format!("{}{path}", self.url), self.token_file.as_deref());
+        let request = Request::with_files(url, token, (&self.tls, self.verify), &self.secrets);
+        let mut request = request.map_err(|reason| self.failed(&reason))?;
+        request.body = sent.map(|(method, body)| (method, body.into()));
+        let answer = timeout(patience, request.answer(MOST)).await;
         let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {patience:?}")));
         answer.map_err(|reason| self.failed(&reason))
     }

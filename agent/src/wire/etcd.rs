@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use data_encoding::BASE64;
-use http::Method;
-use lvsmesh_core::model::EtcdSource;
+use lvsmesh_core::model::{EtcdSource, Secret};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
+use super::client::Request;
 use super::secrets::Secrets;
-use super::web::{Asked, Extent};
+use super::web::Extent;
 
 /// A member whose answer is not there by then is taken for dead.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -28,10 +28,10 @@ pub struct Members {
     /// The one that answered last.
     turn: usize,
     /// What stands for user and password; etcd forgets it after some minutes without use.
-    token: Option<String>,
+    token: Option<Secret>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Deserialize)]
 struct Login {
     token: String,
 }
@@ -144,27 +144,23 @@ impl Members {
     async fn send(
         &self,
         path: &str,
-        token: Option<String>,
+        token: Option<Secret>,
         sent: &Value,
         extent: Extent,
     ) -> Result<Vec<u8>, String> {
-        let asked = Asked {
-            url: &format!("{}/v3/{path}", self.endpoint().trim_end_matches('/')),
-            authorization: token,
-            authorities: None,
-            verify: self.source.verify,
-            sent: Some((Method::POST, sent.to_string())),
-        };
-        asked.answer(extent).await?.page()
+        let url = format!("{}/v3/{path}", self.endpoint().trim_end_matches('/'));
+        let tls = (&self.source.tls, self.source.verify);
+        let request = Request::with_files(url, None, tls, &self.secrets)?.post(sent.to_string());
+        Request { authorization: token, ..request }.answer(extent).await?.page()
     }
 
     /// A token for whoever asks with a password.
-    async fn login(&self) -> Result<Option<String>, String> {
+    async fn login(&self) -> Result<Option<Secret>, String> {
         let EtcdSource { user, password_file, .. } = &self.source;
         let (Some(user), Some(file)) = (user, password_file) else { return Ok(None) };
-        let sent = json!({ "name": user, "password": self.secrets.read(file)? });
+        let sent = json!({ "name": user, "password": self.secrets.read(file)?.expose() });
         let login = self.send("auth/authenticate", None, &sent, MOST.into()).await?;
-        Ok(Some(read::<Login>(&login)?.token))
+        Ok(Some(read::<Login>(&login)?.token.into()))
     }
 }
 

@@ -3,16 +3,77 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
+use lvsmesh_core::model::{Secret, TlsFiles};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore,
+    SignatureScheme,
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+
+use super::secrets::Secrets;
+
+/// Whom an HTTPS client trusts, and how it authenticates. The default trusts any server.
+#[derive(Clone, Debug, Default)]
+pub struct Tls {
+    /// Whether the server's certificate is verified.
+    pub verify: bool,
+    /// The CAs to trust, as PEM; `None`: the machine's.
+    pub authorities: Option<Secret>,
+    /// A client certificate and its key, as PEM.
+    pub identity: Option<(Secret, Secret)>,
+}
+
+impl Tls {
+    /// With the files that a document names.
+    ///
+    /// # Errors
+    ///
+    /// If one cannot be read.
+    pub fn read(files: &TlsFiles, verify: bool, secrets: &Secrets) -> Result<Self, String> {
+        let read = |file: &Option<String>| file.as_ref().map(|it| secrets.whole(it)).transpose();
+        let identity = read(&files.cert_file)?.zip(read(&files.key_file)?);
+        Ok(Self { verify, authorities: read(&files.ca_file)?, identity })
+    }
+
+    pub(super) fn config(&self) -> Result<ClientConfig, String> {
+        let certificates = |pem: &Secret, key: &str| {
+            let all = CertificateDer::pem_slice_iter(pem.expose().as_bytes());
+            let all: Vec<CertificateDer<'static>> = all.filter_map(Result::ok).collect();
+            if all.is_empty() {
+                Err(format!("invalid {key}: expected a certificate in PEM"))
+            } else {
+                Ok(all)
+            }
+        };
+        let mut config = match &self.authorities {
+            _ if !self.verify => Arc::unwrap_or_clone(unverified()),
+            None => Arc::unwrap_or_clone(verified().map_err(|error| error.to_string())?),
+            Some(pem) => {
+                let mut roots = RootCertStore::empty();
+                roots.add_parsable_certificates(certificates(pem, "ca_file")?);
+                trusting(roots)
+            }
+        };
+        if let Some((certificate, key)) = &self.identity {
+            let key = PrivateKeyDer::from_pem_slice(key.expose().as_bytes())
+                .map_err(|_| "invalid key_file: expected an unencrypted private key in PEM")?;
+            let certified =
+                CertifiedKey::from_der(certificates(certificate, "cert_file")?, key, &provider())
+                    .map_err(|error| format!("cert_file and key_file do not fit: {error}"))?;
+            config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certified));
+            // A session from the shared cache would stand for another identity.
+            config.resumption = rustls::client::Resumption::disabled();
+        }
+        Ok(config)
+    }
+}
 
 /// How a server is spoken to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,27 +115,6 @@ impl Encryption {
         self.shake(config, connection, target).await
     }
 
-    /// The same with a server whose certificate one of these authorities (PEM) has signed, and not one that this machine knows.
-    ///
-    /// # Errors
-    ///
-    /// See [`Unencrypted`].
-    pub async fn signed_by<C: AsyncRead + AsyncWrite + Unpin>(
-        &self,
-        authorities: &str,
-        connection: C,
-        target: SocketAddr,
-    ) -> Result<TlsStream<C>, Unencrypted> {
-        let mut roots = RootCertStore::empty();
-        let certificates = CertificateDer::pem_slice_iter(authorities.as_bytes());
-        roots.add_parsable_certificates(certificates.filter_map(Result::ok));
-        if roots.is_empty() {
-            let reason = "the file with its authority has no certificate in PEM".to_owned();
-            return Err(Unencrypted::Refused { target, reason });
-        }
-        self.shake(Arc::new(trusting(roots)), connection, target).await
-    }
-
     async fn shake<C: AsyncRead + AsyncWrite + Unpin>(
         &self,
         config: Arc<ClientConfig>,
@@ -89,7 +129,14 @@ impl Encryption {
         };
         TlsConnector::from(config).connect(name, connection).await.map_err(|error| {
             let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<Error>());
-            failed(cause.map_or_else(|| error.to_string(), reason))
+            let hint = match cause {
+                Some(Error::InvalidCertificate(
+                    CertificateError::NotValidForName
+                    | CertificateError::NotValidForNameContext { .. },
+                )) => "; `check.host` says which one is asked for",
+                Some(_) | None => "",
+            };
+            failed(cause.map_or_else(|| error.to_string(), reason) + hint)
         })
     }
 }
@@ -99,7 +146,15 @@ impl Encryption {
     clippy::wildcard_enum_match_arm,
     reason = "rustls' list may grow; it has words for the rest"
 )]
-fn reason(error: &Error) -> String {
+pub(super) fn reason(error: &Error) -> String {
+    if let Error::AlertReceived(
+        AlertDescription::CertificateRequired
+        | AlertDescription::BadCertificate
+        | AlertDescription::UnknownCA,
+    ) = error
+    {
+        return format!("the server requires a client certificate that it trusts ({error})");
+    }
     let Error::InvalidCertificate(fault) = error else { return error.to_string() };
     #[expect(
         clippy::wildcard_enum_match_arm,
@@ -116,8 +171,7 @@ fn reason(error: &Error) -> String {
             "its certificate is not signed by an authority that this machine knows".to_owned()
         }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            "its certificate is for another name; `check.host` says which one is asked for"
-                .to_owned()
+            "its certificate is for another name".to_owned()
         }
         other => format!("its certificate: {other}"),
     }

@@ -8,6 +8,11 @@ use lvsmesh_core::lease::wire::{self, AUTHENTICATOR_LEN, Header, MAX_LEN};
 use lvsmesh_core::model::NodeId;
 use sha2::Sha256;
 
+/// How a probe begins; no message of the lease does.
+const PROBE: [u8; 2] = *b"LP";
+
+const PROBE_LEN: usize = PROBE.len() + size_of::<u64>() + AUTHENTICATOR_LEN;
+
 /// The fleet's lease key. Its bytes are in no log and no `Debug` output.
 #[derive(Clone, PartialEq, Eq)]
 pub struct LeaseKey {
@@ -69,6 +74,27 @@ impl Seal {
         Some(length)
     }
 
+    /// A datagram that only shows that the way is open: [`PROBE`], the sender, and the code. It has no effect on the lease.
+    pub(crate) fn probe(&self) -> Option<[u8; PROBE_LEN]> {
+        let mut datagram = [0; PROBE_LEN];
+        let (covered, code) = datagram.split_at_mut(PROBE_LEN - AUTHENTICATOR_LEN);
+        covered[..PROBE.len()].copy_from_slice(&PROBE);
+        covered[PROBE.len()..].copy_from_slice(&self.header.sender.0.to_be_bytes());
+        let sum = self.keyed.first()?.1.clone().chain_update(&*covered).finalize().into_bytes();
+        code.copy_from_slice(&sum[..AUTHENTICATOR_LEN]);
+        Some(datagram)
+    }
+
+    /// Who sent the datagram, if it is a member's probe.
+    pub(crate) fn prober(&self, datagram: &[u8]) -> Option<NodeId> {
+        let (covered, code) = datagram.split_last_chunk::<AUTHENTICATOR_LEN>()?;
+        let sender = u64::from_be_bytes(covered.strip_prefix(&PROBE)?.try_into().ok()?);
+        let fits = |keyed: &Hmac<Sha256>| {
+            keyed.clone().chain_update(covered).verify_truncated_left(code).is_ok()
+        };
+        self.keyed.iter().any(|(_, keyed)| fits(keyed)).then_some(NodeId(sender))
+    }
+
     /// Reads a datagram, if a member made it.
     pub(crate) fn read(&self, datagram: &[u8]) -> Result<(NodeId, Message), Refusal> {
         let (covered, code) = wire::split(datagram).ok_or(Refusal::Malformed)?;
@@ -104,6 +130,15 @@ mod tests {
     fn a_member_reads_what_a_member_wrote() {
         let seal = seal("blue", 7, 1);
         assert_eq!(seal.read(&written(&seal)), Ok((NodeId(3), MESSAGE)));
+    }
+
+    #[test]
+    fn a_probe_names_a_member_and_is_no_message() {
+        let (ours, other) = (seal("lab", 1, 7), seal("lab", 1, 8));
+        let probe = ours.probe().unwrap();
+        assert_eq!(ours.prober(&probe), Some(ours.header.sender));
+        assert_eq!((other.prober(&probe), ours.prober(&written(&ours))), (None, None));
+        assert_eq!(ours.read(&probe), Err(Refusal::Malformed));
     }
 
     #[test]

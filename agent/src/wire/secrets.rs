@@ -5,6 +5,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use lvsmesh_core::model::Secret;
 use lvsmesh_proto::text;
 
 /// Where they are: `secrets` in `agent.toml`.
@@ -23,10 +24,15 @@ impl Secrets {
     /// # Errors
     ///
     /// If there is none, in one line.
-    pub fn read(&self, file: &str) -> Result<String, String> {
+    pub fn read(&self, file: &str) -> Result<Secret, String> {
         let text = self.whole(file)?;
-        let line = text.lines().next().unwrap_or_default().trim().to_owned();
-        if line.is_empty() { Err(format!("{file}: its first line is empty")) } else { Ok(line) }
+        match text.expose().lines().next().unwrap_or_default().trim() {
+            "" => Err(format!("{file}: its first line is empty")),
+            line if line.contains(char::REPLACEMENT_CHARACTER) => {
+                Err(format!("{file}: invalid encoding: expected UTF-8"))
+            }
+            line => Ok(line.into()),
+        }
     }
 
     /// All of a file.
@@ -34,7 +40,7 @@ impl Secrets {
     /// # Errors
     ///
     /// If it cannot be read, or is elsewhere, in one line.
-    pub fn whole(&self, file: &str) -> Result<String, String> {
+    pub fn whole(&self, file: &str) -> Result<Secret, String> {
         // A link in the directory may lead out of it: whoever has put it there is root.
         let named = Path::new(file);
         let steps_back = named.components().any(|part| part == std::path::Component::ParentDir);
@@ -45,7 +51,7 @@ impl Secrets {
             ));
         }
         let text = text::file(named).map_err(|error| format!("{file}: {error}"))?;
-        Ok(text.as_str().to_owned())
+        Ok(text.as_str().into())
     }
 }
 
@@ -64,7 +70,7 @@ mod tests {
         };
         let (own, other) = (write("secrets/mail", "sesame\nmore\n"), write("shadow", "root:x\n"));
         let secrets = Secrets::below(&below);
-        assert_eq!(secrets.read(&own).as_deref(), Ok("sesame"));
+        assert_eq!(secrets.read(&own), Ok("sesame".into()));
         let around = format!("{}/../shadow", below.display());
         for file in [other, around] {
             let refused = secrets.read(&file).unwrap_err();

@@ -177,7 +177,11 @@ async fn the_old_authority_stays_until_a_node_that_was_off_has_come_back_or_is_g
     three.stop().await;
     let rotate = async |by: &Agent, without: &[&str]| {
         let without = without.iter().map(|&name| name.to_owned()).collect();
-        by.local().rotate_authority(RotateAuthorityRequest { without }).await.unwrap().into_inner()
+        by.local()
+            .rotate_authority(RotateAuthorityRequest { without, ..Default::default() })
+            .await
+            .unwrap()
+            .into_inner()
     };
     let begun = rotate(&one, &[]).await;
     let waits_for = |answer: &ListCertificatesResponse, name: &str| {

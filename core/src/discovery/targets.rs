@@ -8,7 +8,7 @@
 //! other labels are for other readers. Programs write these files, each in its own way, so what is meant is taken: `null` for a list or map
 //! that was never filled, a weight beside the labels, a key that is nearly right. What means nothing here is passed over by name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 
@@ -28,6 +28,8 @@ const KEYS: [&str; 3] = ["targets", "labels", "weight"];
 pub struct Targets {
     /// By address, each once.
     pub real_servers: Vec<RealServer>,
+    /// Those of them that a registry reports as unhealthy.
+    pub unhealthy: BTreeSet<SocketAddr>,
     /// What was passed over, a line for each.
     pub ignored: Vec<String>,
 }
@@ -38,6 +40,9 @@ pub struct Targets {
 ///
 /// What is wrong first.
 pub fn targets(tree: &Value) -> Result<Targets, Fault> {
+    // Any file may be named, and what it says is not for everybody who reads the status.
+    let unquoted = Value::Text("…".to_owned());
+    let tree = if matches!(tree, Value::Text(_)) { &unquoted } else { tree };
     let mut faults = Faults::default();
     let mut ignored = Vec::new();
     let groups = list(At { path: String::new(), value: tree }, &mut faults, |at, faults| {
@@ -64,6 +69,7 @@ pub fn targets(tree: &Value) -> Result<Targets, Fault> {
                 .into_iter()
                 .map(|(at, weight)| RealServer::new(at.ip(), at.port(), weight))
                 .collect(),
+            unhealthy: BTreeSet::new(),
             ignored,
         }),
     }
@@ -102,7 +108,7 @@ impl Group {
         match targets {
             None => faults.add(&format!("{}.targets", at.path), "is missing"),
             Some(At { value: Value::Null, .. }) => {}
-            Some(at) => group.targets = list(at, faults, target),
+            Some(at) => group.targets = list(at, faults, |at, faults| target(at, faults, ignored)),
         }
         let label = labels.and_then(|at| weight_label(&at, faults));
         if let Some(at) = label.or(beside) {
@@ -117,16 +123,28 @@ impl Group {
     }
 }
 
-fn target(at: At<'_>, faults: &mut Faults) -> Option<SocketAddr> {
+fn target(at: At<'_>, faults: &mut Faults, ignored: &mut Vec<String>) -> Option<SocketAddr> {
     let Value::Text(given) = at.value else {
         string(at, faults);
         return None;
     };
     let address = given.trim().parse().ok().filter(|address: &SocketAddr| address.port() != 0);
-    if address.is_none() {
+    if address.is_none() && names_a_host(given.trim()) {
+        ignored.push(format!("{}: `{given}` is a host name, not an address", at.path));
+    } else if address.is_none() {
         faults.add(&at.path, format!("`{given}` is not ADDRESS:PORT"));
     }
     address
+}
+
+/// Prometheus takes `HOST:PORT` too.
+fn names_a_host(target: &str) -> bool {
+    target.split_once(':').is_some_and(|(host, port)| {
+        let legal = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+        port.parse::<u16>().is_ok()
+            && host.chars().all(legal)
+            && host.chars().any(char::is_alphabetic)
+    })
 }
 
 /// The label `weight`, or one that differs from it by capitals only.

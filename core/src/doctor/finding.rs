@@ -98,6 +98,8 @@ checks! {
     OpenFiles "open-files",
     /// Whether the lease comes before other programs.
     Priority "priority",
+    /// The failure of one node would take the VIPs down.
+    Redundancy "redundancy",
 }
 
 /// One thing that is wrong.

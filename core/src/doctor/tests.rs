@@ -38,7 +38,7 @@ fn healthy() -> (Machine, Purpose) {
         netmask: u32::MAX,
         engine: None,
     };
-    let service = VirtualService { spec, destinations: BTreeMap::new() };
+    let service = VirtualService { spec, destinations: BTreeMap::new(), resting: [].into() };
     let key = ServiceKey::Address { protocol: Protocol::Tcp, address: VIP.into(), port: 80 };
     let tunnel = Tunnel {
         kind: TunnelKind::Ipip,

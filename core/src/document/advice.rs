@@ -1,7 +1,8 @@
 //! What a sound document will not do, though its author may expect it.
 
 use crate::model::{
-    Connections, Document, Failback, NoQuorum, PoolSource, Scheduler, SchedulerFlag, Service, text,
+    Connections, Discovery, Document, Failback, NoQuorum, PoolSource, Registry, Scheduler, Service,
+    text,
 };
 
 /// One line for each expectation that the document does not meet; none of them is a fault.
@@ -9,7 +10,8 @@ use crate::model::{
 pub fn advice(document: &Document) -> Vec<String> {
     let mut lines = [without_quorum(document), connections(document)].concat();
     lines.extend(failback(document));
-    lines.extend(brief(draining(document)));
+    lines.extend(brief(hashing(document)));
+    lines.extend(brief(published_and_found(document)));
     lines.extend(brief(unreachable(document)));
     lines
 }
@@ -103,21 +105,52 @@ fn failback(document: &Document) -> Option<String> {
     }
 }
 
-/// Hash schedulers that refuse clients while a real server drains.
-fn draining(document: &Document) -> impl Iterator<Item = String> {
-    let keeps = document.fleet.ipvs.connections == Connections::Keep;
-    let services = document.services.iter().enumerate();
-    services
-        .filter(move |(_, service)| {
-            let falls_back = service.flags.contains(&SchedulerFlag::MhFallback);
-            service.scheduler == Scheduler::Mh && !falls_back && !keeps
-        })
-        .map(|(index, service)| {
-            format!(
-                "services[{index}].flags: without `mh-fallback` the new clients of a real server of weight 0 are refused, and not sent to another one of `{}`",
-                service.name
-            )
-        })
+/// Hash schedulers that refuse or starve clients.
+fn hashing(document: &Document) -> impl Iterator<Item = String> {
+    document.services.iter().enumerate().filter_map(|(index, service)| {
+        let name = &service.name;
+        if service.scheduler == Scheduler::Dh {
+            return Some(format!("services[{index}].scheduler: {}", refused_by_dh(name)));
+        }
+        let hashes = matches!(service.scheduler, Scheduler::Sh | Scheduler::Mh);
+        let PoolSource::Listed(listed) = &document.pool(hashes.then_some(&service.pool)?)?.source else { return None };
+        let weights = || listed.iter().map(|it| u64::from(it.weight));
+        let (slots, round): (u64, u64) = if service.scheduler == Scheduler::Sh {
+            (256, weights().sum())
+        } else {
+            // The kernel divides by the common divisor, and keeps six bits.
+            let unit = weights().fold(0, gcd).max(1);
+            let shift = (weights().max()? / unit).checked_ilog2()?.saturating_sub(5);
+            (4093, weights().map(|weight| ((weight / unit) >> shift).max(1)).sum())
+        };
+        (round > slots).then(|| format!("services[{index}].scheduler: the weights of `{name}` need {round} slots and {} has {slots}, so some real servers get too few clients or none; use smaller weights", service.scheduler.name()))
+    })
+}
+
+/// The warning for a real server of weight 0 under `dh`, which has no fallback.
+#[must_use]
+pub fn refused_by_dh(service: &str) -> String {
+    format!(
+        "dh refuses new clients of `{service}` while the real server that they hash to is drained or has weight 0"
+    )
+}
+
+const fn gcd(one: u64, other: u64) -> u64 {
+    if other == 0 { one } else { gcd(other, one % other) }
+}
+
+/// Services that are published in Consul under a name that a pool is found by.
+fn published_and_found(document: &Document) -> impl Iterator<Item = String> {
+    let published = |name: &String| {
+        let mut consuls =
+            document.fleet.publish.iter().filter(|it| matches!(it.registry, Registry::Consul(_)));
+        consuls.any(|it| it.services.is_empty() || it.services.contains(name))
+            && document.services.iter().any(|it| it.name == *name)
+    };
+    document.pools.iter().enumerate().filter_map(move |(index, pool)| {
+        let PoolSource::Discovery(Discovery::Consul(consul)) = &pool.source else { return None };
+        published(&consul.service).then(|| format!("pools[{index}].discovery.consul.service: `{}` is also published in Consul, so its clients get the real servers beside the VIP and bypass the director; rename the service", consul.service))
+    })
 }
 
 /// Quorums that the listed real servers cannot reach, or not again.
@@ -301,12 +334,21 @@ mod tests {
     }
 
     #[test]
-    fn a_hash_that_refuses_clients_of_a_draining_real_server_is_named() {
-        let mut document = document(Connections::Drop, Scheduler::Mh, true);
-        let lines = advice(&document);
-        assert!(lines.len() == 1 && lines[0].starts_with("services[0].flags"), "{lines:?}");
-        document.services[0].flags.insert(SchedulerFlag::MhFallback);
-        assert_eq!(advice(&document), [""; 0]);
+    fn a_hash_that_refuses_or_starves_clients_is_named() {
+        let of = |scheduler, weights: &[u32]| {
+            let mut document = document(Connections::Drop, scheduler, true);
+            let server =
+                |(weight, port): (&u32, u16)| RealServer::new([192, 0, 2, 1].into(), port, *weight);
+            document.pools = vec![Pool::new(
+                &document.services[0].pool,
+                weights.iter().zip(1..).map(server).collect(),
+            )];
+            advice(&document).concat()
+        };
+        assert!(of(Scheduler::Dh, &[1]).contains("dh refuses new clients"));
+        assert!(of(Scheduler::Sh, &[300, 300]).contains("need 600 slots and sh has 256"));
+        assert!(of(Scheduler::Mh, &[&[100; 99][..], &[99]].concat()).contains("need 4999 slots"));
+        assert_eq!([of(Scheduler::Sh, &[30, 30]), of(Scheduler::Mh, &[100; 99])], ["", ""]);
     }
 
     #[test]

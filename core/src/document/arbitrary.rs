@@ -14,7 +14,7 @@ use super::model::{
     Listen, Lookup, Mail, MailTls, Marking, Method, NacosSource, NewServers, NoQuorum,
     Notifications, OnFailure, Page, Peers, Persistence, Pool, PoolSource, PortRange, Protocol,
     Publication, RealServer, RecordType, Registry, Scheduler, SchedulerFlag, Service, Sorry,
-    Statuses, Through, Vip, Vrrp, VrrpVersion, Webhook, WebhookUrl,
+    Statuses, Through, TlsFiles, Vip, Vrrp, VrrpVersion, Webhook, WebhookFormat, WebhookUrl,
 };
 
 /// Any document that keeps every rule.
@@ -135,6 +135,8 @@ fn notifications() -> impl Strategy<Value = Notifications> {
             token_file: verify.then(|| "/etc/token".to_owned()),
             verify: verify || url.as_str().starts_with("http:"),
             url: url.clone(),
+            format: WebhookFormat::Json,
+            tls: TlsFiles::default(),
         })
     };
     let webhooks = (
@@ -153,7 +155,7 @@ fn publish() -> impl Strategy<Value = Vec<Publication>> {
     let at = ("https?://[a-z]{1,9}(:8501)?", option::of("/[a-z]{0,9}"), any::<bool>());
     let consul = (tags, at).prop_map(|(tags, (url, token_file, verify))| {
         let (tags, verify) = (tags.into_iter().collect(), verify || !url.starts_with("https:"));
-        Registry::Consul(ConsulAgent { url, tags, token_file, verify })
+        Registry::Consul(ConsulAgent { url, tags, token_file, verify, tls: TlsFiles::default() })
     });
     let zone =
         ("([a-z0-9-]{1,9}\\.){0,3}[a-z]{1,9}\\.?", 1u8..224, 1u16.., option::of("/[a-z]{0,9}"));
@@ -335,7 +337,13 @@ fn source(port: u16) -> impl Strategy<Value = PoolSource> {
     let http = (http, option::of("/[a-z./ ]{0,20}"), any::<bool>()).prop_map(
         |((url, interval), token_file, verify)| {
             let verify = verify || !url.starts_with("https:");
-            Discovery::Http(HttpSource { url, token_file, verify, interval })
+            Discovery::Http(HttpSource {
+                url,
+                token_file,
+                verify,
+                interval,
+                tls: TlsFiles::default(),
+            })
         },
     );
     let record = prop_oneof![
@@ -372,7 +380,15 @@ fn consul() -> impl Strategy<Value = Discovery> {
     let at = ("https?://[a-z]{1,9}(:8501)?", option::of("/[a-z]{0,9}"), any::<bool>());
     (names, at).prop_map(|((service, datacenter, tags), (url, token_file, verify))| {
         let (tags, verify) = (tags.into_iter().collect(), verify || !url.starts_with("https:"));
-        Discovery::Consul(ConsulSource { service, url, datacenter, tags, token_file, verify })
+        Discovery::Consul(ConsulSource {
+            service,
+            url,
+            datacenter,
+            tags,
+            token_file,
+            verify,
+            tls: TlsFiles::default(),
+        })
     })
 }
 
@@ -384,7 +400,7 @@ fn etcd() -> impl Strategy<Value = EtcdSource> {
             let verify = verify || !endpoints.iter().any(|url| url.starts_with("https:"));
             let (user, password_file) = login.unzip();
             let endpoints = endpoints.into_iter().collect();
-            EtcdSource { prefix, endpoints, user, password_file, verify }
+            EtcdSource { prefix, endpoints, user, password_file, verify, tls: TlsFiles::default() }
         },
     )
 }
@@ -393,7 +409,8 @@ fn nacos() -> impl Strategy<Value = NacosSource> {
     let clusters = proptest::collection::vec("[A-Z]{1,9}", 0..3);
     (etcd(), "[A-Z_]{1,9}", option::of("[a-z]{1,9}"), clusters, interval()).prop_map(
         |(like, group, namespace, clusters, interval)| {
-            let EtcdSource { prefix: service, mut endpoints, user, password_file, verify } = like;
+            let EtcdSource { prefix: service, mut endpoints, user, password_file, verify, .. } =
+                like;
             let url = endpoints.remove(0);
             let verify = verify || !url.starts_with("https:");
             NacosSource {
@@ -406,6 +423,7 @@ fn nacos() -> impl Strategy<Value = NacosSource> {
                 password_file,
                 verify,
                 interval,
+                tls: TlsFiles::default(),
             }
         },
     )
@@ -420,7 +438,15 @@ fn kubernetes() -> impl Strategy<Value = KubernetesSource> {
             let encrypted = url.as_ref().is_none_or(|url| url.starts_with("https:"));
             let verify = verify || !encrypted;
             let ca_file = ca_file.filter(|_| encrypted && verify);
-            KubernetesSource { service, namespace, port, url, token_file, ca_file, verify }
+            KubernetesSource {
+                service,
+                namespace,
+                port,
+                url,
+                token_file,
+                verify,
+                tls: TlsFiles { cert_file: ca_file.clone(), key_file: ca_file.clone(), ca_file },
+            }
         },
     )
 }

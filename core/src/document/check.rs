@@ -105,6 +105,9 @@ pub const RETRY_DELAY: RangeInclusive<Duration> =
 /// Probes after the first that failed.
 pub const RETRIES: RangeInclusive<u64> = 0..=100;
 
+/// Probes that must fail.
+const FALL: RangeInclusive<u64> = 1..=*RETRIES.end() + 1;
+
 /// Probes that must succeed.
 const RISE: RangeInclusive<u64> = 1..=100;
 
@@ -114,7 +117,25 @@ const HOST: RangeInclusive<usize> = 1..=253;
 /// Characters of a gRPC service's name.
 const SERVICE: RangeInclusive<usize> = 1..=200;
 
+/// `fall: N`, as in `[track]` and `HAProxy`, is `retries: N-1`.
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Check {
+    let Value::Map(entries) = at.value else { return read_keys(at, faults) };
+    let Some((_, fall)) = entries.iter().find(|(key, _)| key == "fall") else {
+        return read_keys(at, faults);
+    };
+    let path = format!("{}.fall", at.path);
+    if entries.iter().any(|(key, _)| key == "retries") {
+        faults.hint(&path, "cannot be combined with `retries`", "`fall: 3` is `retries: 2`");
+    }
+    let fall: u32 = number(&FALL)(At { path, value: fall }, faults);
+    let others = Value::Map(entries.iter().filter(|(key, _)| key != "fall").cloned().collect());
+    Check {
+        retries: fall.saturating_sub(1),
+        ..read_keys(At { path: at.path, value: &others }, faults)
+    }
+}
+
+fn read_keys(at: At<'_>, faults: &mut Faults) -> Check {
     let mut map = Map::open(at, &CHECK, faults);
     let read = map.required("kind", |at, faults| word(at, faults, &CHECK_KIND)).flatten();
     let kind = read.unwrap_or(CheckKind::Tcp);

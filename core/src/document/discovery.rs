@@ -15,6 +15,7 @@ use super::grammar::limits::INTERVAL;
 use super::grammar::{
     At, Faults, Findings, Map, Object, Value, boolean, duration, object, span as span_of, string,
 };
+use crate::document::tls;
 use crate::model::{Discovery, DnsSource, FileSource, Guard, HttpSource, text};
 pub(super) use dns::{dns_name, read_server, server_rule, shown_server};
 use usual::DEFAULT_INTERVAL;
@@ -55,8 +56,11 @@ const FILE_SOURCE: Object =
     Object { name: "FileSource", keys: &["path", "interval"], planned: &[] };
 
 /// `discovery.http`.
-const HTTP_SOURCE: Object =
-    Object { name: "HttpSource", keys: &["url", "token_file", "verify", "interval"], planned: &[] };
+const HTTP_SOURCE: Object = Object {
+    name: "HttpSource",
+    keys: &["url", "token_file", "verify", "interval", "ca_file", "cert_file", "key_file"],
+    planned: &[],
+};
 
 /// `discovery.push`, which has nothing to say.
 const PUSH_SOURCE: Object = Object { name: "PushSource", keys: &[], planned: &[] };
@@ -112,6 +116,7 @@ fn read_http(at: At<'_>, faults: &mut Faults) -> HttpSource {
         url: map.required("url", string).unwrap_or_default(),
         token_file: map.optional("token_file", string),
         verify: map.optional("verify", boolean).unwrap_or(true),
+        tls: tls::read(&mut map),
         interval: map.optional("interval", duration).unwrap_or(DEFAULT_INTERVAL),
     }
 }
@@ -144,6 +149,7 @@ fn write_file(file: &FileSource) -> Value {
 }
 
 fn write_http(http: &HttpSource) -> Value {
+    let [ca_file, cert_file, key_file] = tls::write(&http.tls);
     let encrypted = http.url.starts_with("https:");
     object(
         &HTTP_SOURCE,
@@ -152,6 +158,9 @@ fn write_http(http: &HttpSource) -> Value {
             http.token_file.as_deref().map(Into::into),
             encrypted.then_some(Value::Bool(http.verify)),
             Some(span_of(http.interval)),
+            ca_file,
+            cert_file,
+            key_file,
         ],
     )
 }
@@ -194,6 +203,7 @@ pub(super) const fn only_port(discovery: &Discovery) -> Option<(&'static str, u1
 
 fn http_rules(path: &str, http: &HttpSource, found: &mut Findings) {
     page(path, &http.url, http.token_file.as_deref(), http.verify, found);
+    tls::rules(path, &http.tls, http.url.starts_with("https:"), http.verify, found);
     found.span(&format!("{path}.interval"), http.interval, &INTERVAL);
 }
 
@@ -209,6 +219,7 @@ pub(super) fn told(source: &Discovery) -> String {
                 // Writing to a String cannot fail.
                 let _ = write!(line, " with the token in {file}");
             }
+            line += &tls::told(&http.tls);
             if !http.verify {
                 line += " unverified";
             }

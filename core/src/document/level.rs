@@ -17,8 +17,8 @@ use known::{Needs, as_old_as_its_parent};
 
 use crate::model::{
     Connections, ConsulAgent, DnsZone, Document, Failback, Fleet, Ipvs, Mail, MailTls, NoQuorum,
-    Notifications, Publication, Registry, Sync, SysctlProfile, Sysctls, Timeouts, Webhook,
-    WebhookUrl,
+    Notifications, Publication, Registry, Sync, SysctlProfile, Sysctls, Timeouts, TlsFiles,
+    Webhook, WebhookFormat, WebhookUrl,
 };
 use crate::version::OLDEST;
 
@@ -56,11 +56,22 @@ fn of_fleet(fleet: &Fleet, needs: &mut Needs) {
     if *notifications != Notifications::default() {
         needs.add(3, "fleet.notifications", if mail.is_some() { "mail" } else { "webhooks" });
     }
-    for (index, Webhook { url, token_file: _, verify: _ }) in webhooks.iter().enumerate() {
+    for (index, Webhook { url, token_file: _, verify: _, tls, format }) in
+        webhooks.iter().enumerate()
+    {
+        let path = format!("fleet.notifications.webhooks[{index}]");
+        needs.of_tls(&path, tls.files());
+        match format {
+            WebhookFormat::Json => {}
+            WebhookFormat::Slack
+            | WebhookFormat::Teams
+            | WebhookFormat::Dingtalk
+            | WebhookFormat::Alertmanager => needs.add(4, format!("{path}.format"), format.name()),
+        }
         match url {
             WebhookUrl::Inline(_) => {}
             WebhookUrl::File(file) => {
-                needs.add(4, format!("fleet.notifications.webhooks[{index}].url_file"), file);
+                needs.add(4, format!("{path}.url_file"), file);
             }
         }
     }
@@ -69,6 +80,8 @@ fn of_fleet(fleet: &Fleet, needs: &mut Needs) {
             Registry::Consul(_) | Registry::Dns(_) | Registry::Etcd(_) => 3,
         };
         needs.add(level, format!("fleet.publish[{index}]"), registry.name());
+        let files = registry.tls().into_iter().flat_map(TlsFiles::files);
+        needs.of_tls(&format!("fleet.publish[{index}].{}", registry.name()), files);
     }
 }
 
@@ -85,7 +98,8 @@ as_old_as_its_parent! {
         to: _, from: _, server: _, port: _, tls: _, verify: _, user: _, password_file: _, helo: _, timeout: _,
     },
     MailTls => MailTls::None | MailTls::Starttls | MailTls::Tls,
-    ConsulAgent => ConsulAgent { url: _, tags: _, token_file: _, verify: _ },
+    ConsulAgent => ConsulAgent { url: _, tags: _, token_file: _, verify: _, tls: _ },
+    TlsFiles => TlsFiles { ca_file: _, cert_file: _, key_file: _ },
     DnsZone => DnsZone { zone: _, server: _, key_file: _ },
 }
 

@@ -9,7 +9,8 @@ use super::grammar::{
     At, Difference, Faults, Findings, Map, Object, Value, Words, boolean, duration, list, names,
     object, span, string, values,
 };
-use crate::model::{Mail, MailTls, Notifications, Webhook, WebhookUrl, text};
+use crate::document::tls;
+use crate::model::{Mail, MailTls, Notifications, Webhook, WebhookFormat, WebhookUrl, text};
 
 pub(super) const OBJECTS: &[&Object] = &[&NOTIFICATIONS, &MAIL, &WEBHOOK];
 
@@ -24,11 +25,30 @@ const MAIL: Object = Object {
 };
 
 /// One of `fleet.notifications.webhooks`.
-const WEBHOOK: Object =
-    Object { name: "Webhook", keys: &["url", "token_file", "verify", "url_file"], planned: &[] };
+const WEBHOOK: Object = Object {
+    name: "Webhook",
+    keys: &[
+        "url",
+        "token_file",
+        "verify",
+        "url_file",
+        "format",
+        "ca_file",
+        "cert_file",
+        "key_file",
+    ],
+    planned: &[],
+};
 
 static TLS: Words<MailTls> =
     Words { noun: "encryption for mail", all: &MailTls::ALL, name: MailTls::name, planned: &[] };
+
+static FORMATS: Words<WebhookFormat> = Words {
+    noun: "webhook format",
+    all: &WebhookFormat::ALL,
+    name: WebhookFormat::name,
+    planned: &[],
+};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -61,15 +81,16 @@ fn read_webhook(at: At<'_>, faults: &mut Faults) -> Webhook {
     let mut map = Map::open(at, &WEBHOOK, faults);
     let (token_file, verify) =
         (map.optional("token_file", string), map.optional("verify", boolean).unwrap_or(true));
+    let (tls, format) = (tls::read(&mut map), map.word("format", &FORMATS).unwrap_or_default());
     let Some(file) = map.optional("url_file", string) else {
         let url = WebhookUrl::Inline(map.required("url", string).unwrap_or_default());
-        return Webhook { url, token_file, verify };
+        return Webhook { url, token_file, verify, tls, format };
     };
     if map.optional("url", string).is_some() {
         let hint = "keep `url_file` if the URL contains a secret";
         faults.hint(&format!("{path}.url_file"), "cannot be combined with `url`", hint);
     }
-    Webhook { url: WebhookUrl::File(file), token_file, verify }
+    Webhook { url: WebhookUrl::File(file), token_file, verify, tls, format }
 }
 
 fn read_mail(at: At<'_>, faults: &mut Faults) -> Mail {
@@ -136,6 +157,7 @@ pub(super) fn write(notifications: &Notifications) -> Value {
             WebhookUrl::Inline(url) => (Some(url.as_str()), None),
             WebhookUrl::File(file) => (None, Some(file.as_str())),
         };
+        let [ca_file, cert_file, key_file] = tls::write(&hook.tls);
         let encrypted = url.is_none_or(|url| url.starts_with("https:"));
         object(
             &WEBHOOK,
@@ -144,6 +166,10 @@ pub(super) fn write(notifications: &Notifications) -> Value {
                 hook.token_file.as_deref().map(Into::into),
                 encrypted.then_some(Value::Bool(hook.verify)),
                 file.map(Into::into),
+                (hook.format != WebhookFormat::Json).then(|| hook.format.name().into()),
+                ca_file,
+                cert_file,
+                key_file,
             ],
         )
     };
@@ -192,6 +218,7 @@ pub(super) fn rules(notifications: &Notifications, found: &mut Findings) {
                 ("url_file", "file")
             }
         };
+        tls::rules(&path, &hook.tls, !hook.url.as_str().starts_with("http:"), hook.verify, found);
         if hooks[..index].iter().any(|other| other.url == hook.url) {
             found.add(format!("{path}.{key}"), format!("the {what} is there twice"));
         }
@@ -299,8 +326,12 @@ fn told(hook: &Webhook) -> String {
     let token = hook.token_file.as_ref();
     let token = token.map_or_else(String::new, |file| format!(" with the token in {file}"));
     let unverified = if hook.verify { "" } else { " unverified" };
+    let mut rest = format!("{token}{}{unverified}", tls::told(&hook.tls));
+    if hook.format != WebhookFormat::Json {
+        rest = format!("{rest} for {}", hook.format.name());
+    }
     match &hook.url {
-        WebhookUrl::Inline(url) => format!("{url}{token}{unverified}"),
-        WebhookUrl::File(file) => format!("the URL in {file}{token}{unverified}"),
+        WebhookUrl::Inline(url) => format!("{url}{rest}"),
+        WebhookUrl::File(file) => format!("the URL in {file}{rest}"),
     }
 }

@@ -11,6 +11,7 @@ use super::grammar::{
     At, Difference, Faults, Findings, Map, NO_ADDRESS, Object, Value, boolean, duration, names,
     object, span, string, values,
 };
+use crate::document::tls;
 use crate::model::{
     ConsulAgent, ConsulSource, DnsZone, Document, EtcdSource, Publication, Registry, text,
 };
@@ -24,8 +25,11 @@ const PUBLICATION: Object = Object {
 };
 
 /// `fleet.publish[].consul`.
-const CONSUL_AGENT: Object =
-    Object { name: "ConsulAgent", keys: &["url", "tags", "token_file", "verify"], planned: &[] };
+const CONSUL_AGENT: Object = Object {
+    name: "ConsulAgent",
+    keys: &["url", "tags", "token_file", "verify", "ca_file", "cert_file", "key_file"],
+    planned: &[],
+};
 
 /// `fleet.publish[].dns`.
 const DNS_ZONE: Object =
@@ -64,6 +68,7 @@ fn read_consul(at: At<'_>, faults: &mut Faults) -> ConsulAgent {
         tags: map.list("tags", string),
         token_file: map.optional("token_file", string),
         verify: map.optional("verify", boolean).unwrap_or(true),
+        tls: tls::read(&mut map),
     }
 }
 
@@ -79,15 +84,21 @@ fn read_dns(at: At<'_>, faults: &mut Faults) -> DnsZone {
 
 pub(super) fn write(publication: &Publication) -> Value {
     let registry = match &publication.registry {
-        Registry::Consul(agent) => object(
-            &CONSUL_AGENT,
-            [
-                Some(agent.url.as_str().into()),
-                Some(values(&agent.tags, |tag| tag.as_str().into())),
-                agent.token_file.as_deref().map(Into::into),
-                agent.url.starts_with("https:").then_some(Value::Bool(agent.verify)),
-            ],
-        ),
+        Registry::Consul(agent) => {
+            let [ca_file, cert_file, key_file] = tls::write(&agent.tls);
+            object(
+                &CONSUL_AGENT,
+                [
+                    Some(agent.url.as_str().into()),
+                    Some(values(&agent.tags, |tag| tag.as_str().into())),
+                    agent.token_file.as_deref().map(Into::into),
+                    agent.url.starts_with("https:").then_some(Value::Bool(agent.verify)),
+                    ca_file,
+                    cert_file,
+                    key_file,
+                ],
+            )
+        }
         Registry::Dns(zone) => object(
             &DNS_ZONE,
             [
@@ -138,6 +149,7 @@ fn registry_rules(path: &str, registry: &Registry, found: &mut Findings) {
     match registry {
         Registry::Consul(agent) => {
             page(path, &agent.url, agent.token_file.as_deref(), agent.verify, found);
+            tls::rules(path, &agent.tls, agent.url.starts_with("https:"), agent.verify, found);
             for (index, tag) in agent.tags.iter().enumerate() {
                 let path = format!("{path}.tags[{index}]");
                 asked_for(&path, tag, found);
@@ -166,13 +178,13 @@ pub(super) fn differences(old: &[Publication], new: &[Publication], difference: 
 fn told(publication: &Publication) -> String {
     let Publication { registry, services, ttl } = publication;
     let registry = match registry {
-        Registry::Consul(ConsulAgent { tags, token_file, verify, .. }) => {
+        Registry::Consul(ConsulAgent { tags, token_file, verify, tls, .. }) => {
             let tags =
                 if tags.is_empty() { String::new() } else { format!(" tagged {}", names(tags)) };
             let token = token_file.as_ref();
             let token = token.map_or_else(String::new, |file| format!(" with the token in {file}"));
             let unverified = if *verify { "" } else { " unverified" };
-            format!("{}{tags}{token}{unverified}", registry.place())
+            format!("{}{tags}{token}{}{unverified}", registry.place(), tls::told(tls))
         }
         Registry::Dns(DnsZone { key_file, .. }) => {
             let key = key_file.as_ref();

@@ -1,5 +1,6 @@
 //! What the leader puts into the log for events that do not follow from it otherwise.
 
+use super::{Event, Kind};
 use crate::model::NodeId;
 
 /// Something that the leader sees and the log does not say otherwise. It is about how things are, not about a change: what is known already makes no event,
@@ -63,6 +64,15 @@ pub enum Fact {
         /// For how long.
         span_ms: u64,
     },
+    /// Something outside the fleet fails.
+    Fails {
+        /// What.
+        partner: Partner,
+        /// In one line.
+        why: String,
+    },
+    /// It works again, or the document no longer names it.
+    Works(Partner),
     /// A message is about to be sent to a target. It keeps what it has until it has arrived, so that a leader that dies over it has it repeated, and nothing
     /// else told twice.
     Sending {
@@ -78,4 +88,32 @@ pub enum Fact {
         /// As in [`Self::Sending`].
         upto: u64,
     },
+}
+
+/// Something outside the fleet that the document names.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Partner {
+    /// The discovery source of that pool.
+    Source(String),
+    /// That registry of `fleet.publish`.
+    Registry(String),
+    /// That target of `fleet.notifications`, [redacted](crate::model::redacted).
+    Target(String),
+}
+
+impl Partner {
+    /// That it fails for that reason, or works again.
+    pub(crate) fn event(self, why: Option<String>) -> Event {
+        let (kinds, pool, target) = match self {
+            Self::Source(pool) => ([Kind::SourceFailed, Kind::SourceBack], pool, String::new()),
+            Self::Registry(place) => {
+                ([Kind::PublishingFailed, Kind::PublishingBack], String::new(), place)
+            }
+            Self::Target(name) => {
+                ([Kind::NotificationFailed, Kind::NotificationBack], String::new(), name)
+            }
+        };
+        let kind = kinds[usize::from(why.is_none())];
+        Event { pool, target, reason: why.unwrap_or_default(), ..Event::new(kind) }
+    }
 }

@@ -12,6 +12,9 @@ use crate::time::Mono;
 
 /// A node that the leader has not heard from for so long is lost.
 const SILENCE: Duration = Duration::from_secs(3);
+/// A node that has just joined has this long to start its agent.
+const FIRST_START: Duration = Duration::from_secs(300);
+
 /// VIPs that nobody has held for so long are lost.
 const UNHELD: Duration = Duration::from_secs(5);
 
@@ -50,6 +53,8 @@ pub struct Lookout {
     /// What an election may take, and a few more of them.
     election: Duration,
     silent: BTreeMap<NodeId, Mono>,
+    /// The nodes that were members when this one began to lead, or have answered since.
+    started: Option<BTreeSet<NodeId>>,
     unheld: Option<Mono>,
     /// Since when nobody leads, by both clocks.
     leaderless: Option<(Mono, u64)>,
@@ -59,7 +64,14 @@ impl Lookout {
     /// Of that node. Without a leader for less than `election` there was none needed.
     #[must_use]
     pub const fn new(own: NodeId, election: Duration) -> Self {
-        Self { own, election, silent: BTreeMap::new(), unheld: None, leaderless: None }
+        Self {
+            own,
+            election,
+            silent: BTreeMap::new(),
+            started: None,
+            unheld: None,
+            leaderless: None,
+        }
     }
 
     /// What can be said now. Why the VIPs are where they are, the caller finds out.
@@ -69,6 +81,7 @@ impl Lookout {
             Leads::Own => {}
             other @ (Leads::Other | Leads::Nobody) => {
                 self.silent.clear();
+                self.started = None;
                 self.unheld = None;
                 self.leaderless = match other {
                     Leads::Nobody => self.leaderless.or(Some((look.now, look.unix_ms))),
@@ -92,10 +105,13 @@ impl Lookout {
             facts.push(Fact::Unheld { why: String::new() });
         }
         self.silent.retain(|node, _| look.nodes.contains(node) && !look.heard.contains(node));
+        let started = self.started.get_or_insert_with(|| look.nodes.clone());
+        started.extend(look.heard);
         for &node in look.nodes {
+            let patience = if started.contains(&node) { SILENCE } else { FIRST_START };
             if look.heard.contains(&node) {
                 facts.push(Fact::Answers(node));
-            } else if look.now.since(*self.silent.entry(node).or_insert(look.now)) >= SILENCE {
+            } else if look.now.since(*self.silent.entry(node).or_insert(look.now)) >= patience {
                 facts.push(Fact::Silent(node));
             }
         }

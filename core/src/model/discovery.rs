@@ -6,6 +6,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use super::TlsFiles;
+
 /// How real servers are found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Discovery {
@@ -43,6 +45,32 @@ impl Default for Guard {
 }
 
 impl Discovery {
+    /// Its certificates, if it uses HTTP.
+    #[must_use]
+    pub const fn tls(&self) -> Option<&TlsFiles> {
+        match self {
+            Self::Http(HttpSource { tls, .. })
+            | Self::Consul(ConsulSource { tls, .. })
+            | Self::Etcd(EtcdSource { tls, .. })
+            | Self::Kubernetes(KubernetesSource { tls, .. })
+            | Self::Nacos(NacosSource { tls, .. }) => Some(tls),
+            Self::File(_) | Self::Dns(_) | Self::Push => None,
+        }
+    }
+
+    /// The file with its token or password.
+    #[must_use]
+    pub fn credential_file(&self) -> Option<&str> {
+        match self {
+            Self::Http(HttpSource { token_file: file, .. })
+            | Self::Consul(ConsulSource { token_file: file, .. })
+            | Self::Etcd(EtcdSource { password_file: file, .. })
+            | Self::Kubernetes(KubernetesSource { token_file: file, .. })
+            | Self::Nacos(NacosSource { password_file: file, .. }) => file.as_deref(),
+            Self::File(_) | Self::Dns(_) | Self::Push => None,
+        }
+    }
+
     /// The document's key for that kind of source.
     #[must_use]
     pub const fn name(&self) -> &'static str {
@@ -115,11 +143,13 @@ pub struct HttpSource {
     pub token_file: Option<String>,
     /// With `https`: whether the certificate must be valid for the URL's host. Default true, also where there is no TLS.
     pub verify: bool,
+    /// A private CA and a client certificate.
+    pub tls: TlsFiles,
     /// Asked this often, 100 ms to 1 h; default 5 s.
     pub interval: Duration,
 }
 
-/// The instances of a service in a Consul's catalogue that pass their checks there.
+/// The instances of a service in a Consul's catalogue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsulSource {
     /// Name of the service.
@@ -134,6 +164,8 @@ pub struct ConsulSource {
     pub token_file: Option<String>,
     /// As of an [`HttpSource`].
     pub verify: bool,
+    /// A private CA and a client certificate.
+    pub tls: TlsFiles,
 }
 
 impl ConsulSource {
@@ -154,6 +186,8 @@ pub struct EtcdSource {
     pub password_file: Option<String>,
     /// As of an [`HttpSource`].
     pub verify: bool,
+    /// A private CA and a client certificate.
+    pub tls: TlsFiles,
 }
 
 impl EtcdSource {
@@ -174,13 +208,13 @@ pub struct KubernetesSource {
     pub url: Option<String>,
     /// As of an [`HttpSource`]; `None` without a URL: the pod's own.
     pub token_file: Option<String>,
-    /// A file on the directors with the certificates of authorities (PEM); `None`: those that the machine knows, or without a URL the pod's own.
-    pub ca_file: Option<String>,
     /// As of an [`HttpSource`].
     pub verify: bool,
+    /// A private CA and a client certificate.
+    pub tls: TlsFiles,
 }
 
-/// The instances of a service in a Nacos that are healthy and enabled there.
+/// The instances of a service in a Nacos that are enabled there.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NacosSource {
     /// Name of the service.
@@ -199,6 +233,8 @@ pub struct NacosSource {
     pub password_file: Option<String>,
     /// As of an [`HttpSource`].
     pub verify: bool,
+    /// A private CA and a client certificate.
+    pub tls: TlsFiles,
     /// As of an [`HttpSource`].
     pub interval: Duration,
 }

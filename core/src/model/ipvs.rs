@@ -168,7 +168,7 @@ pub const SETTINGS: [Setting; 28] = [
     setting("drop_packet",               MODE,           0,    None,    "defence against floods; 1 acts when memory is short"),
     setting("expire_nodest_conn",        SWITCH,         0,    Some(1), "a client of a removed real server is reset at its next packet instead of waiting for an answer that never comes"),
     setting("expire_quiescent_template", SWITCH,         0,    Some(1), "persistent clients leave a real server of weight 0, so that a drain ends"),
-    setting("ignore_tunneled",           SWITCH,         0,    Some(1), "a director that is also a real server of a tunnel does not schedule what came out of it once more"),
+    setting("ignore_tunneled",           SWITCH,         0,    Some(1), "a director that is also a real server of a tunnel does not schedule what came out of it once more; Linux 6.1 ignores it"),
     setting("nat_icmp_send",             SWITCH,         0,    None,    "1 tells a real server behind translation that nobody knows its packet"),
     setting("pmtu_disc",                 SWITCH,         1,    None,    "1 tells clients when a packet does not fit into the tunnel"),
     setting("run_estimation",            SWITCH,         1,    None,    "0 saves time with tens of thousands of real servers; rates then read 0"),

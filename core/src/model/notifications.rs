@@ -3,6 +3,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use super::TlsFiles;
+
 /// By mail and by HTTP; each target is told everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Notifications {
@@ -112,6 +114,53 @@ pub struct Webhook {
     pub token_file: Option<String>,
     /// With `https`: whether the certificate must be valid for the host. Default true.
     pub verify: bool,
+    /// A private CA and a client certificate.
+    pub tls: TlsFiles,
+    /// What the receiver expects.
+    pub format: WebhookFormat,
+}
+
+impl Webhook {
+    /// With defaults.
+    #[must_use]
+    pub fn new(url: WebhookUrl) -> Self {
+        let (tls, format) = (TlsFiles::default(), WebhookFormat::default());
+        Self { url, token_file: None, verify: true, tls, format }
+    }
+}
+
+/// The body of a webhook's requests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum WebhookFormat {
+    /// lvsmesh's own, with every event.
+    #[default]
+    Json,
+    /// A Slack incoming webhook.
+    Slack,
+    /// A Microsoft Teams workflow.
+    Teams,
+    /// A `DingTalk` robot.
+    Dingtalk,
+    /// Alertmanager's `/api/v2/alerts`.
+    Alertmanager,
+}
+
+impl WebhookFormat {
+    /// All of them.
+    pub const ALL: [Self; 5] =
+        [Self::Json, Self::Slack, Self::Teams, Self::Dingtalk, Self::Alertmanager];
+
+    /// The document's word.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Json => "json",
+            Self::Slack => "slack",
+            Self::Teams => "teams",
+            Self::Dingtalk => "dingtalk",
+            Self::Alertmanager => "alertmanager",
+        }
+    }
 }
 
 /// The URL of a webhook.
@@ -131,4 +180,12 @@ impl WebhookUrl {
             Self::Inline(text) | Self::File(text) => text,
         }
     }
+}
+
+/// A notification target as it may be shown: the path and query of a webhook's URL may be secrets. The path of a `url_file` is none.
+#[must_use]
+pub fn redacted(target: &str) -> String {
+    let parts = if target.starts_with('/') { usize::MAX } else { 3 };
+    let origin = target.split('/').take(parts).collect::<Vec<_>>().join("/");
+    origin.split(['?', '#']).next().unwrap_or_default().to_owned()
 }

@@ -140,6 +140,7 @@ impl Pool {
 
 /// Where a pool's real servers come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "a document has one for each pool")]
 pub enum PoolSource {
     /// Listed in the document.
     Listed(Vec<RealServer>),

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::{ConsulSource, EtcdSource};
+use super::{ConsulSource, EtcdSource, TlsFiles};
 
 /// A registry in which the fleet publishes services.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,10 +43,23 @@ impl Registry {
         }
     }
 
-    /// Whether it tells others how a service is. From any other a service is withdrawn while nobody would answer.
+    /// Its certificates, if it uses HTTP.
     #[must_use]
-    pub const fn tells_health(&self) -> bool {
-        matches!(self, Self::Consul(_))
+    pub const fn tls(&self) -> Option<&TlsFiles> {
+        match self {
+            Self::Consul(ConsulAgent { tls, .. }) | Self::Etcd(EtcdSource { tls, .. }) => Some(tls),
+            Self::Dns(_) => None,
+        }
+    }
+
+    /// The file with its token, password or TSIG key.
+    #[must_use]
+    pub fn credential_file(&self) -> Option<&str> {
+        match self {
+            Self::Consul(ConsulAgent { token_file: file, .. })
+            | Self::Etcd(EtcdSource { password_file: file, .. })
+            | Self::Dns(DnsZone { key_file: file, .. }) => file.as_deref(),
+        }
     }
 
     /// The registry in a few words, as people know it.
@@ -105,12 +118,14 @@ pub struct ConsulAgent {
     pub token_file: Option<String>,
     /// As of an [`HttpSource`](super::HttpSource).
     pub verify: bool,
+    /// A private CA and a client certificate.
+    pub tls: TlsFiles,
 }
 
 impl Default for ConsulAgent {
     fn default() -> Self {
         let url = ConsulSource::URL.to_owned();
-        Self { url, tags: Vec::new(), token_file: None, verify: true }
+        Self { url, tags: Vec::new(), token_file: None, verify: true, tls: TlsFiles::default() }
     }
 }
 

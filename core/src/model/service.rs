@@ -35,6 +35,16 @@ pub struct Service {
 }
 
 impl Service {
+    /// Whether it is known to carry UDP.
+    #[must_use]
+    pub const fn is_udp(&self) -> bool {
+        matches!(
+            &self.listen,
+            Listen::Port { protocol: Protocol::Udp, .. }
+                | Listen::Mark { marking: Some(Marking { protocol: Protocol::Udp, .. }), .. }
+        )
+    }
+
     /// A TCP service with every default.
     #[must_use]
     pub fn new(name: &str, vip: &str, port: u16, pool: &str) -> Self {

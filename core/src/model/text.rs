@@ -64,6 +64,21 @@ fn date(days: u64) -> (u64, u64, u64) {
     (year, month, day)
 }
 
+/// The text with its control characters escaped, but for those of `kept`, so that it cannot command a terminal or forge a line. The escapes are valid in
+/// the strings of JSON and YAML.
+#[must_use]
+pub fn printable(text: &str, kept: &[char]) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character {
+            _ if !character.is_control() || kept.contains(&character) => shown.push(character),
+            '\n' => shown += "\\n",
+            _ => shown += &format!("\\u{:04x}", u32::from(character)),
+        }
+    }
+    shown
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,8 +9,9 @@ use std::net::SocketAddr;
 use super::explain::{listened, stranded};
 use super::lookup::Lookup;
 use super::serving::{Assessment, Cure, Obstacle};
-use super::table::{self, virtual_services};
+use super::table::virtual_services;
 use super::tiers::{self, Tier};
+use super::weights::Weights;
 use crate::command::{Drain, Override, SourceStatus, Verdict, WHOLE};
 use crate::events::{Event, Kind};
 use crate::health::Unhealthy;
@@ -95,8 +96,9 @@ pub fn chains(state: &State, service: &str) -> Option<Vec<PoolChains>> {
             if tier.serves && !listed.serves {
                 (listed.serves, listed.reason) = (true, reason.clone());
             }
+            let weights = Weights::of(state, service, tier);
             for assessment in &tier.assessments {
-                let chain = chain(state, tier, &reason, assessment);
+                let chain = chain(state, tier, &weights, &reason, assessment);
                 // What is wrong with one address counts for all.
                 let worse = known
                     .get(&chain.address)
@@ -165,7 +167,13 @@ fn find<'a>(state: &'a State, name: &str) -> Option<(usize, &'a Service)> {
     state.document().services.iter().enumerate().find(|(_, service)| service.name == name)
 }
 
-fn chain(state: &State, tier: &Tier<'_>, reason: &str, assessment: &Assessment<'_>) -> Chain {
+fn chain(
+    state: &State,
+    tier: &Tier<'_>,
+    weights: &Weights<'_>,
+    reason: &str,
+    assessment: &Assessment<'_>,
+) -> Chain {
     let Assessment { real_server, node, serving, kept, grounds, .. } = assessment;
     let at = real_server.socket_addr();
     let drain = match grounds.drain {
@@ -195,7 +203,7 @@ fn chain(state: &State, tier: &Tier<'_>, reason: &str, assessment: &Assessment<'
     Chain {
         address: at,
         node: node.map(|node| node.name.clone()),
-        weight: serving.then(|| table::weight(state, tier.pool, real_server)),
+        weight: serving.then(|| weights.weight(real_server)),
         links,
     }
 }

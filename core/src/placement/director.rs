@@ -4,12 +4,40 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use crate::model::OnFailure;
 use crate::model::ipvs::setting_named;
 use crate::model::{Attach, Connections, Document, Listen, PortRange, Vip};
 use crate::plan::globals::{SyncDaemon, SyncRole, Timeout, WantedGlobals};
 use crate::plan::marks::{MarkRule, Marks};
 use crate::plan::{DirectorSide, RealServerSide, Sysctl, Want, arp_sysctls};
 use crate::state::State;
+
+/// Switches of IPVS that are turned on so that clients leave a dead real server, each with what else it does. A value in the document wins.
+#[must_use]
+pub fn implied_sysctls(document: &Document) -> Vec<(&'static str, &'static str)> {
+    let drains =
+        |pool: &str| document.pool(pool).is_some_and(|pool| pool.on_failure == OnFailure::Drain);
+    let udp = document.services.iter().any(|it| it.is_udp() && !it.one_packet);
+    let sticky =
+        document.services.iter().any(|it| !it.persistence.timeout.is_zero() && drains(&it.pool));
+    let all = [
+        (
+            udp,
+            "expire_nodest_conn",
+            "so that UDP flows leave a dead real server; it also ends TCP connections to a removed real server at their next packet",
+        ),
+        (
+            sticky,
+            "expire_quiescent_template",
+            "so that persistent clients leave a failed real server; they also leave a drained one",
+        ),
+    ];
+    let given = document.fleet.ipvs.sysctls.effective();
+    all.into_iter()
+        .filter(|(needed, name, _)| *needed && !given.contains_key(name))
+        .map(|(_, name, why)| (name, why))
+        .collect()
+}
 
 /// What a director needs beside the table, whose own realserver side is `own`.
 pub(super) fn director_side(
@@ -65,6 +93,7 @@ fn of_document(document: &Document, holding: bool) -> DirectorSide {
     });
     let mut sysctls = ipvs.sysctls.effective();
     // What the operator names wins.
+    sysctls.extend(implied_sysctls(document).into_iter().map(|(name, _)| (name, 1)));
     let keeps = ipvs.connections == Connections::Keep;
     if keeps && ipvs.sync.is_none() {
         // A connection that began elsewhere is taken in the middle.

@@ -17,6 +17,10 @@ use crate::state::State;
 pub struct ServiceView {
     /// Name.
     pub name: String,
+    /// Name of its VIP group.
+    pub vip: String,
+    /// Name of its own pool.
+    pub pool: String,
     /// One for each address that it listens on; for a firewall mark one for each IP version of these.
     pub listens: Vec<ServiceKey>,
     /// The scheduler's name.
@@ -42,6 +46,7 @@ pub struct SorryView {
 
 /// One real server of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct RealServerView {
     /// Where it answers.
     pub address: SocketAddr,
@@ -57,6 +62,8 @@ pub struct RealServerView {
     pub reason: Option<String>,
     /// The reason is what an operator wants.
     pub meant: bool,
+    /// An operator has drained it.
+    pub drained: bool,
 }
 
 impl ServiceView {
@@ -74,6 +81,12 @@ impl ServiceView {
 }
 
 impl RealServerView {
+    /// Whether it fails its check or cannot answer, and no operator has overruled that.
+    #[must_use]
+    pub const fn is_down(&self) -> bool {
+        !self.meant && (self.failing || !self.serving)
+    }
+
     /// Whether it gets new connections.
     #[must_use]
     pub const fn is_ready(&self) -> bool {
@@ -115,6 +128,8 @@ pub fn explain(state: &State) -> Vec<ServiceView> {
         let real_servers = listed.next().map(|own| own.real_servers).unwrap_or_default();
         views.push(ServiceView {
             name: service.name.clone(),
+            vip: vip.name.clone(),
+            pool: pool.name.clone(),
             listens: listened(service, vip),
             scheduler: service.scheduler.name(),
             real_servers,
@@ -207,6 +222,7 @@ impl Listing {
             serving,
             reason,
             meant,
+            drained: grounds.drain.is_some(),
         });
     }
 
@@ -223,6 +239,7 @@ impl Listing {
                     serving: false,
                     reason: Some(stranded(at)),
                     meant: false,
+                    drained: false,
                 };
                 self.views.insert(place.min(self.views.len()), view);
             }

@@ -290,7 +290,9 @@ impl Last {
         }
         for (one, other) in [(before, state), (state, before)] {
             let discovered = one.discoveries().filter(|(pool, found)| {
-                other.discovered(pool).map(|found| &found.real_servers) != Some(&found.real_servers)
+                other.discovered(pool).is_none_or(|it| {
+                    (&it.real_servers, &it.unhealthy) != (&found.real_servers, &found.unhealthy)
+                })
             });
             touched.extend(discovered.map(|(pool, _)| pool));
             let faults = one.faults().filter(|(pool, real_server, fault)| {

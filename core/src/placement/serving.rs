@@ -123,7 +123,7 @@ pub(super) fn assess<'a>(
                 left.then(|| Cure::Document.of(LEFT.to_owned()))
             }
         });
-        let fault = state.health_fault(&pool.name, real_server.socket_addr());
+        let fault = state.fault(&pool.name, real_server.socket_addr());
         let verdict = said.map(|said| said.verdict);
         let counts = fault.filter(|_| verdict != Some(Verdict::Up));
         let down = said.filter(|_| verdict == Some(Verdict::Down));
@@ -173,9 +173,9 @@ pub(super) fn assess<'a>(
 }
 
 /// Whether real servers that fail their check stay for their open connections. The table of `dh` has weight 0 as well, and refuses the clients that fall on
-/// it.
+/// it. A UDP flow never ends, so it would stay with the dead server.
 pub(super) fn drains(pool: &Pool, service: &Service) -> bool {
-    pool.on_failure == OnFailure::Drain && service.scheduler != Scheduler::Dh
+    pool.on_failure == OnFailure::Drain && service.scheduler != Scheduler::Dh && !service.is_udp()
 }
 
 /// Why a real server that was found cannot be behind the service; of listed ones that is checked when the document is.

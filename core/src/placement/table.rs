@@ -5,12 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::lookup::Lookup;
 use super::tiers;
-use crate::command::WHOLE;
-use crate::model::{
-    Connections, Forwarding, Listen, Pool, RealServer, Scheduler, SchedulerFlag, Service, Vip,
-};
+use super::weights::Weights;
+use crate::model::{Connections, Forwarding, Listen, Pool, Scheduler, SchedulerFlag, Service, Vip};
 use crate::plan::{Destination, Method, RealServerSide, ServiceKey, ServiceSpec, VirtualService};
-use crate::state::State;
 
 /// What a service is in the tables of directors, on one whose own realserver side is `own`.
 pub(super) fn virtual_services<'a>(
@@ -25,9 +22,10 @@ pub(super) fn virtual_services<'a>(
     let keeps = lookup.state.document().fleet.ipvs.connections == Connections::Keep;
     let served = service.served(vip).filter(|address| holding || !own.addresses.contains(address));
     let virtual_service = |address| {
-        let (destinations, lingers) = destinations(lookup, service, pool, address);
-        let spec = spec(service, address, keeps, lingers);
-        (key(service, address), VirtualService { spec, destinations })
+        let (destinations, resting) = destinations(lookup, service, pool, address);
+        let idle = destinations.values().any(|destination| destination.weight == 0);
+        let spec = spec(service, address, keeps, idle);
+        (key(service, address), VirtualService { spec, destinations, resting })
     };
     served.map(virtual_service).collect()
 }
@@ -40,8 +38,8 @@ pub(super) fn key(service: &Service, address: IpAddr) -> ServiceKey {
     }
 }
 
-/// `keeps`: connections are to survive a failover and a drain. `lingers`: real servers that fail or whose pool does not serve are there for theirs.
-fn spec(service: &Service, address: IpAddr, keeps: bool, lingers: bool) -> ServiceSpec {
+/// `keeps`: connections are to survive a failover and a drain. `idle`: a real server has weight 0.
+fn spec(service: &Service, address: IpAddr, keeps: bool, idle: bool) -> ServiceSpec {
     let persistence = &service.persistence;
     let timeout = u32::try_from(persistence.timeout.as_secs()).unwrap_or(u32::MAX);
     let mut flags = service.flags.iter().fold(0, |flags, flag| flags | flag.bit());
@@ -49,10 +47,10 @@ fn spec(service: &Service, address: IpAddr, keeps: bool, lingers: bool) -> Servi
         flags |= ServiceSpec::PERSISTENT;
     }
     // A real server of weight 0 keeps its part of a hash's table. Without this its new clients would be refused for as long as it drains.
-    if (keeps || lingers) && service.scheduler == Scheduler::Mh {
+    if (keeps || idle) && service.scheduler == Scheduler::Mh {
         flags |= SchedulerFlag::MhFallback.bit();
     }
-    if lingers && service.scheduler == Scheduler::Sh {
+    if idle && service.scheduler == Scheduler::Sh {
         flags |= SchedulerFlag::ShFallback.bit();
     }
     if service.one_packet {
@@ -70,26 +68,30 @@ fn spec(service: &Service, address: IpAddr, keeps: bool, lingers: bool) -> Servi
     }
 }
 
-/// The real servers of the pool that serves, and with weight 0 those of another and failing ones that have open connections; whether there are such.
+/// The real servers of the pool that serves, and with weight 0 those of another and failing ones that have open connections; and their resting weights.
 fn destinations<'a>(
     lookup: &mut Lookup<'a>,
     service: &Service,
     pool: &'a Pool,
     vip: IpAddr,
-) -> (BTreeMap<SocketAddr, Destination>, bool) {
-    let mut destinations = BTreeMap::new();
-    let mut lingers = false;
+) -> (BTreeMap<SocketAddr, Destination>, BTreeMap<SocketAddr, u32>) {
+    let (mut destinations, mut resting) = (BTreeMap::new(), BTreeMap::new());
     let tiers = tiers::assess(lookup, service, pool, vip);
-    let (serving, resting): (Vec<_>, Vec<_>) = tiers.into_iter().partition(|tier| tier.serves);
-    for tier in serving.into_iter().chain(resting) {
+    let (serving, others): (Vec<_>, Vec<_>) = tiers.into_iter().partition(|tier| tier.serves);
+    for tier in serving.into_iter().chain(others) {
+        let weights = Weights::of(lookup.state, service, &tier);
         for assessment in tier.assessments.iter().filter(|assessment| assessment.serving) {
             let real_server = &assessment.real_server;
             // One that is in both pools does what the pool that serves says.
             destinations.entry(real_server.socket_addr()).or_insert_with(|| {
-                lingers |=
-                    !tier.serves || (assessment.grounds.fault.is_some() && real_server.weight == 0);
+                if real_server.weight == 0 && service.scheduler == Scheduler::Mh {
+                    resting.insert(
+                        real_server.socket_addr(),
+                        weights.resting(assessment.grounds.listed),
+                    );
+                }
                 Destination {
-                    weight: weight(lookup.state, tier.pool, real_server),
+                    weight: weights.weight(real_server),
                     method: method(service.forwarding_to(real_server)),
                     upper: real_server.upper_threshold,
                     lower: real_server.lower_threshold,
@@ -97,16 +99,7 @@ fn destinations<'a>(
             });
         }
     }
-    (destinations, lingers)
-}
-
-/// What it weighs in the table, if its pool serves. With a slow start tenths must be possible, whatever the weight.
-pub(super) fn weight(state: &State, pool: &Pool, real_server: &RealServer) -> u32 {
-    if pool.slow_start.is_none() {
-        return real_server.weight;
-    }
-    let tenths = state.share(&pool.name, real_server.socket_addr()).unwrap_or(WHOLE);
-    real_server.weight.saturating_mul(tenths.into()).min(i32::MAX.unsigned_abs())
+    (destinations, resting)
 }
 
 const fn method(forwarding: Forwarding) -> Method {

@@ -2,6 +2,7 @@
 
 mod chain;
 mod checks;
+mod combined;
 mod host;
 mod listeners;
 mod overrides;
@@ -526,7 +527,12 @@ fn a_discovered_pool_has_what_its_source_said_last() {
 
     let pool = "web".to_owned();
     let real_servers = vec![rs(3, 1), rs(9, 4)];
-    fleet.run(Command::Discovered(Discovered { pool, status: SourceStatus::Synced, real_servers }));
+    fleet.run(Command::Discovered(Discovered {
+        pool,
+        status: SourceStatus::Synced,
+        real_servers,
+        unhealthy: [].into(),
+    }));
     assert_eq!(fleet.table(), [(100, vec![(9, 4)])]);
     fleet.confirm(WEB_1, None);
     assert_eq!(fleet.table(), [(100, vec![(3, 1), (9, 4)])]);

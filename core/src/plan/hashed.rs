@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 
 use super::table::VirtualService;
 use super::wanted::Fnv1a;
+use super::{Destination, ServiceKey, TableAction};
 
 /// Schedulers that choose by a hash of the packet and nothing else that a director learns by itself (`ip_vs_mh.c`, `ip_vs_sh.c`, `ip_vs_dh.c`).
 const HASHING: [&str; 3] = ["mh", "sh", "dh"];
@@ -67,6 +68,46 @@ pub fn put_back(now: &[SocketAddr], wanted: &[SocketAddr]) -> Vec<SocketAddr> {
         .collect()
 }
 
+/// The weights that `mh` hashes real servers of weight 0 by, as far as this agent has written them.
+///
+/// The kernel goes by the last weight other than 0, which is none for a real server that was added with 0. Directors with different histories would hash
+/// differently.
+#[derive(Clone, Debug, Default)]
+pub struct Resting(BTreeMap<ServiceKey, BTreeMap<SocketAddr, u32>>);
+
+impl Resting {
+    /// What must follow the operations that turn `have` into `want`: each resting weight that the kernel may lack, and 0 again. Takes them for done.
+    pub fn due(
+        &mut self,
+        key: ServiceKey,
+        have: Option<&VirtualService>,
+        want: Option<&VirtualService>,
+    ) -> Vec<TableAction> {
+        let known = self.0.remove(&key).unwrap_or_default();
+        let Some(want) = want.filter(|want| !want.resting.is_empty()) else { return Vec::new() };
+        let mut actions = Vec::new();
+        for (at, &weight) in &want.resting {
+            let last = match have.and_then(|have| have.destinations.get(at)) {
+                Some(Destination { weight: 0, .. }) => known.get(at).copied(),
+                there => there.map(|it| it.weight),
+            };
+            if let Some(&idle) = want.destinations.get(at).filter(|_| last != Some(weight)) {
+                actions.extend(
+                    [Destination { weight, ..idle }, idle]
+                        .map(|it| TableAction::SetDestination(key, *at, it)),
+                );
+            }
+        }
+        self.0.insert(key, want.resting.clone());
+        actions
+    }
+
+    /// The kernel may not have what was written.
+    pub fn forget(&mut self) {
+        self.0.clear();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -88,7 +129,7 @@ mod tests {
             .iter()
             .map(|(last, weight)| (([10, 0, 0, *last], 80).into(), destination(*weight)))
             .collect();
-        VirtualService { spec, destinations }
+        VirtualService { spec, destinations, resting: [].into() }
     }
 
     #[test]

@@ -86,6 +86,7 @@ mod tests {
                 .iter()
                 .map(|&(last, weight)| (real(last), routed(weight)))
                 .collect(),
+            resting: [].into(),
         }
     }
 

@@ -162,6 +162,10 @@ impl Rounds {
         let mut before = std::mem::take(&mut self.asked);
         let mut new: BTreeMap<Query, Vec<Key>> = BTreeMap::new();
         let agents = askers::agents(state);
+        // A real server that is down stays down in a renamed pool, or in a new one with the same check.
+        let all = before.values().flat_map(|asked| &asked.checks);
+        let down: BTreeMap<Query, Check> =
+            all.filter(|(_, check)| check.health() == Health::Down).cloned().collect();
         for pool in &state.document().pools {
             let wishes = askers::wishes(pool, self.left_out + 1);
             if wishes.is_empty() {
@@ -200,7 +204,9 @@ impl Rounds {
                             checks.push(had.swap_remove(place));
                         } else if checks.iter().all(|(other, _)| *other != query) {
                             new.entry(query.clone()).or_default().push(key.clone());
-                            let check = Check::new(Arc::clone(&query.settings), found, now);
+                            let inherited = down.get(&query).and_then(Check::fault);
+                            let check =
+                                Check::new(Arc::clone(&query.settings), found.or(inherited), now);
                             checks.push((query, check));
                         }
                     }
@@ -459,6 +465,24 @@ impl Rounds {
         let pool = self.state.as_ref().and_then(|state| state.document().pool(pool));
         let bounds = pool.into_iter().flat_map(|pool| &pool.checks).map(health::bound);
         bounds.max().unwrap_or_default()
+    }
+
+    /// By pool, how many real servers have a check without a result, or with one that the state lacks.
+    #[must_use]
+    pub fn undecided(&self) -> BTreeMap<String, usize> {
+        let mut pools = BTreeMap::<String, usize>::new();
+        for ((pool, _), asked) in &self.asked {
+            let unknown = asked.checks.iter().any(|(_, check)| check.health() == Health::Unknown);
+            if unknown || asked.news().is_some() {
+                *pools.entry(pool.to_string()).or_default() += 1;
+            }
+        }
+        pools
+    }
+
+    /// The pools and real servers that a probe is for.
+    pub fn askers(&self, query: &Query) -> impl Iterator<Item = (&str, SocketAddr)> {
+        self.askers.get(query).into_iter().flatten().map(|(pool, at)| (&**pool, *at))
     }
 
     /// Every real server that is asked for, once for each pool.

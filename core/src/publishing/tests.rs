@@ -108,7 +108,7 @@ fn a_mark_reads_as_it_is_written_and_others_marks_do_not() {
 fn a_service_is_published_as_its_clients_fare() {
     const WEB: &str = "lvsmesh/shop/web/192.0.2.1/tcp/80";
     let stands_in =
-        "Warning(\"pool spare stands in: no real server of pool web takes new connections\")";
+        "Warning(\"on sorry pool spare: no real server of pool web takes new connections\")";
     /// What is down, by pool; what Consul is told; whether DNS has it.
     type Case<'a> = (&'a str, &'a [(&'a str, u8)], String, bool);
     #[rustfmt::skip]
@@ -126,16 +126,20 @@ fn a_service_is_published_as_its_clients_fare() {
             fault: Some("refused".into()),
         };
         run(&mut state, Command::Health(down.iter().map(fault).collect()));
-        assert_eq!(shown(&wanted(&state, &publication(consul(), &["web"]))), [expected], "{why}");
-        let found = shown(&wanted(&state, &publication(dns(), &["web"])));
-        let expected = in_dns.then(|| format!("{WEB} Passing"));
-        assert_eq!(found, expected.into_iter().collect::<Vec<_>>(), "{why}");
+        assert_eq!(
+            shown(&wanted(&state, &Facts::held(true), &publication(consul(), &["web"]))),
+            [expected],
+            "{why}"
+        );
+        let found = shown(&wanted(&state, &Facts::held(true), &publication(dns(), &["web"])));
+        let expected = if in_dns { "Passing" } else { "Critical" };
+        assert_eq!(found, [format!("{WEB} {expected}")], "{why}");
     }
 }
 
 #[test]
 fn all_services_are_published_on_each_address_unless_some_are_chosen() {
-    let found = wanted(&state(document()), &publication(dns(), &[]));
+    let found = wanted(&state(document()), &Facts::held(true), &publication(dns(), &[]));
     assert_eq!(
         shown(&found),
         [
@@ -148,7 +152,7 @@ fn all_services_are_published_on_each_address_unless_some_are_chosen() {
     if let Listen::Mark { marking: Some(marking), .. } = &mut several.services[1].listen {
         marking.ports[0].last = 70;
     }
-    let found = wanted(&state(several), &publication(dns(), &["files"]));
+    let found = wanted(&state(several), &Facts::held(true), &publication(dns(), &["files"]));
     assert_eq!(shown(&found)[0], "lvsmesh/shop/files/192.0.2.1 Passing");
 }
 
@@ -164,7 +168,7 @@ fn told(ledger: &Ledger, wanted: &BTreeMap<Entry, Health>) -> Vec<String> {
 
 #[test]
 fn a_new_leader_says_everything_again_and_takes_out_what_is_left_over() {
-    let wanted = wanted(&state(document()), &publication(dns(), &[]));
+    let wanted = wanted(&state(document()), &Facts::held(true), &publication(dns(), &[]));
     let mut ledger = Ledger::default();
     let old = |text: &str| text.parse::<Entry>().unwrap();
     ledger.found(

@@ -1,10 +1,10 @@
 //! The last events, and what is known by them, so that each is told once.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::command::{Command, Fate};
-use crate::events::Event;
+use crate::events::{Event, Partner};
 use crate::model::NodeId;
 
 /// How many events are remembered.
@@ -46,6 +46,8 @@ pub struct Known {
     pub pools: BTreeMap<String, bool>,
     /// How far each target of the document was told.
     pub told: BTreeMap<String, Told>,
+    /// Discovery sources, registries and notification targets that fail.
+    pub failing: BTreeSet<Partner>,
 }
 
 /// How far a target was told; numbers of events.

@@ -131,7 +131,7 @@ impl State {
                     Effect::None => {}
                     Effect::Signs => {
                         self.doors.revoke_all();
-                        self.operators.mark_outgoing();
+                        self.operators.mark_outgoing(self.authorities.signer().map(|it| it.pin));
                     }
                     Effect::Ended => self.operators.forget_outgoing(),
                 }

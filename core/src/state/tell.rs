@@ -36,6 +36,8 @@ impl Events {
             Fact::Ends { node, end_ms, .. } => {
                 members.contains_key(node) && known.ending.get(node) != Some(end_ms)
             }
+            Fact::Fails { partner, .. } => !known.failing.contains(partner),
+            Fact::Works(partner) => known.failing.contains(partner),
             Fact::Regained { since_ms, .. } => known.without_quorum != *since_ms,
             Fact::Sending { target, upto } => {
                 let told = known.told.get(target);
@@ -116,6 +118,14 @@ impl Events {
                     Event { node: name(node), reason: what, ..Event::new(Kind::CertificateEnds) };
                 self.known.ending.insert(node, end_ms);
                 event
+            }
+            Fact::Fails { partner, why } => {
+                self.known.failing.insert(partner.clone());
+                partner.event(Some(why))
+            }
+            Fact::Works(partner) => {
+                self.known.failing.remove(&partner);
+                partner.event(None)
             }
             Fact::Regained { since_ms, span_ms } => {
                 self.known.without_quorum = since_ms;

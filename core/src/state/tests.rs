@@ -77,7 +77,12 @@ fn down(last: u8) -> Command {
 
 fn found(servers: &[u8], status: SourceStatus) -> Command {
     let real_servers = servers.iter().copied().map(server).collect();
-    Command::Discovered(Discovered { pool: "web".into(), status, real_servers })
+    Command::Discovered(Discovered {
+        pool: "web".into(),
+        status,
+        real_servers,
+        unhealthy: [].into(),
+    })
 }
 
 type Change = fn(&mut Document);
@@ -464,7 +469,7 @@ fn contradicting_members_are_refused_and_stray_observations_dropped() {
         ("readiness of a stranger",     |p| p.readiness.push(Readiness { node: NodeId(7), digest: 0, fault: None, items: None })),
         ("health of a stranger",        |p| p.health.push(HealthChange { pool: "other".into(), ..p.health[0].clone() })),
         ("a source for a listed pool",  |p| p.discovered.push(Discovered {
-                                            pool: "web".into(), status: SourceStatus::Synced, real_servers: vec![] })),
+                                            pool: "web".into(), status: SourceStatus::Synced, real_servers: vec![], unhealthy: [].into() })),
     ];
     for (why, damage) in cases {
         let mut parts = good.clone();
@@ -553,6 +558,7 @@ fn what_a_source_finds_anew_waits_for_its_check_and_a_snapshot_forgets_nobody() 
             pool: "web".into(),
             status: SourceStatus::Synced,
             real_servers: lasts.iter().map(|&last| server(last)).collect(),
+            unhealthy: [].into(),
         })
     };
     fleet.run(answers(&[3]));

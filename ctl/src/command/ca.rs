@@ -1,6 +1,7 @@
 //! `lvsctl ca`.
 
-use std::io::Write as _;
+mod renewal;
+
 use std::time::{Duration, Instant};
 
 use lvsmesh_core::model::text;
@@ -10,6 +11,7 @@ use crate::client::{Client, Repeat};
 use crate::failure::{Exit, Failure};
 use crate::names::Names;
 use crate::options::Options;
+use crate::output::tell;
 use crate::output::{Done, present};
 use crate::render;
 
@@ -55,12 +57,25 @@ impl Ca {
                 present(format, &render::certificates::tree(&answer), table).map(Done::printed)
             }
             Self::Rotate(Rotate { without, wait, deadline }) => {
-                let request = v1::RotateAuthorityRequest { without };
-                let begun = client
+                let renewal = renewal::Renewal::new()?;
+                let request =
+                    v1::RotateAuthorityRequest { without, renewal: renewal.request.clone() };
+                let mut begun = client
                     .call(Repeat::Freely, request, async |control, request| {
                         control.rotate_authority(request).await
                     })
                     .await?;
+                if !begun.ending.is_empty() {
+                    let names: Vec<&str> = begun.ending.iter().map(|it| it.name.as_str()).collect();
+                    tell(&format!(
+                        "these logins end with the old CA, and `lvsctl operator create` makes new ones: {}",
+                        names.join(", ")
+                    ));
+                }
+                let client = match begun.renewed.take() {
+                    Some(login) => accepted(renewal.keep(login, options, client)?).await,
+                    None => client,
+                };
                 if wait {
                     settle(&client, &begun.to, deadline).await?;
                 }
@@ -69,6 +84,15 @@ impl Ca {
             }
         }
     }
+}
+
+/// Waits until an agent accepts a new login, which takes seconds.
+async fn accepted(client: Client) -> Client {
+    let began = Instant::now();
+    while ask(&client).await.is_err() && began.elapsed() < Duration::from_secs(30) {
+        tokio::time::sleep(LOOK).await;
+    }
+    client
 }
 
 async fn ask(client: &Client) -> Result<v1::ListCertificatesResponse, Failure> {
@@ -99,8 +123,7 @@ async fn settle(client: &Client, to: &str, deadline: Duration) -> Result<(), Fai
             ));
         }
         if !waits.is_empty() && told != waits {
-            // Whoever closed the terminal need not know.
-            let _told = writeln!(std::io::stderr(), "waiting{waits}");
+            tell(&format!("waiting{waits}"));
             told = waits;
         }
         tokio::time::sleep(LOOK).await;

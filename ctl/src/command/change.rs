@@ -16,7 +16,7 @@ use crate::output::{Done, Format, present};
 use crate::render::trial;
 use crate::tree::{map, number, texts};
 use losses::{Losses, MOST};
-pub(super) use proposal::{Change, Consent, author, check_message, request_id};
+pub(super) use proposal::{Change, Consent, author, check_length, check_message, request_id};
 
 impl Change {
     /// Asks if somebody can answer and something would be lost, then sends it, and says what came of it.
@@ -77,7 +77,16 @@ impl Change {
 pub(super) fn table(answer: &v1::ApplyResponse, dry_run: bool, read: &[String]) -> String {
     let v1::ApplyResponse { revision, unchanged, changes, .. } = answer;
     if *unchanged {
-        return format!("revision {revision} already says this; nothing changed\n");
+        let confirmed = match (answer.confirms, dry_run) {
+            (0, _) => "",
+            (_, true) => {
+                "warning: it is on trial, and applying it without --confirm-within would confirm it\n"
+            }
+            (_, false) => {
+                "warning: it was on trial, and is confirmed now: it will not be rolled back\n"
+            }
+        };
+        return format!("revision {revision} already says this; nothing changed\n{confirmed}");
     }
     let news = warnings(answer).into_iter().filter(|line| !read.contains(line));
     let warnings: String = news.map(|line| format!("warning: {line}\n")).collect();

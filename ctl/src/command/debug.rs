@@ -3,6 +3,7 @@
 mod archive;
 mod bundle;
 mod collect;
+mod fields;
 mod secrets;
 
 /// For whoever looks for a fault in lvsmesh.

@@ -18,6 +18,16 @@ use crate::tree::{map, number};
 pub(crate) enum Node {
     /// List the nodes of the fleet.
     List(Again),
+
+    /// Say whether a machine can be shut down without an outage.
+    ///
+    /// Exits with 0 if it can, and with 3 if it cannot or if there is an outage already.
+    #[command(after_help = "Example:\n  lvsctl node can-stop lvs-2 && ssh lvs-2 reboot")]
+    CanStop {
+        /// The node.
+        #[arg(add = Names::Nodes)]
+        name: String,
+    },
     /// Take a node out of the fleet for good.
     Remove {
         /// The node's name.
@@ -39,6 +49,7 @@ impl Node {
     pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
         match self {
             Self::List(again) => again.answer(options, list).await,
+            Self::CanStop { name } => can_stop(&options.client()?, options.format(), &name).await,
             Self::Remove { name, yes, force } => {
                 remove(&options.client()?, options.format(), name, yes, force).await
             }
@@ -54,6 +65,30 @@ async fn list(client: &Client, format: Format) -> Result<Done, Failure> {
     let tree = || Value::List(answer.nodes.iter().map(render::node::tree).collect());
     present(format, &tree(), || render::node::table(&answer.nodes, format.is_wide()))
         .map(Done::printed)
+}
+
+async fn can_stop(client: &Client, format: Format, name: &str) -> Result<Done, Failure> {
+    let status = known(client, name).await?;
+    let node = status.nodes.iter().find(|node| node.name == name);
+    let outage = node.and_then(|node| node.stop_outage.clone()).ok_or_else(|| {
+        Failure::new(
+            Exit::Failed,
+            format!("the agent of {} is too old to tell", status.answered_by),
+        )
+        .hint("ask an upgraded one: --endpoint HOST")
+    })?;
+    let dark = status.vips.iter().find(|vip| vip.holder.is_empty());
+    let reason = dark.map_or(outage, |vip| format!("VIP group {} has no holder already", vip.name));
+    let tree = map([
+        ("name", name.into()),
+        ("can_stop", Value::Bool(reason.is_empty())),
+        ("reason", reason.as_str().into()),
+    ]);
+    let text = present(format, &tree, || match reason.as_str() {
+        "" => format!("{name} can be stopped\n"),
+        reason => format!("{name} cannot be stopped without an outage: {reason}\n"),
+    })?;
+    Ok(Done::printed(text).with_exit(if reason.is_empty() { Exit::Done } else { Exit::Degraded }))
 }
 
 async fn remove(
@@ -106,13 +141,13 @@ async fn remove(
 }
 
 /// Nobody is asked about a node that is not there.
-async fn known(client: &Client, name: &str) -> Result<(), Failure> {
+async fn known(client: &Client, name: &str) -> Result<v1::StatusResponse, Failure> {
     let request = v1::StatusRequest::default();
     let answer = client
         .call(Repeat::Freely, request, async |control, request| control.status(request).await)
         .await?;
     if answer.nodes.iter().any(|node| node.name == name) {
-        return Ok(());
+        return Ok(answer);
     }
     let names: Vec<&str> = answer.nodes.iter().map(|node| node.name.as_str()).collect();
     Err(Failure::new(Exit::NotFound, format!("there is no node `{name}`"))

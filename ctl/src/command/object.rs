@@ -27,6 +27,7 @@ pub(super) struct Kind {
 }
 
 pub(super) const SERVICE: Kind = Kind { list: "services", noun: "service" };
+pub(super) const POOL: Kind = Kind { list: "pools", noun: "pool" };
 pub(super) const VIP: Kind = Kind { list: "vips", noun: "VIP group" };
 
 /// A new object.
@@ -182,6 +183,9 @@ fn add(
             return Err(Failure::new(Exit::Failed, message).hint("`set` changes it"));
         }
         let mut object = Value::Map(vec![("name".to_owned(), name.into())]);
+        if kind == POOL && settings.iter().all(|setting| setting.path[0] != "discovery") {
+            list_of(&mut object, "real_servers");
+        }
         settings.iter().try_for_each(|setting| setting.put(&mut object))?;
         objects.push(object);
         Ok(())

@@ -11,6 +11,7 @@ use crate::failure::{Exit, Failure};
 use crate::names::Names;
 use crate::options::Options;
 use crate::output::{Done, present};
+use crate::render::paint::Code;
 use crate::render::time;
 use crate::tree::{map, number};
 
@@ -86,7 +87,7 @@ fn picture(link: &str) -> Result<String, Failure> {
     let (first, last) = (-2, code.size() + 2);
     let mut text = String::new();
     for row in (first..last).step_by(2) {
-        text += "\x1b[30;107m";
+        text.push(Code::BlackOnWhite.mark());
         for column in first..last {
             text.push(match (code.get_module(column, row), code.get_module(column, row + 1)) {
                 (true, true) => '█',
@@ -95,7 +96,7 @@ fn picture(link: &str) -> Result<String, Failure> {
                 (false, false) => ' ',
             });
         }
-        text += "\x1b[0m\n";
+        text.extend([Code::Reset.mark(), '\n']);
     }
     Ok(text)
 }

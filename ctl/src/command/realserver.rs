@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
+use lvsmesh_core::model::Listen;
 use lvsmesh_core::model::text::is_name;
 use lvsmesh_core::model::{Document, PoolSource, RealServer};
 use lvsmesh_proto::v1;
@@ -158,7 +159,7 @@ async fn addresses(client: &Client, name: &str) -> Result<Vec<IpAddr>, Failure> 
 
 fn add(document: &Document, which: &Which, pool: &str, weight: u32) -> Result<Document, Failure> {
     let new = match which {
-        Which::Address(address) => RealServer::new(*address, 0, weight),
+        Which::Address(address) => RealServer::new(*address, usual_port(document, pool), weight),
         Which::Port(at) => RealServer::new(at.ip(), at.port(), weight),
         Which::Node(name) => {
             let message = format!("`{name}` is no address");
@@ -179,6 +180,19 @@ fn add(document: &Document, which: &Which, pool: &str, weight: u32) -> Result<Do
     }
     listed.push(new);
     Ok(document)
+}
+
+/// The port of the pool's first real server, or else of its first service; 0 keeps the client's.
+fn usual_port(document: &Document, pool: &str) -> u16 {
+    let listed = document.pool(pool).and_then(|pool| match &pool.source {
+        PoolSource::Listed(listed) => listed.first().map(|first| first.port),
+        PoolSource::Discovery(_) => None,
+    });
+    let service = document.services.iter().find(|service| service.pool == pool);
+    listed.unwrap_or(match service.map(|service| &service.listen) {
+        Some(Listen::Port { port, .. }) => *port,
+        Some(Listen::Mark { .. }) | None => 0,
+    })
 }
 
 impl Named {

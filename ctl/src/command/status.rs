@@ -1,6 +1,5 @@
 //! `lvsctl status`.
 
-use std::io::Write as _;
 use std::time::Duration;
 
 use lvsmesh_proto::v1;
@@ -11,6 +10,7 @@ use super::watch::{Again, Screen};
 use crate::client::{Client, Repeat};
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
+use crate::output::tell;
 use crate::output::{Done, Format, present};
 use crate::render;
 
@@ -95,10 +95,7 @@ async fn watch(client: &Client, format: Format) -> Result<Done, Failure> {
             Some(Ok(status)) => status,
             Some(Err(status)) if !has_stopped(&status) => return Err(Failure::of(&status)),
             Some(Err(_)) | None => {
-                let _told = writeln!(
-                    std::io::stderr(),
-                    "the agent has stopped; waiting for one that answers"
-                );
+                tell("the agent has stopped; waiting for one that answers");
                 statuses = loop {
                     match open().await {
                         Ok(statuses) => break statuses,

@@ -1,12 +1,12 @@
 //! `-w`: an answer again, whenever it changes.
 
-use std::io::{IsTerminal as _, Write as _};
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use crate::client::Client;
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
-use crate::output::{Done, Format, write};
+use crate::output::{Done, Format, tell, write_after};
 
 /// How often the fleet is asked.
 const OFTEN: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ impl Again {
             if !screen.show(&last.text)? {
                 return Ok(Done::printed(String::new()));
             }
-            let _told = write!(std::io::stderr(), "{}", last.complaint);
+            last.complaint.lines().for_each(tell);
             let mut waits = false;
             last = loop {
                 tokio::time::sleep(OFTEN).await;
@@ -49,7 +49,7 @@ impl Again {
                     Ok(_) => {}
                     Err(failure) if !passes(&failure) => return Err(failure),
                     Err(failure) if !waits => {
-                        let _told = writeln!(std::io::stderr(), "{}; waiting", failure.message);
+                        tell(&format!("{}; waiting", failure.message));
                         waits = true;
                     }
                     Err(_) => {}
@@ -84,6 +84,6 @@ impl Screen {
             (false, false) => "\n",
         };
         self.first = false;
-        write(&format!("{lead}{text}"))
+        write_after(lead, text)
     }
 }

@@ -53,11 +53,18 @@ pub(super) fn there(names: Names, line: &Line) -> Vec<CompletionCandidate> {
             Some("fleet") => vec![],
             Some("pools") => there(Names::Pools, line),
             Some("vips") => there(Names::Vips, line),
+            None if line.begins("pool") => there(Names::Pools, line),
             None if line.begins("vip") => there(Names::Vips, line),
             Some(_) | None => there(Names::Services, line),
         },
         Names::Keys => {
-            let kind = if line.begins("vip") { "Vip" } else { "Service" };
+            let kind = if line.begins("vip") {
+                "Vip"
+            } else if line.begins("pool") {
+                "Pool"
+            } else {
+                "Service"
+            };
             let keys = document::objects().filter(|it| it.name == kind).flat_map(|it| it.keys);
             let keys = keys.filter(|key| **key != "name");
             keys.map(|key| word(&format!("{key}="), "")).collect()

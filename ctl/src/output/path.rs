@@ -72,7 +72,7 @@ impl JsonPath {
 fn steps(path: &str) -> Result<Vec<Step>, String> {
     let wrong = || {
         format!(
-            "`{{{path}}}` is none: expected keys and places, such as {{.services[*].name}} or {{.nodes[0].name}}"
+            "invalid path `{{{path}}}`: expected keys and indexes, such as {{.services[*].name}} or {{.nodes[0].name}}; range, filters, slices and `..` are not supported"
         )
     };
     let mut steps = Vec::new();

@@ -176,6 +176,7 @@ pub(crate) fn begun_tree(answer: &RotateAuthorityResponse) -> Value {
         ("to", Value::Text(answer.to.clone())),
         ("under_way", Value::Bool(answer.under_way)),
         ("tokens", number(answer.tokens)),
+        ("ending", Value::List(answer.ending.iter().map(super::operator::tree).collect())),
     ])
 }
 

@@ -61,7 +61,7 @@ mod tests {
         let events = [event];
         let line = "     7  2024-02-29T12:34:56Z  node lvs-1 does not answer\n";
         assert_eq!(table(&events, false), line);
-        let kind = "node-lost           node lvs-1";
+        let kind = "node-lost            node lvs-1";
         assert_eq!(table(&events, true), line.replace("node lvs-1", kind));
         insta::assert_snapshot!(present(Format::Yaml, &tree(&events[0]), String::new).unwrap(), @r#"
         number: 7

@@ -9,13 +9,19 @@ use crate::tree::{map, number, texts};
 
 /// One line for each real server, and for those of which there is more to say, or with `whole` for all, each link of the chain.
 pub(crate) fn table(answer: &ExplainResponse, whole: bool) -> String {
-    let ExplainResponse { service, listens, scheduler, holder, pools, unread } = answer;
+    let ExplainResponse { service, listens, scheduler, holder, pools, unread, verdict, reasons } =
+        answer;
     let mut text = format!("service {service}  {}  {scheduler}\n", listens.join(", "));
     text += &match holder.as_str() {
         "" => "nobody holds the VIP: no client gets an answer; `lvsctl vip status` says why\n"
             .to_owned(),
         holder => format!("{holder} holds the VIP\n"),
     };
+    // The line above says that nobody holds.
+    if !verdict.is_empty() && !holder.is_empty() {
+        let why: Vec<&str> = reasons.iter().map(|it| it.message.as_str()).collect();
+        text += &format!("{verdict}{}{}\n", if why.is_empty() { "" } else { ": " }, why.join("; "));
+    }
     for KernelWeight { director, reason, .. } in unread {
         text += &format!("the kernel of {director} cannot be read: {reason}\n");
     }
@@ -153,6 +159,8 @@ pub(crate) fn tree(answer: &ExplainResponse) -> Value {
         ("listens", texts(&answer.listens)),
         ("scheduler", text(&answer.scheduler)),
         ("holder", text(&answer.holder)),
+        ("verdict", text(&answer.verdict)),
+        ("reasons", super::verdict::tree(&answer.reasons)),
         ("pools", Value::List(answer.pools.iter().map(pool).collect())),
         ("unread", Value::List(answer.unread.iter().map(kernel).collect())),
     ])
@@ -225,6 +233,7 @@ mod tests {
                 pool("spare", false, "pool web serves", vec![standing_by]),
             ],
             unread: vec![],
+            ..Default::default()
         }
     }
 

@@ -85,5 +85,7 @@ pub(crate) fn tree(node: &NodeStatus) -> Value {
         ("drift_repaired", number(node.drift_repaired)),
         ("last_drift", Value::Text(node.last_drift.clone())),
         ("operations", number(node.operations)),
+        ("stop_outage", node.stop_outage().into()),
+        ("failure_outage", node.failure_outage.as_str().into()),
     ])
 }

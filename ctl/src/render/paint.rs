@@ -26,11 +26,49 @@ impl Paint {
     }
 
     pub(crate) fn tone(self, tone: Tone, text: &str) -> String {
-        let colour = match tone {
-            Tone::Added => 32,
-            Tone::Changed => 33,
-            Tone::Removed => 31,
-        };
-        if self.0 { format!("\x1b[{colour}m{text}\x1b[0m") } else { text.to_owned() }
+        if self.0 {
+            format!("{}{text}{}", Code::Tone(tone).mark(), Code::Reset.mark())
+        } else {
+            text.to_owned()
+        }
     }
+}
+
+/// A command to the terminal. Until the text is printed it is a Unicode noncharacter, because every control character in the text is escaped then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Code {
+    Tone(Tone),
+    Reset,
+    BlackOnWhite,
+}
+
+impl Code {
+    const ALL: [Self; 5] = [
+        Self::Tone(Tone::Added),
+        Self::Tone(Tone::Changed),
+        Self::Tone(Tone::Removed),
+        Self::Reset,
+        Self::BlackOnWhite,
+    ];
+
+    pub(crate) const fn mark(self) -> char {
+        self.forms().0
+    }
+
+    const fn forms(self) -> (char, &'static str) {
+        match self {
+            Self::Tone(Tone::Added) => ('\u{fdd0}', "\x1b[32m"),
+            Self::Tone(Tone::Changed) => ('\u{fdd1}', "\x1b[33m"),
+            Self::Tone(Tone::Removed) => ('\u{fdd2}', "\x1b[31m"),
+            Self::Reset => ('\u{fdd3}', "\x1b[0m"),
+            Self::BlackOnWhite => ('\u{fdd4}', "\x1b[30;107m"),
+        }
+    }
+}
+
+/// Text as it may be printed: without control characters other than line ends and tabs, and with colours on a terminal.
+pub(crate) fn printed(text: &str, terminal: bool) -> String {
+    let text = lvsmesh_core::model::text::printable(text, &['\n', '\t']);
+    let codes = Code::ALL.into_iter().filter(|_| terminal).map(Code::forms);
+    codes.fold(text, |text, (mark, code)| text.replace(mark, code))
 }

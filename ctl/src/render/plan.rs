@@ -13,12 +13,16 @@ const SHOWN: usize = 30;
 
 /// The whole answer. `apply`: the command that does what is said here.
 pub(crate) fn table(answer: &PlanResponse, apply: &str, paint: Paint) -> String {
-    let PlanResponse { revision, unchanged, changes, warnings, nodes } = answer;
+    let PlanResponse { revision, unchanged, changes, warnings, nodes, outages } = answer;
     if *unchanged {
         return format!("revision {revision} already says this; there is nothing to change\n");
     }
     let count = if changes.len() == 1 { "1 change" } else { &format!("{} changes", changes.len()) };
-    let mut text = format!("{count} to revision {revision}:\n");
+    let outage = |line: &String| {
+        paint.tone(Tone::Removed, &format!("OUTAGE after this change: {line}")) + "\n"
+    };
+    let mut text: String = outages.iter().map(outage).collect();
+    text += &format!("{count} to revision {revision}:\n");
     for change in changes {
         let (sign, tone) = match Change::parse(change).map(|change| change.effect) {
             Some(Effect::Added) => ('+', Tone::Added),
@@ -109,6 +113,7 @@ pub(crate) fn tree(answer: &PlanResponse) -> Value {
         ("unchanged", Value::Bool(answer.unchanged)),
         ("changes", texts(&answer.changes)),
         ("warnings", texts(&answer.warnings)),
+        ("outages", texts(&answer.outages)),
         ("nodes", Value::List(answer.nodes.iter().map(node_tree).collect())),
     ])
 }
@@ -188,6 +193,7 @@ mod tests {
                 PlannedNode { withheld: vec!["no IPVS".into()], ..node("lvs-3", vec![]) },
                 silent,
             ],
+            ..Default::default()
         }
     }
 
@@ -222,7 +228,8 @@ mod tests {
 
     #[test]
     fn colours_add_nothing_to_the_text() {
-        let coloured = table(&answer(), "lvsctl apply", Paint(true));
+        let coloured =
+            crate::render::paint::printed(&table(&answer(), "lvsctl apply", Paint(true)), true);
         assert!(coloured.contains("\x1b[31m- pools/old: removed\x1b[0m"), "{coloured}");
         let mut plain = coloured;
         for colour in ["\x1b[31m", "\x1b[32m", "\x1b[33m", "\x1b[0m"] {

@@ -8,7 +8,8 @@ use lvsmesh_proto::v1::{
 
 use super::Align::{Left, Right};
 use super::holder::{self, failback_tree, pending};
-use super::{columns, dash, node, time, trial};
+use super::verdict::Verdict;
+use super::{columns, dash, node, time, trial, verdict};
 use crate::tree::{map, number, texts};
 
 /// The whole screen. `wide`: also what is as it usually is, and who has drained what.
@@ -85,31 +86,22 @@ fn services(services: &[ServiceStatus], vips: &[VipStatus], wide: bool) -> Strin
     if services.is_empty() {
         return String::new();
     }
-    // Ready real servers are of no use to clients while nobody answers for the VIPs. All groups move together.
-    let dark = !vips.is_empty() && vips.iter().all(|vip| vip.holder.is_empty());
-    let answer = if dark { "no answer: nobody holds the VIP" } else { "" };
     // A service and its real servers share columns, so that one look down the screen finds what is out.
     let mut rows: Vec<[String; 4]> = Vec::new();
     for service in services {
-        let ServiceStatus { name, listens, scheduler, ready, total, real_servers, sorry } = service;
-        let instead =
-            stand_in(service).map(|it| format!("on sorry pool {}: {}", it.pool, it.reason));
+        let ServiceStatus { name, listens, scheduler, ready, total, real_servers, sorry, .. } =
+            service;
         rows.push([
             format!("{name}  {}", listens.join(", ")),
             format!("{ready}/{total} ready"),
             scheduler.clone(),
-            if dark { answer.to_owned() } else { instead.unwrap_or_default() },
+            Verdict::of(service, vips).to_string(),
         ]);
         rows.extend(real_servers.iter().map(real_server));
         rows.extend(sorry.iter().flat_map(|sorry| sorry_pool(sorry, wide)));
     }
     let headings = [("SERVICE", Left), ("", Left), ("", Left), ("", Left)];
     columns(headings, &rows, "")
-}
-
-/// The pool that serves in place of a service's own.
-fn stand_in(service: &ServiceStatus) -> Option<&SorryStatus> {
-    service.sorry.iter().find(|sorry| !sorry.reason.is_empty())
 }
 
 /// A line for the pool, and one for each real server; unless `wide`, only for those of which there is more to say than that they stand by.
@@ -130,7 +122,7 @@ fn sorry_pool(sorry: &SorryStatus, wide: bool) -> Vec<[String; 4]> {
 }
 
 fn real_server(real_server: &RealServerStatus) -> [String; 4] {
-    let RealServerStatus { address, weight, serving, node, reason, state: _ } = real_server;
+    let RealServerStatus { address, weight, serving, node, reason, .. } = real_server;
     let unmanaged = node.is_empty();
     let node = if unmanaged { "unmanaged" } else { node };
     let state = match (serving, reason.as_str()) {
@@ -232,7 +224,7 @@ fn warnings(status: &StatusResponse) -> String {
     let mut text = String::new();
     for (index, line) in lines.iter().enumerate() {
         if !lines[..index].contains(line) {
-            text += &format!("  {line}\n");
+            text += &format!("  {}\n", super::one_line(line));
         }
     }
     if text.is_empty() { text } else { format!("WARNINGS\n{text}") }
@@ -272,13 +264,11 @@ pub(crate) fn degraded(status: &StatusResponse) -> Vec<String> {
             lines.push(format!("VIP group {name} is also on {}", vip.also_on.join(", ")));
         }
     }
-    for service in &status.services {
-        let name = &service.name;
-        if let Some(sorry) = stand_in(service) {
-            lines.push(format!("service {name} is on its sorry pool {}", sorry.pool));
-        } else if service.total > 0 && service.ready == 0 {
-            lines.push(format!("service {name} has no real server that is ready"));
-        }
+    // Without a holder the line above says it for all.
+    let held = status.vips.iter().any(|vip| !vip.holder.is_empty());
+    for service in status.services.iter().filter(|_| held) {
+        let verdict = Verdict::of(service, &status.vips);
+        lines.extend(verdict.is_alarm().then(|| format!("service {} is {verdict}", service.name)));
     }
     for node in status.nodes.iter().filter(|node| !node.reachable) {
         lines.push(format!("node {} is unreachable", node.name));
@@ -313,6 +303,7 @@ pub(crate) fn tree(status: &StatusResponse) -> Value {
             ("node", text(&real_server.node)),
             ("reason", text(&real_server.reason)),
             ("state", text(&real_server.state)),
+            ("intended", Value::Bool(verdict::is_intended(real_server))),
         ])
     };
     let sorry = |sorry: &SorryStatus| {
@@ -331,6 +322,9 @@ pub(crate) fn tree(status: &StatusResponse) -> Value {
             ("total", number(service.total)),
             ("real_servers", Value::List(service.real_servers.iter().map(real_server).collect())),
             ("sorry", Value::List(service.sorry.iter().map(sorry).collect())),
+            ("verdict", text(Verdict::of(service, &status.vips).level.name())),
+            ("reasons", verdict::tree(&service.reasons)),
+            ("pending_checks", number(service.pending_checks)),
         ])
     };
     let pool = |pool: &PoolStatus| {

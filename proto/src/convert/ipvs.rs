@@ -149,6 +149,7 @@ impl TryFrom<&v1::IpvsService> for VirtualService {
                 engine: (!wire.engine.is_empty()).then(|| wire.engine.clone()),
             },
             destinations,
+            resting: [].into(),
         })
     }
 }
@@ -237,7 +238,7 @@ mod tests {
                 Destination { weight: u32::from(number), method, upper: 1000, lower: 800 };
             (real(number), settings)
         });
-        (key, VirtualService { spec, destinations: destinations.collect() })
+        (key, VirtualService { spec, destinations: destinations.collect(), resting: [].into() })
     }
 
     #[test]
@@ -247,6 +248,7 @@ mod tests {
         let plain = VirtualService {
             spec: ServiceSpec { engine: None, flags: 0, ..service.spec.clone() },
             destinations: BTreeMap::new(),
+            resting: [].into(),
         };
         for (key, service) in [(key, service), (mark, plain)] {
             let wire = v1::IpvsService::from((&key, &service));

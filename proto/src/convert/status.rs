@@ -2,6 +2,7 @@
 
 use lvsmesh_core::command::{Act, RevisionSummary};
 use lvsmesh_core::document::Fault;
+use lvsmesh_core::verdict::Reason;
 
 use crate::v1;
 
@@ -59,5 +60,11 @@ impl From<v1::Fault> for Fault {
     fn from(wire: v1::Fault) -> Self {
         let v1::Fault { path, message, hint } = wire;
         Self { path, message, hint: (!hint.is_empty()).then_some(hint) }
+    }
+}
+
+impl From<&Reason> for v1::Reason {
+    fn from(reason: &Reason) -> Self {
+        Self { kind: reason.kind().to_owned(), message: reason.to_string() }
     }
 }

@@ -100,18 +100,30 @@ pub(super) struct Zone {
 
 const SECRET: &str = "c2VzYW1lIG9wZW4sIHNheXMgdGhlIGZsZWV0IG9mIHRoZSBsYWI=";
 
-impl Registry for Zone {
-    /// The only thing that a name server forgets by itself is what it has from others.
-    const FORGETS: bool = false;
-
-    fn start(fleet: &Fleet) -> Self {
-        let records = "other IN A 10.0.0.2\n_other._tcp IN SRV 0 1 1 other";
+impl Zone {
+    pub(super) fn with(fleet: &Fleet, records: &str) -> Self {
         let keys = ["lab", SECRET];
         let server = NameServer::with_updates(&fleet.lab, fleet.client(), records, keys);
         let key = fleet.lab.directory("secrets").join("dns-key");
         std::fs::write(&key, format!("hmac-sha256:lab:{SECRET}\n"))
             .expect("the lab's directory is writable");
         Self { server, key, node: fleet.client().clone() }
+    }
+}
+
+impl Catalogue {
+    /// The service's checks, as JSON.
+    pub(super) fn checks(&self, service: &str) -> String {
+        self.consul.get(&format!("/v1/health/checks/{service}"))
+    }
+}
+
+impl Registry for Zone {
+    /// The only thing that a name server forgets by itself is what it has from others.
+    const FORGETS: bool = false;
+
+    fn start(fleet: &Fleet) -> Self {
+        Self::with(fleet, "other IN A 10.0.0.2\n_other._tcp IN SRV 0 1 1 other")
     }
 
     fn target(&self) -> String {

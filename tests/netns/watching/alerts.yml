@@ -11,7 +11,9 @@ tests:
       - { series: 'lvsmesh_converged{fleet="a",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_real_server_up{fleet="a",instance="n1",pool="web",real_server="r"}', values: 1+0x20 }
       - { series: 'lvsmesh_service_sorry{fleet="a",instance="n1",service="web"}', values: 0+0x20 }
-      - { series: 'lvsmesh_service_up{fleet="a",instance="n1",service="web"}', values: 1+0x20 }
+      - { series: 'lvsmesh_service_verdict{fleet="a",instance="n1",service="web",verdict="degraded"}', values: 1+0x20 }
+      - { series: 'lvsmesh_single_points_of_failure{fleet="a",instance="n1"}', values: 0+0x20 }
+      - { series: 'lvsmesh_takeover_obstacles{fleet="a",instance="n1"}', values: 0+0x20 }
       - { series: 'lvsmesh_pool_source_failed{fleet="a",instance="n1",pool="web"}', values: 0+0x20 }
       - { series: 'lvsmesh_notifications_failing{fleet="a",instance="n1"}', values: 0+0x20 }
       - { series: 'lvsmesh_publishing_failing{fleet="a",instance="n1"}', values: 0+0x20 }
@@ -25,7 +27,9 @@ tests:
       - { series: 'lvsmesh_converged{fleet="b",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_real_server_up{fleet="b",instance="n1",pool="web",real_server="r"}', values: 1+0x20 }
       - { series: 'lvsmesh_service_sorry{fleet="b",instance="n1",service="web"}', values: 0+0x20 }
-      - { series: 'lvsmesh_service_up{fleet="b",instance="n1",service="web"}', values: 1+0x20 }
+      - { series: 'lvsmesh_service_verdict{fleet="b",instance="n1",service="web",verdict="degraded"}', values: 1+0x20 }
+      - { series: 'lvsmesh_single_points_of_failure{fleet="b",instance="n1"}', values: 0+0x20 }
+      - { series: 'lvsmesh_takeover_obstacles{fleet="b",instance="n1"}', values: 0+0x20 }
       - { series: 'lvsmesh_pool_source_failed{fleet="b",instance="n1",pool="web"}', values: 0+0x20 }
       - { series: 'lvsmesh_notifications_failing{fleet="b",instance="n1"}', values: 0+0x20 }
       - { series: 'lvsmesh_publishing_failing{fleet="b",instance="n1"}', values: 0+0x20 }
@@ -41,7 +45,10 @@ tests:
       - { series: 'lvsmesh_converged{fleet="NotConverged",instance="n1"}', values: 0+0x20 }
       - { series: 'lvsmesh_real_server_up{fleet="RealServerDown",instance="n1",pool="web",real_server="r"}', values: 0+0x20 }
       - { series: 'lvsmesh_service_sorry{fleet="OnSorryPool",instance="n1",service="web"}', values: 1+0x20 }
-      - { series: 'lvsmesh_service_up{fleet="ServiceDown",instance="n1",service="web"}', values: 0+0x20 }
+      - { series: 'lvsmesh_service_verdict{fleet="ServiceDown",instance="n1",service="web",verdict="down"}', values: 1+0x20 }
+      - { series: 'lvsmesh_service_verdict{fleet="ServiceUnknown",instance="n1",service="web",verdict="unknown"}', values: 1+0x20 }
+      - { series: 'lvsmesh_single_points_of_failure{fleet="SinglePointOfFailure",instance="n1"}', values: 2+0x20 }
+      - { series: 'lvsmesh_takeover_obstacles{fleet="NotReadyToTakeOver",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_pool_source_failed{fleet="DiscoveryFails",instance="n1",pool="web"}', values: 1+0x20 }
       - { series: 'lvsmesh_notifications_failing{fleet="NotificationsFail",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_publishing_failing{fleet="PublishingFails",instance="n1"}', values: 1+0x20 }
@@ -67,3 +74,6 @@ tests:
           - { labels: '{alertname="LvsmeshHoldersChange",fleet="HoldersChange"}', value: 1 }
           - { labels: '{alertname="LvsmeshDrift",fleet="Drift"}', value: 1 }
           - { labels: '{alertname="LvsmeshCertificateEnds",fleet="CertificateEnds"}', value: 1 }
+          - { labels: '{alertname="LvsmeshServiceUnknown",fleet="ServiceUnknown"}', value: 1 }
+          - { labels: '{alertname="LvsmeshSinglePointOfFailure",fleet="SinglePointOfFailure"}', value: 1 }
+          - { labels: '{alertname="LvsmeshNotReadyToTakeOver",fleet="NotReadyToTakeOver"}', value: 1 }

@@ -113,6 +113,12 @@ impl Consul {
         assert!(answer.starts_with("HTTP/1.1 200"), "{path}: {answer}");
     }
 
+    /// What it answers to a GET, with the headers; nothing if it does not.
+    #[must_use]
+    pub fn get(&self, path: &str) -> String {
+        self.ask("GET", path, "").unwrap_or_default()
+    }
+
     /// What it answers, with the headers.
     fn ask(&self, method: &str, path: &str, body: &str) -> std::io::Result<String> {
         let at = format!("{}:8500", self.node.address);

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use lvsmesh_agent::wire::web::{Answer, Asked};
+use lvsmesh_agent::wire::client::Request;
+use lvsmesh_agent::wire::public::Tls;
+use lvsmesh_agent::wire::web::Answer;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -195,16 +197,11 @@ impl Kubernetes {
         let url = format!("https://{}:6443{path}", self.node.address);
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let method = method.parse().map_err(|_| format!("{method} is no method"))?;
-        let asked = Asked {
-            url: &url,
-            authorization: Some(format!("Bearer {TOKEN}")),
-            authorities: None,
-            verify: false,
-            sent: Some((method, body)),
-        };
+        let asked = Request::new(url, Tls::default()).bearer(Some(&TOKEN.into()));
+        let asked = Request { body: Some((method, body.into())), ..asked };
         let answer = self.node.namespace.inside(|| {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            let answer = asked.answer((64 << 20).into());
+            let answer = asked.answer(64_usize << 20);
             let answer = async { tokio::time::timeout(Duration::from_secs(10), answer).await };
             runtime.expect("a runtime").block_on(answer)
         });

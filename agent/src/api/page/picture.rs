@@ -49,17 +49,23 @@ pub(super) fn fleet(
 
 fn service(it: &ServiceStatus) -> Value {
     let instead = it.sorry.iter().find(|sorry| !sorry.reason.is_empty());
+    let server = |it: &RealServerStatus, reason: &str| {
+        json!([it.address, it.node, it.weight, it.state, reason])
+    };
+    let own = it.real_servers.iter().map(|it| server(it, &it.reason));
     let behind = instead.iter().flat_map(|sorry| &sorry.real_servers);
-    let server =
-        |it: &RealServerStatus| json!([it.address, it.node, it.weight, it.state, it.reason]);
+    let behind =
+        behind.map(|it| server(it, if it.reason.is_empty() { "sorry server" } else { &it.reason }));
     json!({
         "name": it.name,
         "listens": it.listens,
         "scheduler": it.scheduler,
+        "verdict": it.verdict,
+        "reason": it.reasons.first().map_or("", |reason| &reason.message),
         "ready": it.ready,
         "total": it.total,
         "stands_in": instead.map_or("", |sorry| &sorry.pool),
-        "servers": it.real_servers.iter().chain(behind).map(server).collect::<Vec<_>>(),
+        "servers": own.chain(behind).collect::<Vec<_>>(),
     })
 }
 

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use lvsmesh_core::placement;
 use lvsmesh_core::state::{Past, State};
+use lvsmesh_core::verdict::Facts;
 use lvsmesh_proto::v1;
 
 use super::warnings::{Warnings, Weight};
@@ -19,6 +20,7 @@ pub(in crate::api) fn past_status(
 ) -> v1::StatusResponse {
     let views = placement::explain(&past.state);
     let holder = past.holder.clone().unwrap_or_default();
+    let facts = Facts::held(!holder.is_empty());
     let document = past.state.document();
     let vips = document.vips.iter().map(|vip| v1::VipStatus {
         name: vip.name.clone(),
@@ -36,7 +38,7 @@ pub(in crate::api) fn past_status(
         answered_by: answered_by.to_owned(),
         vips: vips.collect(),
         nodes: nodes.collect(),
-        services: views.iter().map(service).collect(),
+        services: views.iter().map(|view| service(view, &facts)).collect(),
         ..v1::StatusResponse::default()
     };
     let owner = |address: &str| {
@@ -55,7 +57,7 @@ pub(in crate::api) fn past_status(
     }
     lines.follow(Weight::Trouble, "");
     lines.extend(past.silent.iter().map(|name| format!("node {name} did not answer")));
-    of_services(&mut lines, &views);
+    of_services(&mut lines, &views, &facts);
     (status.warnings, status.concerns) = lines.finish();
     // Commands tell of the present.
     status.concerns.iter_mut().for_each(|concern| concern.command.clear());

@@ -209,6 +209,7 @@ fn what_is_wrong_is_told_in_one_line_each_most_urgent_first() {
         pool: "web".into(),
         status: SourceStatus::Stale("the file is gone".into()),
         real_servers: vec![real_server(3), real_server(102)],
+        unhealthy: [].into(),
     }));
     let fault = Some("VIP 192.168.3.100 is not on lo".to_owned());
     fleet.run(Command::Ready(Readiness { node: LVS_2, digest: 1, fault, items: None }));

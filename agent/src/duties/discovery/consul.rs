@@ -1,4 +1,4 @@
-//! Real servers from the catalogue of a Consul: the instances of a service that pass their checks there.
+//! Real servers from the catalogue of a Consul: the instances of a service, and whether they pass their checks there.
 //!
 //! Consul answers a question that names the last answer's index when something has changed, so that nothing is asked in vain.
 
@@ -79,8 +79,8 @@ struct Check {
 
 impl Consul {
     pub(super) fn new(source: &ConsulSource, secrets: &Secrets) -> Self {
-        let ConsulSource { url, token_file, verify, .. } = source;
-        let api = wire::Consul::new(url, token_file.as_deref(), *verify, secrets);
+        let ConsulSource { url, token_file, verify, tls, .. } = source;
+        let api = wire::Consul::new(url, token_file.as_deref(), (tls, *verify), secrets);
         Self { source: source.clone(), api, index: None, news: None }
     }
 
@@ -143,16 +143,15 @@ impl Source for Consul {
     }
 }
 
-/// Instances that can be real servers, weighted as Consul's own DNS weights them: one that warns has another weight, one that fails has none.
+/// Instances that can be real servers, weighted as Consul's own DNS weights them: one that warns has another weight, one that fails is down.
 fn targets(instances: &[Instance]) -> Targets {
     let mut targets = Targets::default();
     for Instance { node, service, checks } in instances {
         let Service { id, address, port, weights } = service;
         let is = |status: &str| checks.iter().any(|check| check.status == status);
         let warns = is("warning");
-        if checks.iter().any(|check| check.status != "passing" && check.status != "warning") {
-            continue;
-        }
+        let fails =
+            checks.iter().any(|check| check.status != "passing" && check.status != "warning");
         let address = if address.is_empty() { &node.address } else { address };
         let at =
             address.parse::<IpAddr>().ok().zip(u16::try_from(*port).ok().filter(|&port| port > 0));
@@ -165,6 +164,7 @@ fn targets(instances: &[Instance]) -> Targets {
         let weight = weights.as_ref().map_or(1, |it| if warns { it.warning } else { it.passing });
         let weight = u32::try_from(weight.clamp(0, 65_535)).unwrap_or_default();
         let at = SocketAddr::new(address, port);
+        targets.unhealthy.extend(fails.then_some(at));
         targets.real_servers.push(RealServer::new(at.ip(), at.port(), weight));
     }
     targets
@@ -193,11 +193,12 @@ mod tests {
             { "Node": { "Address": "10.0.0.8" }, "Service": { "ID": "g", "Port": 80 } },
         ]);
         let found = targets(&serde_json::from_value::<Vec<Instance>>(said).unwrap());
+        assert_eq!(found.unhealthy, ["10.0.0.3:80".parse().unwrap()].into());
         let shown =
             found.real_servers.iter().map(|it| format!("{} {}", it.socket_addr(), it.weight));
         assert_eq!(
             shown.collect::<Vec<_>>(),
-            ["10.0.0.1:80 5", "10.0.0.2:80 2", "10.0.0.9:81 5", "10.0.0.8:80 1"]
+            ["10.0.0.1:80 5", "10.0.0.2:80 2", "10.0.0.3:80 5", "10.0.0.9:81 5", "10.0.0.8:80 1"]
         );
         assert_eq!(
             found.ignored,

@@ -82,7 +82,7 @@ impl Source for Dns {
             self.servers = None;
         }
         let real_servers = answer.map_err(|fault| format!("{}: {fault}", self.source.name))?;
-        Ok(Targets { real_servers, ignored: Vec::new() })
+        Ok(Targets { real_servers, ignored: Vec::new(), unhealthy: [].into() })
     }
 }
 

@@ -175,7 +175,8 @@ mod tests {
             ("x.json", "",                                              "x.json:1: not valid JSON: EOF while parsing a value"),
             ("x.json", "[\n{\"targets\": [}]",                          "x.json:2:14: not valid JSON: expected value"),
             ("x.json", r#"{"targets": []}"#,                            "x.json: expected a list, found a map"),
-            ("x.json", r#"[{"targets": ["web:80"]}]"#,                  "x.json: [0].targets[0]: `web:80` is not ADDRESS:PORT"),
+            ("x.json", r#"[{"targets": ["web"]}]"#,                     "x.json: [0].targets[0]: `web` is not ADDRESS:PORT"),
+            ("x.yaml", "a secret",                                      "x.yaml: expected a list, found text \"…\"; put it in [ ]"),
             ("x.yaml", "- targets: [10.0.0.1:0]\n",                     "x.yaml: [0].targets[0]: `10.0.0.1:0` is not ADDRESS:PORT"),
             (
                 "x.json",

@@ -9,8 +9,9 @@ use lvsmesh_proto::text::{self, Text};
 use tokio::time::{sleep, timeout};
 
 use super::source::Source;
+use crate::wire::client::Request;
 use crate::wire::secrets::Secrets;
-use crate::wire::web::{Answer, Page};
+use crate::wire::web::Answer;
 
 /// A page that is not there by then is taken for a failure.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -30,12 +31,19 @@ impl Http {
         Self { source: source.clone(), secrets: secrets.clone() }
     }
 
+    /// Its URL without the query, which may be a secret.
+    fn shown(&self) -> &str {
+        self.source.url.split('?').next().unwrap_or_default()
+    }
+
     async fn fetch(&self) -> Result<Targets, String> {
-        let HttpSource { url, token_file, verify, .. } = &self.source;
-        let failed = |reason: String| format!("{url}: {reason}");
-        let page = Page { url, token_file: token_file.as_deref(), verify: *verify };
+        let HttpSource { url, token_file, verify, tls, .. } = &self.source;
+        let shown = self.shown();
+        let failed = |reason: String| format!("{shown}: {reason}");
+        let request =
+            Request::with_files(url, token_file.as_deref(), (tls, *verify), &self.secrets);
         let Answer { status, body, whole, .. } =
-            page.ask(&self.secrets, None, MOST).await.map_err(failed)?;
+            request.map_err(failed)?.answer(MOST).await.map_err(failed)?;
         if status != StatusCode::OK {
             return Err(failed(format!("answered {status}")));
         }
@@ -43,7 +51,7 @@ impl Http {
             return Err(failed(format!("is longer than {} MiB", MOST >> 20)));
         }
         let text = Text::decode(body).map_err(|error| failed(error.to_string()))?;
-        let tree = text::json(&text).map_err(|fault| fault.of(url))?;
+        let tree = text::json(&text).map_err(|fault| fault.of(shown))?;
         targets(&tree).map_err(|fault| failed(fault.to_string()))
     }
 }
@@ -54,7 +62,7 @@ impl Source for Http {
     }
 
     async fn snapshot(&mut self) -> Result<Targets, String> {
-        let late = |_| format!("{}: no answer within {PATIENCE:?}", self.source.url);
+        let late = |_| format!("{}: no answer within {PATIENCE:?}", self.shown());
         timeout(PATIENCE, self.fetch()).await.map_err(late)?
     }
 }
@@ -65,6 +73,7 @@ mod tests {
     use axum::http::HeaderMap;
     use axum::http::header::AUTHORIZATION;
     use axum::routing::get;
+    use lvsmesh_core::model::TlsFiles;
     use tokio::net::TcpListener;
 
     use super::*;
@@ -92,6 +101,7 @@ mod tests {
                 token_file: token.map(|_| file.to_str().unwrap().to_owned()),
                 verify: true,
                 interval: Duration::from_secs(1),
+                tls: TlsFiles::default(),
             };
             Http::new(&source, &Secrets::below(directory.path()))
                 .snapshot()

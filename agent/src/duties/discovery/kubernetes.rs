@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use self::api::{Api, Inside, Lost};
 use self::slices::{Heard, Slices};
 use super::source::Source;
+use crate::wire::client::Lines;
 use crate::wire::secrets::Secrets;
-use crate::wire::web::Lines;
 
 /// The server ends a watch after so long, and the next one goes on from there.
 const WATCH: Duration = Duration::from_secs(60);

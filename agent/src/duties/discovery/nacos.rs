@@ -1,18 +1,19 @@
-//! Real servers from a Nacos: the instances of a service that are healthy and enabled there, asked for over its HTTP API.
+//! Real servers from a Nacos: the instances of a service that are enabled there, asked for over its HTTP API.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use http::{Method, StatusCode};
+use http::StatusCode;
 use lvsmesh_core::discovery::Targets;
-use lvsmesh_core::model::{NacosSource, RealServer};
+use lvsmesh_core::model::{NacosSource, RealServer, Secret};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use super::source::Source;
+use crate::wire::client::Request;
 use crate::wire::secrets::Secrets;
-use crate::wire::web::{Answer, Asked, encoded};
+use crate::wire::web::{Answer, encoded};
 
 /// An answer that is not there by then is taken for a failure.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -29,13 +30,16 @@ pub(super) struct Nacos {
     source: NacosSource,
     secrets: Secrets,
     /// Of the last login; kept until it is refused.
-    token: Option<String>,
+    token: Option<Secret>,
 }
 
 #[derive(Debug, Deserialize)]
 struct List {
     #[serde(alias = "data")]
     hosts: Vec<Instance>,
+    /// Too few are healthy, so that Nacos reports all as healthy.
+    #[serde(default, rename = "reachProtectionThreshold")]
+    protects: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -72,7 +76,11 @@ impl Nacos {
             self.log_in().await?;
             answer = self.ask(LIST, &query, None).await?;
         }
-        let found = targets(read::<List>(answer)?.hosts, &self.source.clusters);
+        let List { hosts, protects } = read(answer)?;
+        let mut found = targets(hosts, &self.source.clusters);
+        if protects && !found.real_servers.is_empty() {
+            found.ignored.push("the instances' health: Nacos has reached its protection threshold, and reports all as healthy".to_owned());
+        }
         match found.ignored.first() {
             Some(why) if found.real_servers.is_empty() => Err(why.clone()),
             Some(_) | None => Ok(found),
@@ -85,12 +93,12 @@ impl Nacos {
             return Err("wants a login: give the source `user` and `password_file`".to_owned());
         };
         let password = self.secrets.read(file)?;
-        let form = format!("username={}&password={}", encoded(user), encoded(&password));
+        let form = format!("username={}&password={}", encoded(user), encoded(password.expose()));
         let answer = self.ask(LOGIN, "", Some(form)).await?;
         if is_refusal(&answer) {
             return Err(format!("refuses `user` with the password in {file}"));
         }
-        self.token = Some(read::<Login>(answer)?.access_token);
+        self.token = Some(read::<Login>(answer)?.access_token.into());
         Ok(())
     }
 
@@ -102,14 +110,17 @@ impl Nacos {
         form: Option<String>,
     ) -> Result<Answer, String> {
         for path in paths {
-            let asked = Asked {
-                url: &format!("{}{path}{query}", self.source.url.trim_end_matches('/')),
-                authorization: self.token.as_ref().map(|token| format!("Bearer {token}")),
-                authorities: None,
-                verify: self.source.verify,
-                sent: form.clone().map(|form| (Method::POST, form)),
-            };
-            let answer = asked.answer_to("application/x-www-form-urlencoded", MOST.into()).await?;
+            let url = format!("{}{path}{query}", self.source.url.trim_end_matches('/'));
+            let tls = (&self.source.tls, self.source.verify);
+            let mut request =
+                Request::with_files(url, None, tls, &self.secrets)?.bearer(self.token.as_ref());
+            if let Some(form) = &form {
+                request = Request {
+                    media_type: "application/x-www-form-urlencoded",
+                    ..request.post(form)
+                };
+            }
+            let answer = request.answer(MOST).await?;
             if ![StatusCode::NOT_FOUND, StatusCode::GONE, StatusCode::NOT_IMPLEMENTED]
                 .contains(&answer.status)
             {
@@ -147,14 +158,17 @@ fn read<T: DeserializeOwned>(answer: Answer) -> Result<T, String> {
 
 /// Instances that can be real servers. If any weight has a fraction, all are counted in hundredths.
 fn targets(mut instances: Vec<Instance>, clusters: &[String]) -> Targets {
-    instances.retain(|it| it.healthy && it.enabled != Some(false));
+    instances.retain(|it| it.enabled != Some(false));
     instances.retain(|it| clusters.is_empty() || clusters.contains(&it.cluster_name));
     let whole = instances.iter().all(|it| hundredths(it.weight).is_multiple_of(100));
     let unit = if whole { 100 } else { 1 };
     let mut targets = Targets::default();
-    for Instance { ip, port, weight, .. } in instances {
+    for Instance { ip, port, weight, healthy, .. } in instances {
         match (ip.trim_matches(['[', ']']).parse::<IpAddr>(), u16::try_from(port)) {
             (Ok(address), Ok(port @ 1..)) => {
+                if !healthy {
+                    targets.unhealthy.insert((address, port).into());
+                }
                 targets.real_servers.push(RealServer::new(
                     address,
                     port,
@@ -182,6 +196,7 @@ mod tests {
     use axum::http::HeaderMap;
     use axum::routing::{get, post};
     use axum::{Json, Router};
+    use lvsmesh_core::model::TlsFiles;
     use serde_json::{Value, json};
     use tokio::net::TcpListener;
 
@@ -207,7 +222,7 @@ mod tests {
         assert_eq!(with("weight", json!(0.07)), (vec![200, 7], 0));
         assert_eq!(with("weight", json!(-1)), (vec![2, 0], 0));
         assert_eq!(with("enabled", json!(false)), (vec![2], 0));
-        assert_eq!(with("healthy", json!(false)), (vec![2], 0));
+        assert_eq!(with("healthy", json!(false)), (vec![2, 3], 0));
         assert_eq!(with("clusterName", json!("B")), (vec![2], 0));
         assert_eq!(with("ip", json!("web.example")), (vec![2], 1));
         assert_eq!(with("port", json!(70_000)), (vec![2], 1));
@@ -243,6 +258,7 @@ mod tests {
             password_file: Some(file.clone()),
             verify: true,
             interval: Duration::from_secs(1),
+            tls: TlsFiles::default(),
         };
         let mut nacos = Nacos::new(&source, &Secrets::below(directory.path()));
         std::fs::write(&file, "wrong\n").unwrap();

@@ -34,6 +34,6 @@ impl Source for Push {
         let said = self.said.borrow().clone();
         self.count = said.count;
         let real_servers = said.real_servers.ok_or("no client fills it with SyncPool")?;
-        Ok(Targets { real_servers, ignored: Vec::new() })
+        Ok(Targets { real_servers, ignored: Vec::new(), unhealthy: [].into() })
     }
 }

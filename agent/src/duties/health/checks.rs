@@ -18,7 +18,7 @@ use super::connect::{Found, Target, Through};
 use super::errand::Errand;
 use super::leaving::Leaving;
 use super::probe::{How, Probe};
-use super::unprobed::Unprobed;
+use super::progress::Progress;
 use crate::wire::channels::Channels;
 
 /// Of the descriptors that this process may open, probes take one in so many: the rest is for other agents, clients and the kernel.
@@ -60,7 +60,7 @@ pub(super) struct Checks {
     pub(super) prepared: BTreeMap<Arc<model::Check>, How>,
     /// Who could not make the last probe, and why: an agent, or this machine.
     pub(super) trouble: BTreeMap<Option<SocketAddr>, String>,
-    pub(super) unprobed: Unprobed,
+    pub(super) progress: Progress,
     /// Weights that the fleet is yet to be told.
     pub(super) ratings: BTreeMap<(String, SocketAddr), Rating>,
 }
@@ -75,7 +75,7 @@ impl Checks {
             passages: Arc::default(),
             prepared: BTreeMap::new(),
             trouble: BTreeMap::new(),
-            unprobed: Unprobed::default(),
+            progress: Progress::default(),
             ratings: BTreeMap::new(),
         }
     }
@@ -111,11 +111,7 @@ impl Checks {
                 self.prepared.insert(Arc::clone(settings), how);
             }
         }
-        let real_servers = state.document().pools.iter().flat_map(|pool| state.real_servers(pool));
-        self.unprobed.retain(
-            |check| self.prepared.contains_key(check),
-            || real_servers.map(|it| it.address).collect(),
-        );
+        self.progress.follow(state.revision());
     }
 
     /// Takes the probes that are due, but no more than `most`.
@@ -160,7 +156,7 @@ impl Checks {
             Found::Weighs(weight) => Ok(Some(weight)),
             Found::Failed(fault) => Err(fault),
             Found::Unasked(reason) => {
-                self.unprobed.record(query, Some(&reason));
+                self.progress.record(query, Some(&reason));
                 if self.trouble.get(&prober) != Some(&reason) {
                     match prober {
                         None => tracing::error!(
@@ -179,7 +175,7 @@ impl Checks {
                 return Vec::new();
             }
         };
-        self.unprobed.record(query, None);
+        self.progress.record(query, None);
         if let Some(reason) = self.trouble.remove(&prober) {
             match prober {
                 None => tracing::info!(reason, "real servers can be probed again"),

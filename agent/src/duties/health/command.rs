@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::pin::pin;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::model::Secret;
 use lvsmesh_kernel::chain;
 use nix::unistd::{User, geteuid};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
@@ -50,8 +52,28 @@ impl Allowed {
         Self { programs: programs.collect(), user: geteuid().is_root().then(ids), secrets: None }
     }
 
+    /// Why the program of that name could not be started, as far as that shows without starting it.
+    pub(crate) fn unrunnable(&self, name: &str) -> Option<String> {
+        let Some(program) = self.programs.get(name).and_then(|words| words.first()) else {
+            return Some(format!("`checks.commands` in agent.toml has no `{name}`"));
+        };
+        let file = match std::fs::metadata(program) {
+            Ok(file) => file,
+            Err(error) => return Some(format!("check command `{name}`: {program}: {error}")),
+        };
+        let execute = match &self.user {
+            Some(Err(reason)) => return Some(reason.clone()),
+            None | Some(Ok((0, _))) => 0o111,
+            Some(Ok((user, _))) if *user == file.uid() => 0o100,
+            Some(Ok((_, group))) if *group == file.gid() => 0o010,
+            Some(Ok(_)) => 0o001,
+        };
+        (file.mode() & execute == 0)
+            .then(|| format!("check command `{name}`: its user may not execute {program}"))
+    }
+
     /// The first line of a file that a document names.
-    pub(super) fn secret(&self, file: &str) -> Result<String, Found> {
+    pub(super) fn secret(&self, file: &str) -> Result<Secret, Found> {
         let secrets = self.secrets.as_ref();
         let read = secrets.map_or_else(|| Err(format!("{file}: is not read")), |it| it.read(file));
         read.map_err(Found::Unasked)

@@ -100,7 +100,7 @@ async fn connect(secrets: &Secrets, mail: &Mail) -> Result<AsyncSmtpConnection, 
         connection.starttls(tls()?, &name).await.map_err(failed)?;
     }
     if let (Some(user), Some(file)) = (&mail.user, &mail.password_file) {
-        let credentials = Credentials::new(user.clone(), secrets.read(file)?);
+        let credentials = Credentials::new(user.clone(), secrets.read(file)?.expose().to_owned());
         connection
             .auth(&[Mechanism::Plain, Mechanism::Login], &credentials)
             .await
@@ -109,8 +109,26 @@ async fn connect(secrets: &Secrets, mail: &Mail) -> Result<AsyncSmtpConnection, 
     Ok(connection)
 }
 
-/// This machine's name, as servers are greeted with it.
+/// This machine's name, as servers are greeted with it: fully qualified (RFC 5321 §2.3.5) if `/etc/hosts` says how.
 fn own_name() -> String {
     let name = nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok());
-    name.filter(|name| !name.is_empty()).unwrap_or_else(|| "localhost".to_owned())
+    let name = name.filter(|name| !name.is_empty()).unwrap_or_else(|| "localhost".to_owned());
+    let hosts = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
+    qualified(&name, &hosts).unwrap_or(&name).to_owned()
+}
+
+fn qualified<'a>(name: &str, hosts: &'a str) -> Option<&'a str> {
+    let lines = hosts.lines().map(|line| line.split('#').next().unwrap_or_default());
+    let mut names = lines.flat_map(|line| line.split_whitespace().skip(1));
+    names.find(|known| known.split_once('.').is_some_and(|(host, _)| host == name))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_greeting_has_the_fully_qualified_name() {
+        let hosts = "127.0.0.1 localhost # lb1.old.test\n127.0.1.1\tlb1.example.org lb1\n";
+        assert_eq!(super::qualified("lb1", hosts), Some("lb1.example.org"));
+        assert_eq!(super::qualified("lb", hosts), None);
+    }
 }

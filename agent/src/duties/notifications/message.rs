@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use lvsmesh_core::events::Event;
 use lvsmesh_core::letter::{Letter, letter};
 use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::Facts;
 
 /// What every target makes its own form of.
 #[derive(Clone, Debug)]
@@ -28,7 +29,7 @@ pub(super) enum Delivery {
 
 impl Message {
     /// The events after `done`, up to that one; `None` if there are none.
-    pub(super) fn of(state: &State, done: u64, upto: u64) -> Option<Self> {
+    pub(super) fn of(state: &State, facts: &Facts, done: u64, upto: u64) -> Option<Self> {
         let events: Vec<&Event> =
             state.events().after(done).take_while(|event| event.number <= upto).collect();
         let (first, last) = (events.first()?, events.last()?);
@@ -38,7 +39,7 @@ impl Message {
             // A fleet that is started anew under the same name counts from 1 again, at another time.
             id: format!("{fleet}.{}-{upto}.{}", done + 1, last.unix_ms),
             fleet,
-            letter: letter(state, &events, lost),
+            letter: letter(state, facts, &events, lost),
             at: UNIX_EPOCH + Duration::from_millis(last.unix_ms),
             events: events.into_iter().cloned().collect(),
         })

@@ -1,3 +1,5 @@
+use lvsmesh_core::model::TlsFiles;
+use lvsmesh_core::model::WebhookFormat;
 use std::sync::{Arc, Mutex};
 
 use axum::Router;
@@ -66,6 +68,8 @@ async fn each_webhook_is_told_everything_whatever_becomes_of_the_others() {
         url: WebhookUrl::Inline(format!("{url}/{path}")),
         token_file: token.then(|| file.to_str().unwrap().to_owned()),
         verify: true,
+        format: WebhookFormat::Json,
+        tls: TlsFiles::default(),
     };
     let mut fleet = TestFleet::new();
     // What happened before they were there is not for them.
@@ -77,7 +81,13 @@ async fn each_webhook_is_told_everything_whatever_becomes_of_the_others() {
     let log = Log { fleet: Arc::new(Mutex::new(fleet)), state };
     let undelivered = Undelivered::default();
     let secrets = Secrets::below(directory.path());
-    let duty = tokio::spawn(lead(log.clone(), seen.clone(), undelivered.clone(), secrets));
+    let duty = tokio::spawn(lead(
+        log.clone(),
+        seen.clone(),
+        undelivered.clone(),
+        secrets,
+        Observer::default(),
+    ));
 
     for fact in [Fact::Answers(LVS_2), Fact::Silent(WEB_1)] {
         log.propose(Command::Seen(vec![fact])).await.unwrap();
@@ -117,8 +127,13 @@ async fn each_webhook_is_told_everything_whatever_becomes_of_the_others() {
 async fn a_rejected_message_is_shortened_or_dropped_and_blocks_no_other() {
     let (url, posts) = server().await;
     let name = |path: &str| format!("{url}/{path}");
-    let hook =
-        |path| Webhook { url: WebhookUrl::Inline(name(path)), token_file: None, verify: true };
+    let hook = |path| Webhook {
+        url: WebhookUrl::Inline(name(path)),
+        token_file: None,
+        verify: true,
+        format: WebhookFormat::Json,
+        tls: TlsFiles::default(),
+    };
     let (mut fleet, mut document) = (TestFleet::new(), document());
     document.fleet.notifications.webhooks = vec![hook("small"), hook("picky")];
     fleet.apply(document);
@@ -126,7 +141,13 @@ async fn a_rejected_message_is_shortened_or_dropped_and_blocks_no_other() {
     let log = Log { fleet: Arc::new(Mutex::new(fleet)), state };
     let undelivered = Undelivered::default();
     let secrets = Secrets::below(std::path::Path::new("/nonexistent"));
-    let duty = tokio::spawn(lead(log.clone(), seen.clone(), undelivered.clone(), secrets));
+    let duty = tokio::spawn(lead(
+        log.clone(),
+        seen.clone(),
+        undelivered.clone(),
+        secrets,
+        Observer::default(),
+    ));
     let tell = async |fact| {
         log.propose(Command::Seen(vec![fact])).await.unwrap();
         let mut seen = seen.clone();
@@ -157,10 +178,17 @@ async fn a_url_is_read_from_its_file_for_each_post_and_is_in_no_error() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("chat");
     let name = file.to_str().unwrap().to_owned();
-    let hook = Webhook { url: WebhookUrl::File(name.clone()), token_file: None, verify: true };
+    let hook = Webhook {
+        url: WebhookUrl::File(name.clone()),
+        token_file: None,
+        verify: true,
+        format: WebhookFormat::Json,
+        tls: TlsFiles::default(),
+    };
     let mut fleet = TestFleet::new();
     fleet.run(Command::Seen(vec![Fact::Silent(LVS_2)]));
-    let message = Message::of(&fleet.state, 0, 1).unwrap();
+    let message =
+        Message::of(&fleet.state, &lvsmesh_core::verdict::Facts::held(true), 0, 1).unwrap();
     let secrets = Secrets::below(directory.path());
     let send = async |content: String| {
         std::fs::write(&file, content).unwrap();

@@ -1,100 +1,98 @@
 //! By HTTP: a POST of JSON.
 
+mod alertmanager;
+mod format;
+
 use std::time::Duration;
 
-use axum::http::StatusCode;
+use http::StatusCode;
 use lvsmesh_core::document::is_url;
-use lvsmesh_core::events::Event;
-use lvsmesh_core::model::{Webhook, WebhookUrl, text};
-use serde_json::{Map, Value, json};
+use lvsmesh_core::model::{Secret, Webhook, WebhookFormat, WebhookUrl};
+use serde_json::Value;
 use tokio::time::timeout;
 
+use self::format::{Size, body};
 use super::message::{Delivery, Message};
+use crate::wire::client::Request;
 use crate::wire::secrets::Secrets;
-use crate::wire::web::Page;
+use crate::wire::web::Answer;
 
 /// A server that has not answered by then has failed.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Characters of text in a shortened message. Chat services take several times as many.
-const SHORT_TEXT: usize = 2000;
+/// `DingTalk`'s codes for "busy" and "too many messages".
+const DINGTALK_LATER: [i64; 4] = [-1, 130_101, 410_100, 660_026];
 
 pub(super) async fn send(
     secrets: &Secrets,
     hook: &Webhook,
     message: &Message,
 ) -> Result<Delivery, String> {
-    let Webhook { url, token_file, verify } = hook;
+    let Webhook { url, token_file, verify, tls, format } = hook;
     let url = match url {
-        WebhookUrl::Inline(url) => url.clone(),
-        // The error must not quote the file.
+        WebhookUrl::Inline(url) => Secret::from(url),
         WebhookUrl::File(file) => {
-            Some(secrets.read(file)?).filter(|url| is_url(url)).ok_or_else(|| {
+            Some(secrets.read(file)?).filter(|url| is_url(url.expose())).ok_or_else(|| {
                 format!("invalid URL in {file}: expected http://HOST/PATH or https://HOST/PATH")
             })?
         }
     };
-    let page = Page { url: &url, token_file: token_file.as_deref(), verify: *verify };
-    let post = async |body: Value| {
-        let answer = timeout(PATIENCE, page.ask(secrets, Some(body.to_string()), 0)).await;
-        Ok::<_, String>(answer.map_err(|_| format!("no answer within {PATIENCE:?}"))??.status)
+    let request = Request::with_files(url, token_file.as_deref(), (tls, *verify), secrets)?;
+    let read: usize = if *format == WebhookFormat::Dingtalk { 4096 } else { 0 };
+    let post = async |size| {
+        let request = request.clone().post(body(*format, message, size).to_string());
+        let answer = timeout(PATIENCE, request.answer(read)).await;
+        outcome(&answer.map_err(|_| format!("no answer within {PATIENCE:?}"))??)
     };
-    let mut status = post(written(message)).await?;
-    if rejects_body(status) {
-        status = post(shortened(message)).await?;
+    if post(Size::Whole).await? == Delivery::Taken {
+        return Ok(Delivery::Taken);
     }
-    if status.is_success() {
-        Ok(Delivery::Taken)
-    } else if rejects_body(status) {
-        Ok(Delivery::Rejected(format!(
-            "answered {status}, also to a shortened message, which was dropped"
-        )))
-    } else {
-        Err(format!("answered {status}"))
-    }
-}
-
-/// Whether the same message would always get this answer. Other 4xx answers are about the URL or the token, which can be put right.
-fn rejects_body(status: StatusCode) -> bool {
-    [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY]
-        .contains(&status)
-}
-
-/// Without events, and with the beginning of the text.
-fn shortened(message: &Message) -> Value {
-    let mut body = written(message);
-    body["text"] = message.letter.text.chars().take(SHORT_TEXT).collect::<String>().into();
-    body["events"] = json!([]);
-    body["truncated"] = true.into();
-    body
-}
-
-fn written(message: &Message) -> Value {
-    json!({
-        "id": message.id,
-        "fleet": message.fleet,
-        "subject": message.letter.subject,
-        "text": message.letter.text,
-        "events": message.events.iter().map(event).collect::<Vec<_>>(),
+    Ok(match post(Size::Short).await? {
+        Delivery::Taken => Delivery::Taken,
+        Delivery::Rejected(why) => {
+            Delivery::Rejected(format!("{why}, also to a shortened message, which was dropped"))
+        }
     })
 }
 
-/// As `lvsctl events` has it.
-fn event(event: &Event) -> Value {
-    let mut map = Map::new();
-    map.insert("number".to_owned(), event.number.into());
-    map.insert("unix_ms".to_owned(), event.unix_ms.into());
-    let said = [
-        ("time", text::time(event.unix_ms)),
-        ("kind", event.kind.name().to_owned()),
-        ("text", event.to_string()),
-        ("node", event.node.clone()),
-        ("from", event.from.clone()),
-        ("pool", event.pool.clone()),
-        ("real_server", event.real_server.clone()),
-        ("reason", event.reason.clone()),
-    ];
-    let said = said.into_iter().filter(|(_, text)| !text.is_empty());
-    map.extend(said.map(|(key, text)| (key.to_owned(), text.into())));
-    Value::Object(map)
+/// Rejected: the same message would always get this answer. Other 4xx answers are about the URL or the token, which can be put right.
+fn outcome(answer: &Answer) -> Result<Delivery, String> {
+    let status = answer.status;
+    if [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY]
+        .contains(&status)
+    {
+        return Ok(Delivery::Rejected(format!("answered {status}")));
+    } else if !status.is_success() {
+        return Err(format!("answered {status}"));
+    }
+    // DingTalk refuses with status 200. Its text is left out, because it may quote the token.
+    let said = serde_json::from_slice::<Value>(&answer.body).ok();
+    match said.and_then(|said| said.get("errcode")?.as_i64()) {
+        None | Some(0) => Ok(Delivery::Taken),
+        Some(code) if DINGTALK_LATER.contains(&code) => Err(format!("answered errcode {code}")),
+        Some(code) => Ok(Delivery::Rejected(format!("answered errcode {code}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dingtalk_refuses_with_status_200() {
+        let of = |body: &str| {
+            outcome(&Answer {
+                status: StatusCode::OK,
+                headers: http::HeaderMap::new(),
+                body: body.into(),
+                whole: true,
+            })
+        };
+        assert_eq!(of(r#"{"errcode":0,"errmsg":"ok"}"#), Ok(Delivery::Taken));
+        assert_eq!(of(r#"{"errcode":130101}"#), Err("answered errcode 130101".into()));
+        assert_eq!(
+            of(r#"{"errcode":310000}"#),
+            Ok(Delivery::Rejected("answered errcode 310000".into()))
+        );
+    }
 }

@@ -35,8 +35,8 @@ pub(super) struct Consul {
 
 impl Consul {
     pub(super) fn new(agent: &ConsulAgent, ttl: Duration, secrets: &Secrets) -> Self {
-        let ConsulAgent { url, tags, token_file, verify } = agent;
-        let api = wire::Consul::new(url, token_file.as_deref(), *verify, secrets);
+        let ConsulAgent { url, tags, token_file, verify, tls } = agent;
+        let api = wire::Consul::new(url, token_file.as_deref(), (tls, *verify), secrets);
         Self { api, tags: tags.clone(), ttl }
     }
 

@@ -1,3 +1,4 @@
+use crate::fleet::observer::Observer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
@@ -80,7 +81,11 @@ fn publisher(leaving: bool, state: &watch::Receiver<Applied>, troubles: &Undeliv
         fleet: "blue".into(),
         leaving,
         state: state.clone(),
-        means: Means { troubles: troubles.clone(), secrets: Secrets::below("/".as_ref()) },
+        means: Means {
+            troubles: troubles.clone(),
+            secrets: Secrets::below("/".as_ref()),
+            observer: Observer::default(),
+        },
     }
 }
 

@@ -35,6 +35,13 @@ impl Thread {
                 self.tell_groups();
             }
             Order::Vips(vips) => self.take_vips(vips),
+            Order::Probe => {
+                let others = self.fleet.voters.iter().filter_map(|id| self.wire.peers.get(id));
+                for (address, probe) in others.zip(self.wire.seal.probe().iter().cycle()) {
+                    // The other end reports that it is missing.
+                    let _sent = self.wire.socket.send_to(probe, address);
+                }
+            }
             Order::Opened => self.take_opened(),
             Order::Peers(peers) => {
                 self.wire.peers = peers;

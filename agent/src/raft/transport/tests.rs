@@ -89,6 +89,13 @@ impl Peer for Sink {
         Err(Status::unimplemented(""))
     }
 
+    async fn ping(
+        &self,
+        _: Request<wire::PingRequest>,
+    ) -> Result<Response<wire::PingResponse>, Status> {
+        Ok(Response::new(wire::PingResponse {}))
+    }
+
     async fn sync_log(
         &self,
         _: Request<wire::SyncLogRequest>,

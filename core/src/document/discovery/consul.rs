@@ -6,11 +6,22 @@ use super::usual::{asked_for, page};
 use crate::document::grammar::{
     At, Faults, Findings, Map, Object, Value, boolean, names, object, string, values,
 };
+use crate::document::tls;
 use crate::model::ConsulSource;
 
 pub(super) const CONSUL_SOURCE: Object = Object {
     name: "ConsulSource",
-    keys: &["service", "url", "datacenter", "tags", "token_file", "verify"],
+    keys: &[
+        "service",
+        "url",
+        "datacenter",
+        "tags",
+        "token_file",
+        "verify",
+        "ca_file",
+        "cert_file",
+        "key_file",
+    ],
     planned: &[],
 };
 
@@ -23,10 +34,12 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> ConsulSource {
         tags: map.list("tags", string),
         token_file: map.optional("token_file", string),
         verify: map.optional("verify", boolean).unwrap_or(true),
+        tls: tls::read(&mut map),
     }
 }
 
 pub(super) fn write(consul: &ConsulSource) -> Value {
+    let [ca_file, cert_file, key_file] = tls::write(&consul.tls);
     object(
         &CONSUL_SOURCE,
         [
@@ -36,6 +49,9 @@ pub(super) fn write(consul: &ConsulSource) -> Value {
             Some(values(&consul.tags, |tag| tag.as_str().into())),
             consul.token_file.as_deref().map(Into::into),
             consul.url.starts_with("https:").then_some(Value::Bool(consul.verify)),
+            ca_file,
+            cert_file,
+            key_file,
         ],
     )
 }
@@ -53,6 +69,7 @@ pub(super) fn rules(path: &str, consul: &ConsulSource, found: &mut Findings) {
         }
     }
     page(path, &consul.url, consul.token_file.as_deref(), consul.verify, found);
+    tls::rules(path, &consul.tls, consul.url.starts_with("https:"), consul.verify, found);
 }
 
 /// The source in one line, every field of it.
@@ -68,5 +85,5 @@ pub(super) fn told(consul: &ConsulSource) -> String {
     if let Some(file) = &consul.token_file {
         let _ = write!(line, " with the token in {file}");
     }
-    line + if consul.verify { "" } else { " unverified" }
+    line + &tls::told(&consul.tls) + if consul.verify { "" } else { " unverified" }
 }

@@ -7,11 +7,21 @@ use super::usual::{address, asked_for, login};
 use crate::document::grammar::{
     At, Faults, Findings, Map, Object, Value, boolean, names, object, string, values,
 };
+use crate::document::tls;
 use crate::model::EtcdSource;
 
 pub(super) const ETCD_SOURCE: Object = Object {
     name: "EtcdSource",
-    keys: &["prefix", "endpoints", "user", "password_file", "verify"],
+    keys: &[
+        "prefix",
+        "endpoints",
+        "user",
+        "password_file",
+        "verify",
+        "ca_file",
+        "cert_file",
+        "key_file",
+    ],
     planned: &[],
 };
 
@@ -27,10 +37,12 @@ pub(in crate::document) fn read(at: At<'_>, faults: &mut Faults) -> EtcdSource {
         user: map.optional("user", string),
         password_file: map.optional("password_file", string),
         verify: map.optional("verify", boolean).unwrap_or(true),
+        tls: tls::read(&mut map),
     }
 }
 
 pub(in crate::document) fn write(etcd: &EtcdSource) -> Value {
+    let [ca_file, cert_file, key_file] = tls::write(&etcd.tls);
     object(
         &ETCD_SOURCE,
         [
@@ -39,6 +51,9 @@ pub(in crate::document) fn write(etcd: &EtcdSource) -> Value {
             etcd.user.as_deref().map(Into::into),
             etcd.password_file.as_deref().map(Into::into),
             is_encrypted(etcd).then_some(Value::Bool(etcd.verify)),
+            ca_file,
+            cert_file,
+            key_file,
         ],
     )
 }
@@ -59,6 +74,7 @@ pub(in crate::document) fn rules(path: &str, etcd: &EtcdSource, found: &mut Find
         }
     }
     login(path, etcd.user.as_deref(), etcd.password_file.as_deref(), found);
+    tls::rules(path, &etcd.tls, is_encrypted(etcd), etcd.verify, found);
     if !etcd.verify && !is_encrypted(etcd) {
         found.add(format!("{path}.verify"), "only `https` has certificates").about([endpoints]);
     }
@@ -71,5 +87,5 @@ pub(in crate::document) fn told(etcd: &EtcdSource) -> String {
         // Writing to a String cannot fail.
         let _ = write!(line, " as {user} with the password in {file}");
     }
-    line + if etcd.verify { "" } else { " unverified" }
+    line + &tls::told(&etcd.tls) + if etcd.verify { "" } else { " unverified" }
 }

@@ -3,13 +3,24 @@
 use std::fmt::Write as _;
 
 use super::dns::dns_name;
-use super::usual::{asked_for, file_path, page};
+use super::usual::{asked_for, page};
 use crate::document::grammar::{At, Faults, Findings, Map, Object, Value, boolean, object, string};
+use crate::document::tls;
 use crate::model::KubernetesSource;
 
 pub(super) const KUBERNETES_SOURCE: Object = Object {
     name: "KubernetesSource",
-    keys: &["service", "namespace", "port", "url", "token_file", "ca_file", "verify"],
+    keys: &[
+        "service",
+        "namespace",
+        "port",
+        "url",
+        "token_file",
+        "ca_file",
+        "verify",
+        "cert_file",
+        "key_file",
+    ],
     planned: &[],
 };
 
@@ -21,7 +32,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> KubernetesSource {
         port: map.optional("port", string),
         url: map.optional("url", string),
         token_file: map.optional("token_file", string),
-        ca_file: map.optional("ca_file", string),
+        tls: tls::read(&mut map),
         verify: map.optional("verify", boolean).unwrap_or(true),
     }
 }
@@ -32,6 +43,7 @@ fn is_encrypted(kubernetes: &KubernetesSource) -> bool {
 }
 
 pub(super) fn write(kubernetes: &KubernetesSource) -> Value {
+    let [ca_file, cert_file, key_file] = tls::write(&kubernetes.tls);
     let text = |text: &Option<String>| text.as_deref().map(Into::into);
     object(
         &KUBERNETES_SOURCE,
@@ -41,15 +53,16 @@ pub(super) fn write(kubernetes: &KubernetesSource) -> Value {
             text(&kubernetes.port),
             text(&kubernetes.url),
             text(&kubernetes.token_file),
-            text(&kubernetes.ca_file),
+            ca_file,
             is_encrypted(kubernetes).then_some(Value::Bool(kubernetes.verify)),
+            cert_file,
+            key_file,
         ],
     )
 }
 
 pub(super) fn rules(path: &str, kubernetes: &KubernetesSource, found: &mut Findings) {
-    let KubernetesSource { service, namespace, port, url, token_file, ca_file, verify } =
-        kubernetes;
+    let KubernetesSource { service, namespace, port, url, token_file, verify, tls } = kubernetes;
     dns_name(&format!("{path}.service"), service, found);
     if let Some(namespace) = namespace {
         dns_name(&format!("{path}.namespace"), namespace, found);
@@ -65,33 +78,20 @@ pub(super) fn rules(path: &str, kubernetes: &KubernetesSource, found: &mut Findi
         *verify,
         found,
     );
-    if let Some(file) = ca_file {
-        let (path, verifies) = (format!("{path}.ca_file"), format!("{path}.verify"));
-        file_path(&path, file, found);
-        if !is_encrypted(kubernetes) {
-            found.add(path, "only `https` has certificates");
-        } else if !verify {
-            found.add(path, "no certificate is looked at").about([verifies]);
-        }
-    }
+    tls::rules(path, tls, is_encrypted(kubernetes), *verify, found);
 }
 
 /// The source in one line, every field of it.
 pub(super) fn told(kubernetes: &KubernetesSource) -> String {
-    let KubernetesSource { service, namespace, port, url, token_file, ca_file, verify } =
-        kubernetes;
+    let KubernetesSource { service, namespace, port, url, token_file, verify, tls } = kubernetes;
     let mut line = format!("kubernetes {service}");
-    for (before, told) in [
-        (" in", namespace),
-        (" port", port),
-        (" at", url),
-        (" with the token in", token_file),
-        (" trusting", ca_file),
-    ] {
+    for (before, told) in
+        [(" in", namespace), (" port", port), (" at", url), (" with the token in", token_file)]
+    {
         if let Some(told) = told {
             // Writing to a String cannot fail.
             let _ = write!(line, "{before} {told}");
         }
     }
-    line + if *verify { "" } else { " unverified" }
+    line + &tls::told(tls) + if *verify { "" } else { " unverified" }
 }

@@ -8,6 +8,7 @@ use crate::document::grammar::{
     At, Faults, Findings, Map, Object, Value, boolean, duration, names, object, span, string,
     values,
 };
+use crate::document::tls;
 use crate::model::{NacosSource, text};
 
 pub(super) const NACOS_SOURCE: Object = Object {
@@ -22,6 +23,9 @@ pub(super) const NACOS_SOURCE: Object = Object {
         "password_file",
         "verify",
         "interval",
+        "ca_file",
+        "cert_file",
+        "key_file",
     ],
     planned: &[],
 };
@@ -40,11 +44,13 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> NacosSource {
         user: map.optional("user", string),
         password_file: map.optional("password_file", string),
         verify: map.optional("verify", boolean).unwrap_or(true),
+        tls: tls::read(&mut map),
         interval: map.optional("interval", duration).unwrap_or(DEFAULT_INTERVAL),
     }
 }
 
 pub(super) fn write(nacos: &NacosSource) -> Value {
+    let [ca_file, cert_file, key_file] = tls::write(&nacos.tls);
     object(
         &NACOS_SOURCE,
         [
@@ -57,6 +63,9 @@ pub(super) fn write(nacos: &NacosSource) -> Value {
             nacos.password_file.as_deref().map(Into::into),
             nacos.url.starts_with("https:").then_some(Value::Bool(nacos.verify)),
             Some(span(nacos.interval)),
+            ca_file,
+            cert_file,
+            key_file,
         ],
     )
 }
@@ -73,6 +82,7 @@ pub(super) fn rules(path: &str, nacos: &NacosSource, found: &mut Findings) {
         asked_for(&format!("{path}.clusters[{index}]"), cluster, found);
     }
     login(path, nacos.user.as_deref(), nacos.password_file.as_deref(), found);
+    tls::rules(path, &nacos.tls, nacos.url.starts_with("https:"), nacos.verify, found);
     if !nacos.verify && !nacos.url.starts_with("https:") {
         found.add(at("verify"), "only `https` has certificates").about([at("url")]);
     }
@@ -92,6 +102,7 @@ pub(super) fn told(nacos: &NacosSource) -> String {
     if let (Some(user), Some(file)) = (&nacos.user, &nacos.password_file) {
         let _ = write!(line, " as {user} with the password in {file}");
     }
+    line += &tls::told(&nacos.tls);
     let unverified = if nacos.verify { "" } else { " unverified" };
     format!("{line}{unverified} every {}", text::duration(nacos.interval))
 }

@@ -42,7 +42,13 @@ pub enum Effect<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Detail<'a>(pub(crate) &'a str);
 
-impl Detail<'_> {
+impl<'a> Detail<'a> {
+    /// The key that it is about: `check.path`.
+    #[must_use]
+    pub fn key(self) -> &'a str {
+        self.0.split(' ').next().unwrap_or_default()
+    }
+
     /// The real server that it is about.
     #[must_use]
     pub fn real_server(self) -> Option<SocketAddr> {

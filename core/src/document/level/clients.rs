@@ -3,7 +3,12 @@
 //! Such a client cannot show newer keys, and cannot send them back. It gets the document without them, and they are kept when it replaces the document.
 //! Clients below [`UNDECLARED`](crate::version::UNDECLARED) cannot be told from those of that level, and get no such help.
 
-use crate::model::{Document, Webhook, WebhookUrl};
+use std::mem::take;
+
+use crate::model::{
+    ConsulAgent, ConsulSource, Discovery, Document, EtcdSource, HttpSource, KubernetesSource,
+    NacosSource, PoolSource, Registry, TlsFiles, Webhook, WebhookFormat, WebhookUrl,
+};
 
 /// Older clients refuse a webhook without `url`, so one with `url_file` is hidden whole.
 const fn is_hidden(webhook: &Webhook, level: u32) -> bool {
@@ -15,6 +20,9 @@ const fn is_hidden(webhook: &Webhook, level: u32) -> bool {
 pub fn for_client(document: &Document, level: u32) -> Document {
     let mut visible = document.clone();
     visible.fleet.notifications.webhooks.retain(|webhook| !is_hidden(webhook, level));
+    if level < 4 {
+        take_keys(&mut visible);
+    }
     visible
 }
 
@@ -28,5 +36,104 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
             kept.push(format!("fleet.notifications.webhooks[{index}].url_file"));
         }
     }
+    if level < 4 {
+        let mut hidden = take_keys(&mut current.clone());
+        for mut owner in owners(sent) {
+            if let Some(place) = hidden.iter().position(|(id, ..)| *id == owner.id) {
+                let (_, path, keys) = hidden.swap_remove(place);
+                kept.extend(keys.names().map(|key| format!("{path}.{key}")));
+                owner.put(keys);
+            }
+        }
+    }
     kept
+}
+
+/// An object that every client of level 3 sees, and that has keys of level 4.
+struct Owner<'a> {
+    /// The same in every revision.
+    id: String,
+    path: String,
+    tls: &'a mut TlsFiles,
+    /// Its `ca_file` is of level 3.
+    shows_ca: bool,
+    format: Option<&'a mut WebhookFormat>,
+}
+
+/// Its keys of level 4.
+struct Keys(TlsFiles, WebhookFormat);
+
+impl Keys {
+    fn names(&self) -> impl Iterator<Item = &'static str> {
+        let format = (self.1 != WebhookFormat::Json).then_some("format");
+        self.0.files().map(|(key, _)| key).chain(format)
+    }
+}
+
+impl Owner<'_> {
+    fn take(&mut self) -> Keys {
+        let mut tls = take(self.tls);
+        if self.shows_ca {
+            self.tls.ca_file = tls.ca_file.take();
+        }
+        Keys(tls, self.format.as_deref_mut().map(take).unwrap_or_default())
+    }
+
+    /// What a client sends by itself, as a generic gRPC client may, stays.
+    fn put(&mut self, Keys(tls, format): Keys) {
+        let own = take(self.tls);
+        *self.tls = TlsFiles {
+            ca_file: own.ca_file.or(tls.ca_file),
+            cert_file: own.cert_file.or(tls.cert_file),
+            key_file: own.key_file.or(tls.key_file),
+        };
+        if let Some(own) = self.format.as_deref_mut().filter(|own| **own == WebhookFormat::Json) {
+            *own = format;
+        }
+    }
+}
+
+/// Removes the keys of level 4, and returns them with their owners' ids and paths.
+fn take_keys(document: &mut Document) -> Vec<(String, String, Keys)> {
+    let taken = owners(document).into_iter().map(|mut owner| {
+        let keys = owner.take();
+        (owner.id, owner.path, keys)
+    });
+    taken.filter(|(.., keys)| keys.names().next().is_some()).collect()
+}
+
+fn owners(document: &mut Document) -> Vec<Owner<'_>> {
+    let mut all = Vec::new();
+    for (index, hook) in document.fleet.notifications.webhooks.iter_mut().enumerate() {
+        let Webhook { url: WebhookUrl::Inline(url), tls, format, .. } = hook else { continue };
+        let path = format!("fleet.notifications.webhooks[{index}]");
+        all.push(Owner { id: url.clone(), path, tls, shows_ca: false, format: Some(format) });
+    }
+    for (index, publication) in document.fleet.publish.iter_mut().enumerate() {
+        let registry = &mut publication.registry;
+        let (id, path) = (registry.place(), format!("fleet.publish[{index}].{}", registry.name()));
+        match registry {
+            Registry::Consul(ConsulAgent { tls, .. }) | Registry::Etcd(EtcdSource { tls, .. }) => {
+                all.push(Owner { id, path, tls, shows_ca: false, format: None });
+            }
+            Registry::Dns(_) => {}
+        }
+    }
+    for (index, pool) in document.pools.iter_mut().enumerate() {
+        let PoolSource::Discovery(source) = &mut pool.source else { continue };
+        let (kind, shows_ca) = (source.name(), matches!(source, Discovery::Kubernetes(_)));
+        let (id, path) =
+            (format!("{} {kind}", pool.name), format!("pools[{index}].discovery.{kind}"));
+        match source {
+            Discovery::Http(HttpSource { tls, .. })
+            | Discovery::Consul(ConsulSource { tls, .. })
+            | Discovery::Etcd(EtcdSource { tls, .. })
+            | Discovery::Kubernetes(KubernetesSource { tls, .. })
+            | Discovery::Nacos(NacosSource { tls, .. }) => {
+                all.push(Owner { id, path, tls, shows_ca, format: None });
+            }
+            Discovery::File(_) | Discovery::Dns(_) | Discovery::Push => {}
+        }
+    }
+    all
 }

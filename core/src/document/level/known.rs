@@ -19,6 +19,15 @@ impl Needs {
     pub(super) fn add(&mut self, level: u32, path: impl Into<String>, word: impl ToString) {
         self.0.push(Need { path: path.into(), word: word.to_string(), level });
     }
+
+    /// For [`crate::model::TlsFiles::files`].
+    pub(super) fn of_tls<'a>(
+        &mut self,
+        path: &str,
+        files: impl Iterator<Item = (&'static str, &'a str)>,
+    ) {
+        files.for_each(|(key, file)| self.add(4, format!("{path}.{key}"), file));
+    }
 }
 
 /// States that these fields or variants of a type came in the same release as the key that holds the type. The patterns must be exhaustive.

@@ -6,7 +6,7 @@ use crate::model::{
     By, Check, CheckKind, ConsulSource, Discovery, DnsRecord, DnsSource, EtcdSource, Exchange,
     FileSource, Guard, Header, HeaderValue, HttpSource, KubernetesSource, Lookup, Method,
     NacosSource, NewServers, OnFailure, Page, Pool, PoolSource, RealServer, RecordType, Sorry,
-    Statuses, Through, text,
+    Statuses, Through, TlsFiles, text,
 };
 
 pub(super) fn needs(index: usize, pool: &Pool, needs: &mut Needs) {
@@ -63,6 +63,9 @@ fn of_discovery(path: &str, source: &Discovery, guard: Guard, needs: &mut Needs)
         Discovery::Nacos(nacos) => add(3, &nacos.service),
         Discovery::Push => add(3, source.name()),
     }
+    let is_older = |key: &str| key == "ca_file" && matches!(source, Discovery::Kubernetes(_));
+    let files = source.tls().into_iter().flat_map(TlsFiles::files);
+    needs.of_tls(&format!("{path}.{}", source.name()), files.filter(|(key, _)| !is_older(key)));
     let (Guard { hold_back, drain }, default) = (guard, Guard::default());
     if hold_back != default.hold_back {
         needs.add(3, format!("{path}.hold_back"), text::duration(hold_back));
@@ -139,14 +142,14 @@ as_old_as_its_parent! {
     FileSource => FileSource { path: _, interval: _ },
     DnsSource => DnsSource { name: _, record: _, port: _, weight: _, servers: _, interval: _ },
     DnsRecord => DnsRecord::Srv | DnsRecord::A | DnsRecord::Aaaa,
-    HttpSource => HttpSource { url: _, token_file: _, verify: _, interval: _ },
-    ConsulSource => ConsulSource { service: _, url: _, datacenter: _, tags: _, token_file: _, verify: _ },
-    EtcdSource => EtcdSource { prefix: _, endpoints: _, user: _, password_file: _, verify: _ },
+    HttpSource => HttpSource { url: _, token_file: _, verify: _, tls: _, interval: _ },
+    ConsulSource => ConsulSource { service: _, url: _, datacenter: _, tags: _, token_file: _, verify: _, tls: _ },
+    EtcdSource => EtcdSource { prefix: _, endpoints: _, user: _, password_file: _, verify: _, tls: _ },
     KubernetesSource => KubernetesSource {
-        service: _, namespace: _, port: _, url: _, token_file: _, ca_file: _, verify: _,
+        service: _, namespace: _, port: _, url: _, token_file: _, verify: _, tls: _,
     },
     NacosSource => NacosSource {
-        service: _, url: _, group: _, namespace: _, clusters: _, user: _, password_file: _, verify: _, interval: _,
+        service: _, url: _, group: _, namespace: _, clusters: _, user: _, password_file: _, verify: _, tls: _, interval: _,
     },
     Page => Page { path: _, method: _, http2: _, headers: _, status: _, body: _, digest: _ },
     Method => Method::Get | Method::Head,

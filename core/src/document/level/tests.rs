@@ -1,4 +1,6 @@
 use super::*;
+use crate::model::TlsFiles;
+use crate::model::WebhookFormat;
 use crate::model::{By, Check, CheckKind, NewServers, OnFailure, Pool, Service, Sorry, Through};
 use crate::version::{LEVEL, UNDECLARED};
 
@@ -9,6 +11,8 @@ fn a_key_that_older_releases_do_not_know_is_named() {
         url: WebhookUrl::Inline("http://a".into()),
         token_file: None,
         verify: true,
+        format: WebhookFormat::Json,
+        tls: TlsFiles::default(),
     });
     assert_eq!((needs(&document)[0].path.as_str(), level(&document)), ("fleet.notifications", 3));
     document = Document::default();
@@ -44,7 +48,13 @@ fn a_key_that_older_releases_do_not_know_is_named() {
 fn with_webhooks(webhooks: &[&str]) -> Document {
     let webhook = |text: &&str| {
         let url = if text.starts_with('/') { WebhookUrl::File } else { WebhookUrl::Inline };
-        Webhook { url: url((*text).to_owned()), token_file: None, verify: true }
+        Webhook {
+            url: url((*text).to_owned()),
+            token_file: None,
+            verify: true,
+            format: WebhookFormat::Json,
+            tls: TlsFiles::default(),
+        }
     };
     let mut document = Document::default();
     document.fleet.notifications.webhooks = webhooks.iter().map(webhook).collect();
@@ -80,4 +90,17 @@ fn an_older_client_changes_what_it_sees_and_nothing_else() {
         assert_eq!(sent, with_webhooks(result), "{client}: {sends:?}");
         assert_eq!(kept.len(), result.len() - sends.len());
     }
+}
+
+#[test]
+fn certificates_and_formats_are_hidden_from_an_older_client_and_survive_its_apply() {
+    let mut current = with_webhooks(&["https://a/b"]);
+    let hook = &mut current.fleet.notifications.webhooks[0];
+    (hook.format, hook.tls.ca_file) = (WebhookFormat::Slack, Some("/ca".into()));
+    assert_eq!(level(&current), 4);
+    let mut sent = for_client(&current, 3);
+    assert_eq!(sent, with_webhooks(&["https://a/b"]));
+    let kept = ["ca_file", "format"].map(|key| format!("fleet.notifications.webhooks[0].{key}"));
+    assert_eq!(keep_hidden(&mut sent, &current, 3), kept);
+    assert_eq!(sent, current);
 }

@@ -258,6 +258,7 @@ impl Fleet3 {
                     pool: "found".into(),
                     status: SourceStatus::Synced,
                     real_servers: lasts.into_iter().map(|last| rs(last, 1)).collect(),
+                    unhealthy: [].into(),
                 }));
             }
             Event::Health(pool, real, up) => {

@@ -57,7 +57,12 @@ fn leaving_a_discovered_pool_does_not_touch_a_silent_nodes_other_services() {
     let mut fleet = Fleet3::new(document);
     let discover = |fleet: &mut Fleet3, real_servers| {
         let (pool, status) = ("found".into(), SourceStatus::Synced);
-        fleet.run(Command::Discovered(Discovered { pool, status, real_servers }));
+        fleet.run(Command::Discovered(Discovered {
+            pool,
+            status,
+            real_servers,
+            unhealthy: [].into(),
+        }));
     };
     discover(&mut fleet, vec![rs(3, 1), rs(7, 1)]);
     report(&mut fleet, WEB_1, None);

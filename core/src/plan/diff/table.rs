@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::model::SchedulerFlag;
 use crate::plan::action::{Op, TableAction};
 use crate::plan::table::{Destination, Extent, ServiceKey, ServiceSpec, Table, VirtualService};
 
@@ -103,10 +104,17 @@ fn diff_service(
                 format!("in the table of {source}")
             },
         }),
-        Some(have) if have.spec != want.spec => out.services.push(Op {
-            action: TableAction::SetService(key, want.spec.clone()).into(),
-            reason: spec_difference(&have.spec, &want.spec),
-        }),
+        Some(have) if have.spec != want.spec => {
+            let ops = if ends_fallback(&have.spec, &want.spec) {
+                &mut out.removals
+            } else {
+                &mut out.services
+            };
+            ops.push(Op {
+                action: TableAction::SetService(key, want.spec.clone()).into(),
+                reason: spec_difference(&have.spec, &want.spec),
+            });
+        }
         Some(_) => {}
     }
 
@@ -134,6 +142,13 @@ fn diff_service(
             reason: format!("not in the table of {source}"),
         });
     }
+}
+
+/// Whether only a hash scheduler's fallback is turned off. That must wait until no real server has weight 0.
+fn ends_fallback(have: &ServiceSpec, want: &ServiceSpec) -> bool {
+    let flags = have.flags & !SchedulerFlag::ShFallback.bit();
+    ["sh", "mh"].contains(&want.scheduler.as_str())
+        && ServiceSpec { flags, ..have.clone() } == *want
 }
 
 fn spec_difference(have: &ServiceSpec, want: &ServiceSpec) -> String {

@@ -45,7 +45,11 @@ fn change_table(kernel: &mut Observed, action: &TableAction) -> Result<(), &'sta
             if table.contains_key(key) {
                 return Err("EEXIST");
             }
-            let service = VirtualService { spec: spec.clone(), destinations: BTreeMap::new() };
+            let service = VirtualService {
+                spec: spec.clone(),
+                destinations: BTreeMap::new(),
+                resting: [].into(),
+            };
             table.insert(*key, service);
         }
         TableAction::SetService(key, spec) => service(kernel, key)?.spec = spec.clone(),
@@ -180,8 +184,10 @@ fn table() -> impl Strategy<Value = Table> {
     let destination =
         destination.prop_map(|(weight, method)| Destination { weight, method, upper: 0, lower: 0 });
     let destinations = btree_map((1u8..5).prop_map(at), destination, 0..4);
-    let service = (prop_oneof![Just("wlc"), Just("rr")], destinations)
-        .prop_map(|(name, destinations)| VirtualService { spec: spec(name), destinations });
+    let service =
+        (prop_oneof![Just("wlc"), Just("rr")], destinations).prop_map(|(name, destinations)| {
+            VirtualService { spec: spec(name), destinations, resting: [].into() }
+        });
     btree_map(keys(), service, 0..4)
 }
 
@@ -578,6 +584,7 @@ fn the_table_says_what_it_changes_and_why() {
     let wanted = |scheduler, destinations: &[(u8, u32)]| VirtualService {
         spec: spec(scheduler),
         destinations: destinations.iter().map(|&(last, weight)| (at(last), dest(weight))).collect(),
+        resting: [].into(),
     };
     let observed = Observed {
         table: Some(

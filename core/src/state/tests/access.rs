@@ -116,6 +116,7 @@ fn certificates_of_operators_end_with_the_authority_that_made_them() {
             end_ms: u64::MAX,
             author: String::new(),
             outgoing: false,
+            ahead_by: None,
         },
         unix_ms: 0,
     };

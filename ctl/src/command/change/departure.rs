@@ -4,7 +4,6 @@
 //! comes, because this program or its link is gone, the fleet takes the first one back, and nothing stays half done.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -18,6 +17,7 @@ use crate::client::Client;
 use crate::command::drain::settle::{counted, settle};
 use crate::command::get::desired;
 use crate::failure::Failure;
+use crate::output::tell;
 
 /// In this time a weight of 0 reaches every kernel, and the last new connections are counted there.
 const SETTLE: Duration = Duration::from_secs(2);
@@ -66,8 +66,9 @@ pub(super) async fn see_off(
         count => format!("{count} real servers drain before they leave"),
     };
     // Whoever empties a pool means it, and a fleet takes back at once what leaves a service without real servers.
-    let confirm_within =
-        serves(&change.document, &groups).then(|| (patience + MARGIN).min(LONGEST));
+    // With --confirm-within both revisions are one trial, and are rolled back together.
+    let on_trial = change.consent.confirm_within.is_some() || serves(&change.document, &groups);
+    let confirm_within = on_trial.then(|| (patience + MARGIN).min(LONGEST));
     let consent = Consent { message: message.clone(), confirm_within, ..Consent::default() };
     let first = Change { document, expected: Some(before.revision), consent };
     let (answer, _) = first.send(client).await?;
@@ -95,11 +96,6 @@ pub(super) async fn see_off(
         }
     }
     Ok(Some(answer.revision))
-}
-
-fn tell(line: &str) {
-    // Whoever closed the terminal need not know.
-    let _told = writeln!(std::io::stderr(), "{line}");
 }
 
 /// `None` if no pool that stays loses a real server.

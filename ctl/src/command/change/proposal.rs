@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
-use prost::Message as _;
 
 use super::wait::Until;
 use crate::client::{Client, Keys};
@@ -66,6 +65,19 @@ pub(in crate::command) fn check_message(message: &str) -> Result<(), Failure> {
     }
 }
 
+/// Refuses what no agent would take.
+pub(in crate::command) fn check_length(request: &impl prost::Message) -> Result<(), Failure> {
+    let length = request.encoded_len();
+    if length > LONGEST_REQUEST {
+        let [length, most] =
+            [length, LONGEST_REQUEST].map(|bytes| bytes as f64 / f64::from(1 << 20));
+        let message =
+            format!("the document has {length:.1} MiB as sent; agents take up to {most} MiB");
+        return Err(Failure::new(Exit::Failed, message));
+    }
+    Ok(())
+}
+
 /// A document that is to be the desired state.
 #[derive(Clone, Debug)]
 pub(in crate::command) struct Change {
@@ -90,14 +102,7 @@ impl Change {
             dry_run: self.consent.dry_run,
             request_id: name.clone(),
         };
-        let length = request.encoded_len();
-        if length > LONGEST_REQUEST {
-            let [length, most] =
-                [length, LONGEST_REQUEST].map(|bytes| bytes as f64 / f64::from(1 << 20));
-            let message =
-                format!("the document has {length:.1} MiB as sent; agents take up to {most} MiB");
-            return Err(Failure::new(Exit::Failed, message));
-        }
+        check_length(&request)?;
         let keys = Keys::of(&self.document);
         let Some(within) = within else {
             let answer = client.change(&name, request, async |control, request| {

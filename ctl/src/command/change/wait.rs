@@ -1,19 +1,20 @@
 //! Waits until a new revision has arrived everywhere, and says how far that is.
 
-use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use lvsmesh_proto::v1::{RealServerStatus, StatusRequest, StatusResponse};
 
 use crate::client::{Client, Repeat};
 use crate::failure::{Exit, Failure};
+use crate::output::tell;
+use crate::render::verdict;
 
 /// What to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(in crate::command) enum Until {
     /// Each node's kernel is as the revision has it.
     Applied,
-    /// And each real server gets traffic that should.
+    /// And each health check has a result, and each real server gets traffic that should.
     Ready,
 }
 
@@ -44,8 +45,7 @@ pub(super) async fn wait(client: &Client, revision: u64, until: Until) -> Result
             return Ok(());
         }
         if progress.line != told {
-            // Whoever closed the terminal need not know.
-            let _told = writeln!(std::io::stderr(), "{}", progress.line);
+            tell(&progress.line);
             told.clone_from(&progress.line);
         }
         if began.elapsed() >= PATIENCE {
@@ -87,12 +87,35 @@ impl Progress {
             let wanted = status.services.iter().flat_map(|service| {
                 service.real_servers.iter().map(move |real| (&service.name, real))
             });
-            let wanted: Vec<_> = wanted.filter(|(_, real)| !is_meant(real)).collect();
+            let wanted: Vec<_> = wanted
+                .filter(|(_, real)| gets_traffic(real) || !verdict::is_intended(real))
+                .collect();
             let ready = wanted.iter().filter(|(_, real)| gets_traffic(real)).count();
             line += &format!(", {ready} of {} real servers get traffic", wanted.len());
             missing.extend(wanted.iter().filter(|(_, real)| !gets_traffic(real)).map(
                 |(service, real)| format!("{} of service {service}: {}", real.address, real.reason),
             ));
+            for service in &status.services {
+                let name = &service.name;
+                if service.pending_checks > 0 {
+                    missing.push(format!(
+                        "service {name}: {} real servers have no check result yet",
+                        service.pending_checks
+                    ));
+                }
+                // A service that has no real server by intention is not waited for.
+                let verdict = verdict::Verdict::of(service, &status.vips);
+                if verdict.is_alarm() && service.real_servers.iter().any(gets_traffic) {
+                    missing.push(format!("service {name} is {verdict}"));
+                }
+            }
+            missing.extend(
+                status
+                    .vips
+                    .iter()
+                    .filter(|vip| vip.holder.is_empty())
+                    .map(|vip| format!("VIP group {} has no holder", vip.name)),
+            );
         }
         Self { line, missing }
     }
@@ -100,11 +123,6 @@ impl Progress {
 
 const fn gets_traffic(real: &RealServerStatus) -> bool {
     real.serving && real.weight > 0
-}
-
-/// Somebody has given it the weight 0, or has drained it.
-const fn is_meant(real: &RealServerStatus) -> bool {
-    real.serving && real.weight == 0
 }
 
 #[cfg(test)]
@@ -134,7 +152,8 @@ mod tests {
             real("192.0.2.4:80", 1, false, "refused"),
             real("192.0.2.5:80", 0, true, "drained by operator/ann"),
         ];
-        let service = ServiceStatus { name: "web".into(), real_servers, ..Default::default() };
+        let service =
+            ServiceStatus { name: "web".into(), ready: 1, real_servers, ..Default::default() };
         let status = StatusResponse {
             nodes: vec![node("a", 7, true), node("b", 6, true), node("c", 7, false)],
             services: vec![service],

@@ -68,19 +68,20 @@ async fn gathered(
     client: &Client,
     moment: &str,
 ) -> Result<(String, Vec<Part>, Vec<String>), Failure> {
-    let status = client
+    let mut status = client
         .call(Repeat::Freely, v1::StatusRequest::default(), async |control, request| {
             control.status(request).await
         })
         .await?;
+    super::fields::status(&mut status);
     let mut found = Findings::default();
     found.parts.push(Part::new("status.txt", render::status::table(&status, true)));
     found.parts.push(Part::new("status.json", json(&render::status::tree(&status))?));
-    let (desired, history) = collect::desired(client, &mut found).await;
+    let desired = collect::desired(client, &mut found).await;
     let revision = desired.as_ref().map_or(0, |desired| desired.revision);
     let document = desired.and_then(|desired| Document::try_from(desired.document?).ok());
     let mut document = document.as_ref().map_or(Value::Null, document::encode);
-    let secrets = Secrets::take(&mut document, &history, &status);
+    let secrets = Secrets::take(&mut document);
     let text = format!("# revision {revision}\n{}", yaml(&document)?);
     found.parts.push(Part::new("document.yaml", text));
     collect::fleet(client, &mut found).await;

@@ -6,6 +6,7 @@ use tokio_stream::iter;
 
 use super::super::doctor::examined;
 use super::archive::Part;
+use super::fields;
 use crate::client::{Client, Repeat};
 use crate::failure::Failure;
 use crate::render;
@@ -35,10 +36,7 @@ impl Findings {
 }
 
 /// The revision in force, and the history.
-pub(super) async fn desired(
-    client: &Client,
-    found: &mut Findings,
-) -> (Option<v1::GetResponse>, v1::HistoryResponse) {
+pub(super) async fn desired(client: &Client, found: &mut Findings) -> Option<v1::GetResponse> {
     let get =
         client.call(Repeat::Freely, v1::GetRequest { revision: 0 }, async |control, request| {
             control.get(request).await
@@ -48,9 +46,10 @@ pub(super) async fn desired(
         client.call(Repeat::Freely, v1::HistoryRequest { limit: 0 }, async |control, request| {
             control.history(request).await
         });
-    let history = found.take("the history", history.await).unwrap_or_default();
+    let mut history = found.take("the history", history.await).unwrap_or_default();
+    fields::history(&mut history);
     found.add("history.txt", render::history::table(&history.revisions, &history.acts, 0));
-    (get, history)
+    get
 }
 
 /// What the fleet as a whole says.
@@ -60,7 +59,8 @@ pub(super) async fn fleet(client: &Client, found: &mut Findings) {
         v1::ListEventsRequest { limit: 0 },
         async |control, request| control.list_events(request).await,
     );
-    if let Some(answer) = found.take("the events", events.await) {
+    if let Some(mut answer) = found.take("the events", events.await) {
+        answer.events.iter_mut().for_each(fields::event);
         found.add("events.txt", render::events::table(&answer.events, true));
     }
     let certificates =

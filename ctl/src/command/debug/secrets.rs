@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use lvsmesh_core::document::Value;
-use lvsmesh_proto::v1::{HistoryResponse, StatusResponse};
 use regex_lite::Regex;
 
 /// Stands in the place of a secret.
@@ -52,21 +51,9 @@ pub(super) struct Secrets {
 
 impl Secrets {
     /// Takes the secrets out of the document. What people wrote is known by the rest.
-    pub(super) fn take(
-        document: &mut Value,
-        history: &HistoryResponse,
-        status: &StatusResponse,
-    ) -> Self {
+    pub(super) fn take(document: &mut Value) -> Self {
         let mut known = BTreeSet::new();
         hide(document, "", &mut known);
-        let revisions = history.revisions.iter().map(|revision| revision.message.as_str());
-        let acts = history.acts.iter().filter_map(|act| Some(act.what.split_once(": ")?.1));
-        let drains = status.drains.iter().map(|drain| drain.message.as_str());
-        let overrides = status.overrides.iter().map(|said| said.message.as_str());
-        let written = revisions.chain(acts).chain(drains).chain(overrides);
-        let names = names(status);
-        let written = written.flat_map(str::lines).map(str::trim);
-        known.extend(written.filter(|text| !names.contains(text)).map(ToOwned::to_owned));
         known.retain(|text| text.len() >= SHORTEST);
         // As other programs' messages quote it.
         let quoted = known.iter().map(|text| format!("{text:?}"));
@@ -88,16 +75,6 @@ impl Secrets {
         }
         text
     }
-}
-
-/// Nodes, services, pools and groups are called like that: a reason of one such word is none.
-fn names(status: &StatusResponse) -> BTreeSet<&str> {
-    let nodes = status.nodes.iter().map(|it| &it.name);
-    let services = status.services.iter().map(|it| &it.name);
-    let pools = status.pools.iter().map(|it| &it.name);
-    let vips = status.vips.iter().map(|it| &it.name);
-    let names = nodes.chain(services).chain(pools).chain(vips).chain([&status.fleet]);
-    names.map(String::as_str).collect()
 }
 
 fn hide(value: &mut Value, at: &str, known: &mut BTreeSet<String>) {
@@ -197,7 +174,6 @@ fn forms() -> Vec<(Regex, &'static str)> {
 mod tests {
     use lvsmesh_core::document::objects;
     use lvsmesh_proto::text::{self, Text};
-    use lvsmesh_proto::v1::{Act, DrainStatus, NodeStatus, Revision};
 
     use super::*;
 
@@ -216,10 +192,10 @@ mod tests {
         const SHOWN: &str = "
             RealServer: address port weight upper_threshold lower_threshold forwarding tunnel
             DnsSource: name record port weight servers interval
-            ConsulSource: service datacenter tags token_file verify
-            EtcdSource: prefix password_file verify
-            KubernetesSource: service namespace port token_file ca_file verify
-            NacosSource: service group namespace clusters password_file verify interval
+            ConsulSource: service datacenter tags token_file verify ca_file cert_file key_file
+            EtcdSource: prefix password_file verify ca_file cert_file key_file
+            KubernetesSource: service namespace port token_file ca_file verify cert_file key_file
+            NacosSource: service group namespace clusters password_file verify ca_file cert_file key_file interval
             Pool: name real_servers discovery check min_healthy sorry quorum hysteresis on_failure new_servers slow_start
             Vip: name addresses excluded interface attach preference garp vrrp arbiters
             Garp: repeat refresh interval
@@ -227,14 +203,14 @@ mod tests {
             Auth:
             Notifications: mail webhooks
             Mail: server tls verify password_file helo timeout
-            Webhook: token_file verify url_file
+            Webhook: token_file verify ca_file cert_file key_file format url_file
             Fleet: name no_quorum failback ipvs failback_delay notifications publish
             Publication: consul dns etcd services ttl
-            ConsulAgent: tags token_file verify
+            ConsulAgent: tags token_file verify ca_file cert_file key_file
             DnsZone: zone server key_file
             Discovery: file dns http consul etcd kubernetes nacos push hold_back drain
             FileSource: path interval
-            HttpSource: token_file verify interval
+            HttpSource: token_file verify ca_file cert_file key_file interval
             Ipvs: timeouts sync sysctls connections
             IpvsTimeouts: tcp tcp_fin udp
             IpvsSync: interface id group port ttl maxlen
@@ -281,17 +257,7 @@ mod tests {
              - {name: web, check: {kind: http, path: '/up?key=abcd', headers: [{name: X-Key, value: h3ader}]}}\n\
              - {name: mail, discovery: {http: {url: 'https://ann:pa55@example.org:8443/list?t=0ken'}}}\n",
         );
-        let history = HistoryResponse {
-            revisions: vec![Revision { message: "for ACME\nof old".into(), ..<_>::default() }],
-            acts: vec![Act { what: "drain rs-1: they \"pay\" more".into(), ..<_>::default() }],
-            ..<_>::default()
-        };
-        let status = StatusResponse {
-            nodes: vec![NodeStatus { name: "rs-1".into(), ..<_>::default() }],
-            drains: vec![DrainStatus { message: "rs-1".into(), ..<_>::default() }],
-            ..<_>::default()
-        };
-        let secrets = Secrets::take(&mut document, &history, &status);
+        let secrets = Secrets::take(&mut document);
         let written = format!("{document:?}");
         for secret in ["1111", "abcd", "h3ader", "ann", "pa55", "0ken"] {
             assert!(!written.contains(secret), "{secret}: {written}");
@@ -301,8 +267,6 @@ mod tests {
         #[rustfmt::skip]
         let cases = [
             ("pass 1111 on port 11112 of rs-1",              "pass *** on port 11112 of rs-1"),
-            ("drained by ann: for ACME",                     "drained by ann: ***"),
-            ("what: \"they \\\"pay\\\" more\"",              "what: \"***\""),
             ("GET https://a:b@example.net/x/y?z=1: 500",     "GET https://example.net/*** 500"),
             ("http://192.0.2.1:8500 does not answer",        "http://192.0.2.1:8500 does not answer"),
             ("join lvsmesh-aqcd2mzw-fvpgjx3hqtsk5iwyo2ubn7r4ce-6zgxk3tqvw2hdn5yprb7ecms4ajulfoi", "join lvsmesh-***"),

@@ -1,7 +1,6 @@
 //! Waits until nobody uses drained real servers any more, and says how far that is.
 
 use std::collections::BTreeSet;
-use std::io::Write as _;
 use std::time::{Duration, Instant};
 
 use lvsmesh_core::plan::ServiceKey;
@@ -9,6 +8,7 @@ use lvsmesh_proto::v1;
 
 use crate::client::{Client, Repeat};
 use crate::failure::{Exit, Failure};
+use crate::output::tell;
 
 /// How often connections are counted.
 const LOOK: Duration = Duration::from_secs(1);
@@ -44,8 +44,12 @@ pub(in crate::command) async fn settle(
                 return Ok(None);
             }
             if last.as_ref() != Some(&left) {
-                // Whoever closed the terminal need not know.
-                let _told = writeln!(std::io::stderr(), "left: {}", counted(&left));
+                tell(&format!("left: {}", counted(&left)));
+                if last.is_none() {
+                    tell(
+                        "`lvsctl ipvs conns` shows their state; with direct routing, one that the real server has reset counts until it expires",
+                    );
+                }
                 last = Some(left);
             }
         }

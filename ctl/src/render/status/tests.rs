@@ -27,6 +27,7 @@ fn real_server(address: &str, weight: u32, node: &str, reason: &str) -> RealServ
         node: node.into(),
         reason: reason.into(),
         state: String::new(),
+        ..Default::default()
     }
 }
 
@@ -61,6 +62,7 @@ fn reference() -> StatusResponse {
                 real_server("192.168.3.102:80", 3, "lvs-2", ""),
             ],
             sorry: vec![],
+            ..Default::default()
         }],
         nodes: vec![
             node(1, "lvs-1", &["director"], "voter", "192.168.3.101"),
@@ -112,7 +114,7 @@ fn a_fleet_that_is_well_fits_a_small_screen() {
     web  192.168.3.100  lvs-1       3  163 ms
 
     SERVICE
-    web  tcp 192.168.3.100:80  2/2 ready  wlc
+    web  tcp 192.168.3.100:80  2/2 ready  wlc    serving
       192.168.3.3:80           weight 3   web-1  serving
       192.168.3.102:80         weight 3   lvs-2  serving
 
@@ -156,7 +158,7 @@ fn a_wide_status_has_what_the_usual_one_leaves_out() {
     web  192.168.3.100  lvs-1       3  163 ms   200 ms  in force  -
 
     SERVICE
-    web  tcp 192.168.3.100:80  2/2 ready  wlc
+    web  tcp 192.168.3.100:80  2/2 ready  wlc        serving
       192.168.3.3:80           weight 3   web-1      serving
       192.168.3.102:80         weight 3   lvs-2      serving
       sorry pool page          1/1 ready             stands by
@@ -209,7 +211,8 @@ fn a_fleet_that_serves_or_survives_less_than_it_should_is_degraded() {
     VIP group mail is held without a lease
     VIP group dns has no holder
     VIP group ntp is held by lvs-1 in silence
-    service web has no real server that is ready
+    service web is down: nobody holds the VIP
+    service empty is down: nobody holds the VIP
     node lvs-2 is unreachable
     ");
 }
@@ -248,6 +251,7 @@ fn what_is_wrong_stands_beside_what_it_is_wrong_with() {
             },
         ],
         sorry: vec![],
+        ..Default::default()
     });
     status.pools.push(PoolStatus {
         name: "dns".into(),
@@ -273,10 +277,10 @@ fn what_is_wrong_stands_beside_what_it_is_wrong_with() {
     web  192.168.3.100  lvs-1       3  163 ms
 
     SERVICE
-    web  tcp 192.168.3.100:80                          2/2 ready     wlc
+    web  tcp 192.168.3.100:80                          2/2 ready     wlc        serving
       192.168.3.3:80                                   weight 3      web-1      serving
       192.168.3.102:80                                 weight 3      lvs-2      serving
-    dns  udp 192.168.3.100:53, udp [2001:db8::100]:53  1/5 ready     rr
+    dns  udp 192.168.3.100:53, udp [2001:db8::100]:53  1/5 ready     rr         degraded: 2 of 5 real servers are down
       192.168.3.9:53                                   weight 0      unmanaged  drained
       192.168.3.7:53                                   weight 0      unmanaged  drained by operator/ann: new kernel
       [2001:db8:0:3:0:0:0:9]:53                        weight 1      unmanaged  out: check failed: refused (4 probes in a row)
@@ -336,15 +340,15 @@ fn a_service_says_what_stands_in_for_it_and_why_it_does() {
         real_servers: vec![real_server("192.168.3.9:80", 1, "", "")],
     };
     service.sorry = vec![serves, last];
-    assert_eq!(degraded(&status), ["service web is on its sorry pool spare"]);
+    assert_eq!(degraded(&status), [format!("service web is down: on sorry pool spare: {reason}")]);
     insta::assert_snapshot!(well + "\n\n" + &services(&status), @r"
-    web  tcp 192.168.3.100:80  2/2 ready  wlc
+    web  tcp 192.168.3.100:80  2/2 ready  wlc        serving
       192.168.3.3:80           weight 3   web-1      serving
       192.168.3.102:80         weight 3   lvs-2      serving
       sorry pool page          1/2 ready             stands by
       192.168.3.21:80          weight 1   unmanaged  out: check failed: refused
 
-    web  tcp 192.168.3.100:80  0/2 ready  wlc        on sorry pool spare: weight 3 of pool web is up, and 4 is needed
+    web  tcp 192.168.3.100:80  0/2 ready  wlc        down: on sorry pool spare: weight 3 of pool web is up, and 4 is needed
       192.168.3.3:80           weight 3   web-1      out: check failed: refused
       192.168.3.102:80         weight 0   lvs-2      no new connections: weight 3 of pool web is up, and 4 is needed
       sorry pool spare         1/1 ready             serves
@@ -367,7 +371,7 @@ fn nothing_is_said_twice_and_a_service_that_nobody_answers_for_says_so() {
         "lvs-1: 2 changes by others repaired, last: add service tcp 192.168.3.100:80 (wlc)",
     ]);
     let screen = table(&status, false);
-    assert!(screen.contains("no answer: nobody holds the VIP"), "{screen}");
+    assert!(screen.contains("down: nobody holds the VIP"), "{screen}");
     assert_eq!(screen.matches("no IPVS").count(), 1, "{screen}");
     assert_eq!(screen.matches("add service").count(), 1, "{screen}");
 }
@@ -439,6 +443,8 @@ fn json_has_every_field_of_the_message() {
     assert_eq!(
         keys(&value["nodes"][0]),
         sorted(vec![
+            "stop_outage",
+            "failure_outage",
             "id",
             "name",
             "roles",

@@ -1,8 +1,10 @@
 //! The table of `lvsctl top`: directors, then services with their real servers.
 
+use crate::render::verdict::Verdict;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use lvsmesh_core::verdict::Level;
 use lvsmesh_proto::v1::{RealServerStatus, ServiceStatus, Traffic, WatchTrafficResponse};
 
 /// What rows are sorted by, after what is wrong.
@@ -21,11 +23,11 @@ pub(super) enum Column {
 impl Column {
     const ALL: [Self; 7] = [
         Self::Connections,
+        Self::Active,
         Self::PacketsIn,
         Self::PacketsOut,
         Self::BytesIn,
         Self::BytesOut,
-        Self::Active,
         Self::Inactive,
     ];
 
@@ -186,12 +188,13 @@ fn services(seen: &WatchTrafficResponse) -> Vec<(Row, Vec<Row>)> {
         let behind = behind.filter(|it| it.serving);
         let real_servers =
             service.real_servers.iter().chain(behind).map(|it| real_server(it, &known));
-        let instead = service.sorry.iter().find(|sorry| !sorry.reason.is_empty());
-        let (rank, state) = match (service.ready, service.total, instead) {
-            (_, _, Some(sorry)) => (1, format!("! pool {} stands in", sorry.pool)),
-            (0, total, None) => (0, format!("✕ 0 of {total} serve")),
-            (ready, total, None) if ready < total => (1, format!("! {ready} of {total} serve")),
-            (ready, total, None) => (2, format!("● {ready} of {total} serve")),
+        let serve = format!("{} of {} serve", service.ready, service.total);
+        let verdict = Verdict::of(service, seen.status.as_ref().map_or(&[], |status| &status.vips));
+        let (rank, state) = match verdict.level {
+            Level::Down => (0, format!("✕ {verdict}")),
+            Level::Unknown => (0, format!("? {verdict}")),
+            Level::Degraded => (1, format!("! {serve}")),
+            Level::Serving => (2, format!("● {serve}")),
         };
         let name = format!("{}  {}", service.name, service.listens.join(", "));
         (Row { rank, name, state, traffic: traffic.traffic }, real_servers.collect())

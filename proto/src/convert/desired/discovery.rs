@@ -41,6 +41,9 @@ fn http_source(wire: &v1::HttpSource) -> Value {
         ("url", filled(&wire.url)),
         ("token_file", filled(&wire.token_file)),
         ("verify", wire.verify.map(Value::Bool)),
+        ("ca_file", filled(&wire.ca_file)),
+        ("cert_file", filled(&wire.cert_file)),
+        ("key_file", filled(&wire.key_file)),
         ("interval", span(wire.interval_ms)),
     ])
 }
@@ -53,6 +56,9 @@ fn consul_source(wire: &v1::ConsulSource) -> Value {
         ("tags", Some(texts(&wire.tags))),
         ("token_file", filled(&wire.token_file)),
         ("verify", wire.verify.map(Value::Bool)),
+        ("ca_file", filled(&wire.ca_file)),
+        ("cert_file", filled(&wire.cert_file)),
+        ("key_file", filled(&wire.key_file)),
     ])
 }
 
@@ -63,6 +69,9 @@ pub(super) fn etcd_source(wire: &v1::EtcdSource) -> Value {
         ("user", filled(&wire.user)),
         ("password_file", filled(&wire.password_file)),
         ("verify", wire.verify.map(Value::Bool)),
+        ("ca_file", filled(&wire.ca_file)),
+        ("cert_file", filled(&wire.cert_file)),
+        ("key_file", filled(&wire.key_file)),
     ])
 }
 
@@ -73,8 +82,10 @@ fn kubernetes_source(wire: &v1::KubernetesSource) -> Value {
         ("port", filled(&wire.port)),
         ("url", filled(&wire.url)),
         ("token_file", filled(&wire.token_file)),
-        ("ca_file", filled(&wire.ca_file)),
         ("verify", wire.verify.map(Value::Bool)),
+        ("ca_file", filled(&wire.ca_file)),
+        ("cert_file", filled(&wire.cert_file)),
+        ("key_file", filled(&wire.key_file)),
     ])
 }
 
@@ -88,6 +99,9 @@ fn nacos_source(wire: &v1::NacosSource) -> Value {
         ("user", filled(&wire.user)),
         ("password_file", filled(&wire.password_file)),
         ("verify", wire.verify.map(Value::Bool)),
+        ("ca_file", filled(&wire.ca_file)),
+        ("cert_file", filled(&wire.cert_file)),
+        ("key_file", filled(&wire.key_file)),
         ("interval", span(wire.interval_ms)),
     ])
 }
@@ -139,6 +153,9 @@ impl From<&HttpSource> for v1::HttpSource {
             url: http.url.clone(),
             token_file: http.token_file.clone().unwrap_or_default(),
             verify: (!http.verify).then_some(false),
+            ca_file: http.tls.ca_file.clone().unwrap_or_default(),
+            cert_file: http.tls.cert_file.clone().unwrap_or_default(),
+            key_file: http.tls.key_file.clone().unwrap_or_default(),
             interval_ms: millis(http.interval),
         }
     }
@@ -153,6 +170,9 @@ impl From<&ConsulSource> for v1::ConsulSource {
             tags: consul.tags.clone(),
             token_file: consul.token_file.clone().unwrap_or_default(),
             verify: (!consul.verify).then_some(false),
+            ca_file: consul.tls.ca_file.clone().unwrap_or_default(),
+            cert_file: consul.tls.cert_file.clone().unwrap_or_default(),
+            key_file: consul.tls.key_file.clone().unwrap_or_default(),
         }
     }
 }
@@ -165,6 +185,9 @@ impl From<&EtcdSource> for v1::EtcdSource {
             user: etcd.user.clone().unwrap_or_default(),
             password_file: etcd.password_file.clone().unwrap_or_default(),
             verify: (!etcd.verify).then_some(false),
+            ca_file: etcd.tls.ca_file.clone().unwrap_or_default(),
+            cert_file: etcd.tls.cert_file.clone().unwrap_or_default(),
+            key_file: etcd.tls.key_file.clone().unwrap_or_default(),
         }
     }
 }
@@ -178,8 +201,10 @@ impl From<&KubernetesSource> for v1::KubernetesSource {
             port: text(&kubernetes.port),
             url: text(&kubernetes.url),
             token_file: text(&kubernetes.token_file),
-            ca_file: text(&kubernetes.ca_file),
             verify: (!kubernetes.verify).then_some(false),
+            ca_file: kubernetes.tls.ca_file.clone().unwrap_or_default(),
+            cert_file: kubernetes.tls.cert_file.clone().unwrap_or_default(),
+            key_file: kubernetes.tls.key_file.clone().unwrap_or_default(),
         }
     }
 }
@@ -195,6 +220,9 @@ impl From<&NacosSource> for v1::NacosSource {
             user: nacos.user.clone().unwrap_or_default(),
             password_file: nacos.password_file.clone().unwrap_or_default(),
             verify: (!nacos.verify).then_some(false),
+            ca_file: nacos.tls.ca_file.clone().unwrap_or_default(),
+            cert_file: nacos.tls.cert_file.clone().unwrap_or_default(),
+            key_file: nacos.tls.key_file.clone().unwrap_or_default(),
             interval_ms: millis(nacos.interval),
         }
     }

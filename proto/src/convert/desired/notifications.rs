@@ -1,7 +1,7 @@
 //! `fleet.notifications`.
 
 use lvsmesh_core::document::Value;
-use lvsmesh_core::model::{Mail, MailTls, Notifications, Webhook, WebhookUrl};
+use lvsmesh_core::model::{Mail, MailTls, Notifications, Webhook, WebhookFormat, WebhookUrl};
 
 use super::fields::{filled, map, millis, span, texts, values, word};
 use crate::v1;
@@ -13,6 +13,10 @@ pub(super) fn tree(wire: &v1::Notifications) -> Value {
             ("token_file", filled(&hook.token_file)),
             ("verify", hook.verify.map(Value::Bool)),
             ("url_file", filled(&hook.url_file)),
+            ("format", word(hook.format, "WEBHOOK_FORMAT_", v1::WebhookFormat::as_str_name)),
+            ("ca_file", filled(&hook.ca_file)),
+            ("cert_file", filled(&hook.cert_file)),
+            ("key_file", filled(&hook.key_file)),
         ])
     };
     let mail = |mail: &v1::Mail| {
@@ -71,11 +75,23 @@ impl From<&Webhook> for v1::Webhook {
             WebhookUrl::Inline(url) => (url, String::new()),
             WebhookUrl::File(file) => (String::new(), file),
         };
+        let format = match hook.format {
+            // Older releases know no such field.
+            WebhookFormat::Json => v1::WebhookFormat::Unspecified,
+            WebhookFormat::Slack => v1::WebhookFormat::Slack,
+            WebhookFormat::Teams => v1::WebhookFormat::Teams,
+            WebhookFormat::Dingtalk => v1::WebhookFormat::Dingtalk,
+            WebhookFormat::Alertmanager => v1::WebhookFormat::Alertmanager,
+        };
         Self {
             url,
             url_file,
             token_file: hook.token_file.clone().unwrap_or_default(),
             verify: (!hook.verify).then_some(false),
+            format: format.into(),
+            ca_file: hook.tls.ca_file.clone().unwrap_or_default(),
+            cert_file: hook.tls.cert_file.clone().unwrap_or_default(),
+            key_file: hook.tls.key_file.clone().unwrap_or_default(),
         }
     }
 }

@@ -15,6 +15,9 @@ pub(super) fn tree(wire: &v1::Publication) -> Value {
             ("tags", Some(texts(&agent.tags))),
             ("token_file", filled(&agent.token_file)),
             ("verify", agent.verify.map(Value::Bool)),
+            ("ca_file", filled(&agent.ca_file)),
+            ("cert_file", filled(&agent.cert_file)),
+            ("key_file", filled(&agent.key_file)),
         ])
     };
     let dns = |zone: &v1::DnsZone| {
@@ -42,6 +45,9 @@ impl From<&Publication> for v1::Publication {
                 tags: agent.tags.clone(),
                 token_file: agent.token_file.clone().unwrap_or_default(),
                 verify: (!agent.verify).then_some(false),
+                ca_file: agent.tls.ca_file.clone().unwrap_or_default(),
+                cert_file: agent.tls.cert_file.clone().unwrap_or_default(),
+                key_file: agent.tls.key_file.clone().unwrap_or_default(),
             }),
             Registry::Dns(zone) => Wire::Dns(v1::DnsZone {
                 zone: zone.zone.clone(),

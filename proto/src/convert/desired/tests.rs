@@ -130,9 +130,13 @@ fn every_word_of_the_contract_is_taken_or_refused_by_name() {
         wire.pools[0].discovery = Some(v1::Discovery { source, ..Default::default() });
     }
     #[rustfmt::skip]
-    let fields: [(&str, Put); 24] = [
+    let fields: [(&str, Put); 25] = [
         ("NoQuorum",   |d, n| d.fleet.as_mut().unwrap().no_quorum = n),
         ("Failback",   |d, n| d.fleet.as_mut().unwrap().failback = n),
+        ("WebhookFormat", |d, n| {
+            let hook = v1::Webhook { url: "http://a".into(), format: n, ..Default::default() };
+            d.fleet.as_mut().unwrap().notifications = Some(v1::Notifications { mail: None, webhooks: vec![hook] });
+        }),
         ("MailTls",    |d, n| {
             let mail = v1::Mail { to: vec!["a@b".into()], from: "c@d".into(), server: "e".into(), tls: n, ..Default::default() };
             d.fleet.as_mut().unwrap().notifications = Some(v1::Notifications { mail: Some(mail), webhooks: vec![] });

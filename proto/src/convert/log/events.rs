@@ -1,11 +1,12 @@
 //! Events, and what they are made of.
 
-use lvsmesh_core::events::{Event, Fact, Kind};
+use lvsmesh_core::events::{Event, Fact, Kind, Partner};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::{Events, Known, Told};
 
 use super::error::DecodeError;
 use crate::internal::v1::fact::Fact as Wire;
+use crate::internal::v1::partner::Partner as WirePartner;
 use crate::{internal::v1 as internal, v1};
 
 /// As operators see it.
@@ -31,6 +32,7 @@ fn stored(event: &Event) -> v1::Event {
         service: event.service,
         author: event.author,
         message: event.message,
+        target: event.target,
     }
 }
 
@@ -62,6 +64,7 @@ fn read_event(wire: v1::Event) -> Result<Event, DecodeError> {
         reason,
         author,
         message,
+        target: wire.target,
     })
 }
 
@@ -74,6 +77,10 @@ impl From<&Fact> for internal::Fact {
             Fact::Silent(node) => Wire::Silent(node.0),
             Fact::Answers(node) => Wire::Answers(node.0),
             Fact::Differs { node, what } => Wire::Differs(internal::Differs { node: node.0, what }),
+            Fact::Fails { partner, why } => {
+                Wire::Fails(internal::Partner { why, ..(&partner).into() })
+            }
+            Fact::Works(partner) => Wire::Works((&partner).into()),
             Fact::Agrees(node) => Wire::Agrees(node.0),
             Fact::Repaired { node, run, count, last } => {
                 Wire::Repaired(internal::Repaired { node: node.0, run, count, last })
@@ -106,6 +113,8 @@ impl TryFrom<internal::Fact> for Fact {
             Wire::Differs(internal::Differs { node, what }) => {
                 Self::Differs { node: NodeId(node), what }
             }
+            Wire::Fails(wire) => Self::Fails { why: wire.why.clone(), partner: wire.try_into()? },
+            Wire::Works(wire) => Self::Works(wire.try_into()?),
             Wire::Agrees(node) => Self::Agrees(NodeId(node)),
             Wire::Repaired(internal::Repaired { node, run, count, last }) => {
                 Self::Repaired { node: NodeId(node), run, count, last }
@@ -118,6 +127,29 @@ impl TryFrom<internal::Fact> for Fact {
             }
             Wire::Sending(internal::Told { target, upto, .. }) => Self::Sending { target, upto },
             Wire::Sent(internal::Told { target, upto, .. }) => Self::Sent { target, upto },
+        })
+    }
+}
+
+impl From<&Partner> for internal::Partner {
+    fn from(partner: &Partner) -> Self {
+        let partner = match partner.clone() {
+            Partner::Source(pool) => WirePartner::Source(pool),
+            Partner::Registry(place) => WirePartner::Registry(place),
+            Partner::Target(name) => WirePartner::Target(name),
+        };
+        Self { partner: Some(partner), why: String::new() }
+    }
+}
+
+impl TryFrom<internal::Partner> for Partner {
+    type Error = DecodeError;
+
+    fn try_from(wire: internal::Partner) -> Result<Self, DecodeError> {
+        Ok(match wire.partner.ok_or(DecodeError::Missing { field: "partner.partner" })? {
+            WirePartner::Source(pool) => Self::Source(pool),
+            WirePartner::Registry(place) => Self::Registry(place),
+            WirePartner::Target(name) => Self::Target(name),
         })
     }
 }
@@ -160,6 +192,7 @@ pub(super) fn standing(events: &Events) -> (Vec<v1::Event>, Option<internal::Kno
             })
             .collect(),
         without_quorum_unix_ms: known.without_quorum,
+        failing: known.failing.iter().map(Into::into).collect(),
         well: pools(true),
         short: pools(false),
         told: known
@@ -205,6 +238,7 @@ pub(super) fn read_standing(
             .into_iter()
             .map(|told| (told.target, Told { done: told.upto, begun: told.begun }))
             .collect(),
+        failing: known.failing.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
         pools: well.chain(known.short.into_iter().map(|name| (name, false))).collect(),
     };
     Ok(Events::restored(events, known))

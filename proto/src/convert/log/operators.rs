@@ -28,6 +28,7 @@ impl From<&Operator> for internal::Operator {
             name: operator.name.clone(),
             role: operator.role.to_string(),
             key: operator.key.to_vec(),
+            ahead_by: operator.ahead_by.map(Vec::from).unwrap_or_default(),
             end_unix_ms: operator.end_ms,
             author: operator.author.clone(),
             outgoing: operator.outgoing,
@@ -48,6 +49,9 @@ impl TryFrom<internal::Operator> for Operator {
             role: OperatorRole::named(&wire.role).ok_or_else(unknown)?,
             key: digest("operator.key", &wire.key)?,
             end_ms: wire.end_unix_ms,
+            ahead_by: (!wire.ahead_by.is_empty())
+                .then(|| digest("operator.ahead_by", &wire.ahead_by))
+                .transpose()?,
             name: wire.name,
             author: wire.author,
             outgoing: wire.outgoing,

@@ -182,6 +182,7 @@ impl From<&Discovered> for internal::Discovered {
             status,
             reason: reason.to_owned(),
             real_servers: discovered.real_servers.iter().map(Into::into).collect(),
+            unhealthy: discovered.unhealthy.iter().map(ToString::to_string).collect(),
         }
     }
 }
@@ -203,7 +204,14 @@ impl TryFrom<internal::Discovered> for Discovered {
             }
         };
         let real_servers = collect(wire.real_servers, |server| real_server(&server))?;
-        Ok(Self { pool: wire.pool, status, real_servers })
+        let unhealthy =
+            wire.unhealthy.iter().map(|at| parse("discovered.unhealthy", at, "ADDRESS:PORT"));
+        Ok(Self {
+            pool: wire.pool,
+            status,
+            real_servers,
+            unhealthy: unhealthy.collect::<Result<_, _>>()?,
+        })
     }
 }
 

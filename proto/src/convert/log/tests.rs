@@ -111,7 +111,7 @@ fn operator() -> impl Strategy<Value = Operator> {
     (text(), 0..4_usize, any::<[u8; 32]>(), any::<u64>(), text(), any::<bool>()).prop_map(
         |(name, role, key, end_ms, author, outgoing)| {
             let role = OperatorRole::ALL[role];
-            Operator { name, role, key, end_ms, author, outgoing }
+            Operator { name, role, key, end_ms, author, outgoing, ahead_by: None }
         },
     )
 }
@@ -248,7 +248,7 @@ fn command() -> impl Strategy<Value = Command> {
             Command::Reports(nodes.into_iter().map(report).collect())
         }),
         (text(), status(), servers()).prop_map(|(pool, status, real_servers)| {
-            Command::Discovered(Discovered { pool, status, real_servers })
+            Command::Discovered(Discovered { pool, status, real_servers, unhealthy: [].into() })
         }),
     ]
 }
@@ -285,6 +285,7 @@ fn state() -> impl Strategy<Value = State> {
             end_ms: 9,
             author: "local/a".into(),
             outgoing: false,
+            ahead_by: None,
         };
         run(&mut state, Command::AddOperator { operator, unix_ms: 0 });
         for candidate in candidates {
@@ -377,6 +378,7 @@ fn state() -> impl Strategy<Value = State> {
                 pool: pool.name.clone(),
                 status: status.clone(),
                 real_servers: found.clone(),
+                unhealthy: [].into(),
             };
             run(&mut state, Command::Discovered(discovered));
             let down = listed.iter().map(|server| HealthChange {

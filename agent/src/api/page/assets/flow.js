@@ -33,7 +33,7 @@ export function carry(traffic) {
   fill();
 }
 
-const trouble = (service) => (service.ready === 0 ? 0 : service.ready < service.total ? 1 : 2);
+const trouble = (service) => ({ down: 0, serving: 2 })[service.verdict] ?? 1;
 
 function director(node) {
   const groups = shown.vips.filter((vip) => vip.holder === node.name);
@@ -55,7 +55,8 @@ function service(it) {
   graph.setAttribute("aria-hidden", "true");
   const rate = make("div", { class: "rate" }, make("span", {}, make("b", {}), soft("")), graph);
   const serve = make("p", { class: look }, `${sign} ${it.ready} of ${it.total} serve`);
-  if (it.stands_in) serve.append(`, pool ${it.stands_in} stands in`);
+  if (it.stands_in) serve.append(`, sorry pool ${it.stands_in} serves`);
+  else if (it.verdict === "unknown" || (it.verdict === "down" && it.ready)) serve.append(`, but ${it.reason}`);
   head.append(make("h3", {}, it.name), soft(`${it.listens.join(", ")} · ${it.scheduler}`), rate, serve, make("p", { class: "soft number load" }));
   return make("article", { class: "service" }, head, pool(it));
 }

@@ -63,12 +63,14 @@ function show(fleet) {
   by("fleet").textContent = fleet.fleet;
   const past = then !== null, wrong = fleet.concerns.filter(({ weight }) => weight !== "note");
   const outage = wrong.some(({ weight }) => weight === "outage");
-  const dark = fleet.services.filter(({ ready, stands_in }) => !ready && !stands_in).length;
+  const [dark, unknown] = ["down", "unknown"].map((word) => fleet.services.filter(({ verdict }) => verdict === word).length);
+  const sorry = fleet.services.some(({ stands_in }) => stands_in);
   const nobody = fleet.vips.some(({ holder }) => !holder);
-  const first = !fleet.vips.length && !fleet.services.length ? "Nothing is served yet." : nobody || (dark > 0 && dark === fleet.services.length) ? (past ? "Nothing was served." : "Nothing is served.")
-    : dark ? `${dark} of ${count(fleet.services.length, "service", "services")} ${past ? "was" : "is"} down.` : past ? "It served." : "Serving.";
+  const first = !fleet.vips.length && !fleet.services.length ? "Nothing is served yet." : nobody || (dark > 0 && !sorry && dark === fleet.services.length) ? (past ? "Nothing was served." : "Nothing is served.")
+    : dark ? `${dark} of ${count(fleet.services.length, "service", "services")} ${past ? "was" : "is"} down.`
+    : unknown ? `${unknown} of ${count(fleet.services.length, "service", "services")} may be down.` : past ? "It served." : "Serving.";
   const second = wrong.length ? `${count(wrong.length, "thing", "things")} ${!past ? "to look at" : wrong.length === 1 ? "was wrong" : "were wrong"}.` : past ? "All was well." : "Nothing for you to do.";
-  say(outage ? "bad" : "good", first, second, outage ? "bad" : wrong.length ? "odd" : "");
+  say(outage || unknown ? "bad" : "good", first, second, outage ? "bad" : wrong.length ? "odd" : "");
   const { number, author, at, message } = fleet.revision;
   by("seen").textContent = number ? `Revision ${number} by ${author}, ${ago(at, fleet.now)}${message ? `: ${message}` : ""} · seen by ${fleet.node}` : `Seen by ${fleet.node}`;
   by("concerns").replaceChildren(...wrong.map(({ weight, what, command }) => make("li", { class: weight }, make("span", {}, what), command ? make("code", {}, command) : "")));

@@ -4,13 +4,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use http::StatusCode;
-use lvsmesh_core::model::KubernetesSource;
+use lvsmesh_core::model::{KubernetesSource, Secret};
 use lvsmesh_proto::text;
 use tokio::time::timeout;
 
 use super::slices::{GONE, Slices, Status, read};
+use crate::wire::client::{Lines, Request};
+use crate::wire::public::Tls;
 use crate::wire::secrets::Secrets;
-use crate::wire::web::{Answer, Asked, Lines, encoded};
+use crate::wire::web::{Answer, encoded};
 
 /// An answer that is not there by then is taken for a failure.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -49,8 +51,14 @@ pub(super) struct Lost {
 /// What is needed for a question.
 struct Access {
     url: String,
-    token: Option<String>,
-    authorities: Option<String>,
+    token: Option<Secret>,
+    tls: Tls,
+}
+
+impl Access {
+    fn request(&self, url: &str) -> Request {
+        Request::new(url, self.tls.clone()).bearer(self.token.as_ref())
+    }
 }
 
 impl Inside {
@@ -94,7 +102,7 @@ impl Api {
 
     async fn listed(&self) -> Result<Slices, String> {
         let access = self.access()?;
-        let answer = self.asked(&access, &access.url).answer(MOST.into()).await?;
+        let answer = access.request(&access.url).answer(MOST).await?;
         if answer.status != StatusCode::OK {
             return Err(refusal(&answer));
         }
@@ -111,7 +119,7 @@ impl Api {
             encoded(version),
             lasts.as_secs()
         );
-        let lines = timeout(PATIENCE, self.asked(&access, &url).lines(MOST_OF_A_SLICE)).await;
+        let lines = timeout(PATIENCE, access.request(&url).lines(MOST_OF_A_SLICE)).await;
         let lines = lines.unwrap_or_else(|_| Err(format!("no answer within {PATIENCE:?}")));
         let lines = lines.map_err(lost)?;
         match lines.status {
@@ -120,19 +128,10 @@ impl Api {
         }
     }
 
-    fn asked<'a>(&self, access: &'a Access, url: &'a str) -> Asked<'a> {
-        Asked {
-            url,
-            authorization: access.token.as_ref().map(|token| format!("Bearer {token}")),
-            authorities: access.authorities.as_deref(),
-            verify: self.source.verify,
-            sent: None,
-        }
-    }
-
     /// Files are read each time: Kubernetes renews its tokens within the hour.
     fn access(&self) -> Result<Access, String> {
-        let KubernetesSource { service, namespace, url, token_file, ca_file, .. } = &self.source;
+        let KubernetesSource { service, namespace, url, token_file, tls, verify, .. } =
+            &self.source;
         // Whoever may change the document must not have the pod's own token sent somewhere.
         let inside = if url.is_none() { self.inside.url.as_ref() } else { None };
         let Some(url) = url.as_ref().or(inside) else {
@@ -141,12 +140,12 @@ impl Api {
         let own = |file: &str| inside.map(|_| self.inside.read(file)).transpose();
         let token = match token_file {
             Some(file) => Some(self.secrets.read(file)?),
-            None => own("token")?,
+            None => own("token")?.map(Secret::from),
         };
-        let authorities = match ca_file {
-            Some(file) => Some(self.secrets.whole(file)?),
-            None => own("ca.crt")?,
-        };
+        let mut tls = Tls::read(tls, *verify, &self.secrets)?;
+        if tls.authorities.is_none() {
+            tls.authorities = own("ca.crt")?.map(Secret::from);
+        }
         let namespace = match namespace {
             Some(namespace) => namespace.clone(),
             None => own("namespace")?.unwrap_or_else(|| "default".to_owned()),
@@ -157,7 +156,7 @@ impl Api {
             encoded(&namespace),
             encoded(service)
         );
-        Ok(Access { url, token, authorities })
+        Ok(Access { url, token, tls })
     }
 }
 

@@ -168,7 +168,7 @@ impl Slices {
     ///
     /// One that stops and still serves gets no new connections, unless all do: then they are better than nobody.
     pub(super) fn targets(&self, port: Option<&str>) -> Result<Targets, String> {
-        let mut found: BTreeMap<SocketAddr, (bool, u32)> = BTreeMap::new();
+        let mut found: BTreeMap<SocketAddr, (Phase, u32)> = BTreeMap::new();
         let mut ignored = BTreeSet::new();
         for slice in self.by_name.values() {
             let name = &slice.metadata.name;
@@ -187,7 +187,7 @@ impl Slices {
                 continue;
             };
             for endpoint in slice.endpoints.iter().flatten() {
-                let Some(stays) = endpoint.conditions.stays() else { continue };
+                let Some(phase) = endpoint.conditions.phase() else { continue };
                 let Some(Ok(address)) =
                     endpoint.addresses.first().map(|first| first.parse::<IpAddr>())
                 else {
@@ -197,7 +197,7 @@ impl Slices {
                     ));
                     continue;
                 };
-                let own = (stays, u32::from(weight));
+                let own = (phase, u32::from(weight));
                 // While an endpoint moves from one slice to another, it is in both.
                 match found.entry(SocketAddr::new(address, at)) {
                     Entry::Vacant(entry) => _ = entry.insert(own),
@@ -208,12 +208,18 @@ impl Slices {
         if let (true, Some(first)) = (found.is_empty(), ignored.first()) {
             return Err(first.clone());
         }
-        let nobody_stays = !found.values().any(|(stays, _)| *stays);
-        let real_servers = found.into_iter().map(|(at, (stays, weight))| {
-            let weight = if stays || nobody_stays { weight } else { 0 };
+        let none_ready = !found.values().any(|(phase, _)| *phase == Phase::Ready);
+        let unready = found.iter().filter(|(_, (phase, _))| *phase == Phase::Unready);
+        let unhealthy = unready.map(|(at, _)| *at).collect();
+        let real_servers = found.into_iter().map(|(at, (phase, weight))| {
+            let weight = if phase != Phase::Terminating || none_ready { weight } else { 0 };
             RealServer::new(at.ip(), at.port(), weight)
         });
-        Ok(Targets { real_servers: real_servers.collect(), ignored: ignored.into_iter().collect() })
+        Ok(Targets {
+            real_servers: real_servers.collect(),
+            unhealthy,
+            ignored: ignored.into_iter().collect(),
+        })
     }
 }
 
@@ -251,14 +257,24 @@ impl Slice {
     }
 }
 
+/// The best last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    Unready,
+    /// And still serving.
+    Terminating,
+    Ready,
+}
+
 impl Conditions {
-    /// Whether new connections may go there; `None`: none at all.
-    fn stays(self) -> Option<bool> {
+    /// `None`: it has stopped.
+    fn phase(self) -> Option<Phase> {
         let ready = self.ready.unwrap_or(true);
         match (ready, self.serving.unwrap_or(ready), self.terminating.unwrap_or(false)) {
-            (_, true, true) => Some(false),
-            (true, _, false) => Some(true),
-            (_, false, true) | (false, _, false) => None,
+            (_, true, true) => Some(Phase::Terminating),
+            (true, _, false) => Some(Phase::Ready),
+            (false, _, false) => Some(Phase::Unready),
+            (_, false, true) => None,
         }
     }
 }

@@ -36,8 +36,10 @@ fn event(kind: &str, object: &Value) -> Vec<u8> {
 /// Addresses with ports and weights, and what was ignored.
 fn shown(slices: &Slices, port: Option<&str>) -> String {
     let told = |found: &Targets| {
-        let servers =
-            found.real_servers.iter().map(|it| format!("{}={}", it.socket_addr(), it.weight));
+        let servers = found.real_servers.iter().map(|it| {
+            let unhealthy = if found.unhealthy.contains(&it.socket_addr()) { "!" } else { "" };
+            format!("{}={}{unhealthy}", it.socket_addr(), it.weight)
+        });
         servers.chain(found.ignored.iter().cloned()).collect::<Vec<_>>().join(" ")
     };
     slices.targets(port).map_or_else(|reason| format!("failed: {reason}"), |found| told(&found))
@@ -55,9 +57,13 @@ fn endpoints_serve_as_their_conditions_say() {
     let stopped = json!({ "ready": false, "serving": false, "terminating": true });
     let starts = json!({ "ready": false, "serving": false });
     let all = [json!({}), ready, stops.clone(), stopped.clone(), starts.clone()];
-    assert_eq!(endpoints(&all), "10.0.0.1:8080=1 10.0.0.2:8080=1 10.0.0.3:8080=0");
-    assert_eq!(endpoints(&[starts.clone(), stops]), "10.0.0.2:8080=1", "better than nobody");
-    assert_eq!(endpoints(&[starts, stopped]), "");
+    assert_eq!(endpoints(&all), "10.0.0.1:8080=1 10.0.0.2:8080=1 10.0.0.3:8080=0 10.0.0.5:8080=1!");
+    assert_eq!(
+        endpoints(&[starts.clone(), stops]),
+        "10.0.0.1:8080=1! 10.0.0.2:8080=1",
+        "better than nobody"
+    );
+    assert_eq!(endpoints(&[starts, stopped]), "10.0.0.1:8080=1!");
 }
 
 #[test]
@@ -189,7 +195,7 @@ fn source(url: Option<String>, token_file: Option<String>) -> KubernetesSource {
         port: Some("http".into()),
         url,
         token_file,
-        ca_file: None,
+        tls: lvsmesh_core::model::TlsFiles::default(),
         verify: true,
     }
 }

@@ -39,7 +39,8 @@ impl Question {
     /// `http://10.0.0.3:80/health`.
     pub(super) fn url(&self, target: SocketAddr, encrypted: bool) -> String {
         let scheme = if encrypted { "https" } else { "http" };
-        format!("{scheme}://{target}{}", self.page.path)
+        // The query may be a secret.
+        format!("{scheme}://{target}{}", self.page.path.split('?').next().unwrap_or_default())
     }
 
     pub(super) async fn ask(&self, target: &Target, encryption: Option<&Encryption>) -> Found {
@@ -83,11 +84,11 @@ impl Question {
         let mut headers = HeaderMap::new();
         for Header { name, value } in &self.page.headers {
             let (value, source) = match value {
-                model::HeaderValue::Text(text) => (text.clone(), "the document"),
+                model::HeaderValue::Text(text) => (text.into(), "the document"),
                 model::HeaderValue::File(file) => (self.allowed.secret(file)?, file.as_str()),
             };
             let wrong = |_| Found::Unasked(format!("{source}: no value for the header `{name}`"));
-            let mut value = HeaderValue::try_from(value).map_err(wrong)?;
+            let mut value = HeaderValue::try_from(value.expose()).map_err(wrong)?;
             value.set_sensitive(true);
             let name =
                 HeaderName::try_from(name).map_err(|error| Found::Unasked(error.to_string()))?;

@@ -54,7 +54,7 @@ impl Server {
 
     async fn exchange(&self, mut message: Message) -> Result<Message, String> {
         let key = self.key_file.as_ref().map(|file| {
-            key(&self.secrets.read(file)?).map_err(|reason| format!("{file}: {reason}"))
+            key(self.secrets.read(file)?.expose()).map_err(|reason| format!("{file}: {reason}"))
         });
         let wrong = |error: &dyn std::fmt::Display| error.to_string();
         let mut verifier = None;

@@ -51,5 +51,6 @@ pub(super) fn quoted(text: &str) -> String {
         return text.to_owned();
     }
     let escaped = text.replace('\\', "\\\\").replace('"', "\\\"");
+    let escaped = escaped.replace('\n', "\\n").replace('\r', "\\r");
     format!("\"{escaped}\"")
 }

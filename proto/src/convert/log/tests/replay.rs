@@ -1,5 +1,7 @@
 //! Logs that mix every kind of entry. They are about few pools, real servers and nodes, so that the entries meet.
 
+use lvsmesh_core::model::TlsFiles;
+use lvsmesh_core::model::WebhookFormat;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -64,7 +66,13 @@ fn document() -> impl Strategy<Value = Document> {
         let mut document = Document::default();
         document.fleet.name = "blue".into();
         let url = WebhookUrl::File("/etc/chat".into());
-        let webhook = webhook.then_some(Webhook { url, token_file: None, verify: true });
+        let webhook = webhook.then_some(Webhook {
+            url,
+            token_file: None,
+            verify: true,
+            format: WebhookFormat::Json,
+            tls: TlsFiles::default(),
+        });
         document.fleet.notifications.webhooks.extend(webhook);
         document.vips.push(Vip::new("web", "eth0", 51, vec![[192, 0, 2, 100].into()]));
         document.pools = [first].into_iter().chain(second).collect();
@@ -170,7 +178,7 @@ fn about_real_servers() -> Vec<BoxedStrategy<Command>> {
             .boxed(),
         (key(), status(), servers())
             .prop_map(|((pool, _), status, real_servers)| {
-                Command::Discovered(Discovered { pool, status, real_servers })
+                Command::Discovered(Discovered { pool, status, real_servers, unhealthy: [].into() })
             })
             .boxed(),
         last().prop_map(|last| Command::Admit(node(last))).boxed(),

@@ -1,0 +1,320 @@
+//! Whether a service's clients are served. Every view, alert and automatic decision takes its answer from here.
+//!
+//! *In*: a [`ServiceView`], and [`Facts`] that the replicated state does not have. *Out*: a [`Verdict`], with its reasons.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use crate::placement::{RealServerView, ServiceView};
+use crate::state::State;
+
+/// How a service's clients fare; the worst last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Level {
+    /// Its pool serves them.
+    Serving,
+    /// It does, with less than it should have.
+    Degraded,
+    /// They may or may not be served.
+    Unknown,
+    /// Its pool does not serve them; a sorry pool may.
+    Down,
+}
+
+impl Level {
+    /// All of them.
+    pub const ALL: [Self; 4] = [Self::Serving, Self::Degraded, Self::Unknown, Self::Down];
+
+    /// The word for it, which stays.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Serving => "serving",
+            Self::Degraded => "degraded",
+            Self::Unknown => "unknown",
+            Self::Down => "down",
+        }
+    }
+}
+
+/// What is wrong with a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reason {
+    /// Nobody holds the VIPs.
+    NoHolder,
+    /// No director that answers holds them, and one that does not answer may.
+    HolderUnknown,
+    /// The holder cannot claim the service's VIP group, for this reason.
+    Unclaimed(String),
+    /// The holder leaves the VIP to another VRRP router, or does not have it yet.
+    Silent,
+    /// The holder hears neither the gateway nor an arbiter on the VIP's network.
+    Disconnected,
+    /// The holder has no lease.
+    Unleased,
+    /// The holder's kernel refuses the service.
+    NotInKernel,
+    /// No real server gets new connections.
+    NoRealServer,
+    /// A sorry pool serves in place of its own.
+    Sorry {
+        /// Its name.
+        pool: String,
+        /// What is wrong with the service's own.
+        because: String,
+    },
+    /// Only real servers that fail their check get traffic, by `min_healthy`.
+    AllFailing,
+    /// Less of its pool is up than `quorum` asks for.
+    BelowQuorum(String),
+    /// Some real servers are down.
+    RealServersDown {
+        /// How many.
+        down: usize,
+        /// Of how many.
+        total: usize,
+    },
+    /// Health checks cannot run.
+    Unchecked {
+        /// Not for any real server that gets traffic.
+        all: bool,
+        /// Why not.
+        why: String,
+    },
+}
+
+impl Reason {
+    /// The word for it, which stays.
+    #[must_use]
+    pub const fn kind(&self) -> &'static str {
+        match self {
+            Self::NoHolder => "no-holder",
+            Self::HolderUnknown => "holder-unknown",
+            Self::Unclaimed(_) => "vip-unclaimed",
+            Self::Silent => "vip-silent",
+            Self::Disconnected => "disconnected",
+            Self::Unleased => "no-lease",
+            Self::NotInKernel => "not-in-kernel",
+            Self::NoRealServer => "no-real-server",
+            Self::Sorry { .. } => "sorry-pool",
+            Self::AllFailing => "all-failing",
+            Self::BelowQuorum(_) => "below-quorum",
+            Self::RealServersDown { .. } => "real-servers-down",
+            Self::Unchecked { .. } => "check-cannot-run",
+        }
+    }
+
+    /// What it makes of the service.
+    #[must_use]
+    pub const fn level(&self) -> Level {
+        match self {
+            Self::NoHolder
+            | Self::Unclaimed(_)
+            | Self::NotInKernel
+            | Self::NoRealServer
+            | Self::Sorry { .. } => Level::Down,
+            Self::HolderUnknown
+            | Self::Silent
+            | Self::Disconnected
+            | Self::AllFailing
+            | Self::Unchecked { all: true, .. } => Level::Unknown,
+            Self::Unleased
+            | Self::BelowQuorum(_)
+            | Self::RealServersDown { .. }
+            | Self::Unchecked { all: false, .. } => Level::Degraded,
+        }
+    }
+
+    /// Whether it is about the VIP group, and so about all services of that group.
+    #[must_use]
+    pub const fn is_about_vip(&self) -> bool {
+        matches!(
+            self,
+            Self::NoHolder
+                | Self::HolderUnknown
+                | Self::Unclaimed(_)
+                | Self::Silent
+                | Self::Disconnected
+                | Self::Unleased
+        )
+    }
+
+    /// In a sentence about that service.
+    #[must_use]
+    pub fn about(&self, service: &str) -> String {
+        if *self == Self::NoRealServer {
+            format!("service {service} has no real server that gets traffic")
+        } else if let Self::Sorry { pool, because } = self {
+            format!("service {service} is on its sorry pool {pool}: {because}")
+        } else if let Self::BelowQuorum(shortage) = self {
+            format!("service {service} is below its quorum: {shortage}")
+        } else if self.level() == Level::Unknown {
+            format!("service {service} may be down: {self}")
+        } else {
+            format!("service {service} is {}: {self}", self.level().name())
+        }
+    }
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NoHolder => f.write_str("nobody holds the VIP"),
+            Self::HolderUnknown => f.write_str("no director that answers holds the VIP"),
+            Self::Unclaimed(why) => write!(f, "the holder cannot claim the VIP: {why}"),
+            Self::Silent => f.write_str("the holder does not answer for the VIP"),
+            Self::Disconnected => {
+                f.write_str("the holder reaches neither the gateway nor an arbiter")
+            }
+            Self::Unleased => f.write_str("the VIP is held without a lease"),
+            Self::NotInKernel => f.write_str("the holder's kernel refuses the service"),
+            Self::NoRealServer => f.write_str("no real server gets traffic"),
+            Self::Sorry { pool, because } => write!(f, "on sorry pool {pool}: {because}"),
+            Self::AllFailing => f.write_str("every real server fails its check"),
+            Self::BelowQuorum(shortage) => f.write_str(shortage),
+            Self::RealServersDown { down: 1, total } => {
+                write!(f, "1 of {total} real servers is down")
+            }
+            Self::RealServersDown { down, total } => {
+                write!(f, "{down} of {total} real servers are down")
+            }
+            Self::Unchecked { why, .. } => write!(f, "a health check cannot run: {why}"),
+        }
+    }
+}
+
+/// What is wrong with a service, the worst first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Verdict(pub Vec<Reason>);
+
+impl Verdict {
+    /// That of its worst reason.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        self.0.first().map_or(Level::Serving, Reason::level)
+    }
+
+    /// Whether clients are known to get no answer, not even from a sorry pool.
+    #[must_use]
+    pub fn is_dark(&self) -> bool {
+        self.0.iter().any(|it| it.level() == Level::Down && !matches!(it, Reason::Sorry { .. }))
+    }
+
+    /// What a change must not do to a service, apart from taking its VIP group down.
+    #[must_use]
+    pub fn failure(&self) -> Option<&Reason> {
+        let fails = |it: &&Reason| {
+            it.level() == Level::Down || matches!(it, Reason::AllFailing | Reason::BelowQuorum(_))
+        };
+        self.0.iter().filter(|it| !it.is_about_vip()).find(fails)
+    }
+}
+
+/// What only running agents know.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Facts {
+    /// Who holds the VIPs.
+    pub holding: Holding,
+    /// By pool: how many real servers' checks cannot run, and why one cannot.
+    pub unchecked: BTreeMap<String, (usize, String)>,
+}
+
+/// Who holds the VIPs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Holding {
+    /// No director does.
+    #[default]
+    Nobody,
+    /// One that does not answer may.
+    Unknown,
+    /// This one.
+    By(Holder),
+}
+
+/// What is wrong on the holder. The default: nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Holder {
+    /// It has no lease.
+    pub unleased: bool,
+    /// VIP groups that it cannot claim, each with the reason.
+    pub unclaimable: BTreeMap<String, String>,
+    /// VIP groups of which it has no address.
+    pub silent: BTreeSet<String>,
+    /// VIP groups on whose network neither the gateway nor an arbiter answers.
+    pub disconnected: BTreeSet<String>,
+    /// IPVS services that its kernel refuses, as they are displayed.
+    pub refused: BTreeSet<String>,
+}
+
+impl Facts {
+    /// With a holder on which nothing is wrong, or without any.
+    #[must_use]
+    pub fn held(held: bool) -> Self {
+        let holding = if held { Holding::By(Holder::default()) } else { Holding::Nobody };
+        Self { holding, unchecked: BTreeMap::new() }
+    }
+
+    /// As far as the state's events tell.
+    #[must_use]
+    pub fn recorded(state: &State) -> Self {
+        let known = state.events().known();
+        Self::held(!known.unheld && !known.holder.is_empty())
+    }
+
+    /// What is wrong with a VIP group.
+    #[must_use]
+    pub fn of_group(&self, group: &str) -> Option<Reason> {
+        let holder = match &self.holding {
+            Holding::Nobody => return Some(Reason::NoHolder),
+            Holding::Unknown => return Some(Reason::HolderUnknown),
+            Holding::By(holder) => holder,
+        };
+        let unclaimed = holder.unclaimable.get(group).cloned().map(Reason::Unclaimed);
+        unclaimed
+            .or(holder.silent.contains(group).then_some(Reason::Silent))
+            .or(holder.disconnected.contains(group).then_some(Reason::Disconnected))
+            .or(holder.unleased.then_some(Reason::Unleased))
+    }
+
+    /// The verdict on a service.
+    #[must_use]
+    pub fn verdict(&self, view: &ServiceView) -> Verdict {
+        let mut reasons: Vec<Reason> = self.of_group(&view.vip).into_iter().collect();
+        if let Holding::By(Holder { refused, .. }) = &self.holding
+            && !refused.is_empty()
+            && view.listens.iter().any(|key| refused.contains(&key.to_string()))
+        {
+            reasons.push(Reason::NotInKernel);
+        }
+        reasons.extend(of_pools(view));
+        if let Some((count, why)) = self.unchecked.get(&view.pool) {
+            reasons.push(Reason::Unchecked { all: *count >= view.ready(), why: why.clone() });
+        }
+        reasons.sort_by_key(|reason| std::cmp::Reverse(reason.level()));
+        Verdict(reasons)
+    }
+}
+
+fn of_pools(view: &ServiceView) -> Option<Reason> {
+    let sorry = view.stand_in();
+    let serving = sorry.map_or(&view.real_servers, |sorry| &sorry.real_servers);
+    let mut ready = serving.iter().filter(|it| it.is_ready()).peekable();
+    if ready.peek().is_none() {
+        Some(Reason::NoRealServer)
+    } else if let Some(sorry) = sorry {
+        Some(Reason::Sorry {
+            pool: sorry.pool.clone(),
+            because: sorry.because.clone().unwrap_or_default(),
+        })
+    } else if ready.all(RealServerView::is_down) {
+        Some(Reason::AllFailing)
+    } else if let Some(shortage) = &view.shortage {
+        Some(Reason::BelowQuorum(shortage.clone()))
+    } else {
+        let (down, total) = (serving.iter().filter(|it| it.is_down()).count(), serving.len());
+        (down > 0).then_some(Reason::RealServersDown { down, total })
+    }
+}

@@ -1,0 +1,35 @@
+//! `lvsctl pool`.
+
+use super::object::{Add, POOL, Remove, Set};
+use crate::failure::Failure;
+use crate::options::Options;
+use crate::output::Done;
+
+const EXAMPLES: &str = "\
+Examples:
+  lvsctl pool add api check.kind=tcp
+  lvsctl realserver add 192.168.3.4:8080 --pool api
+  lvsctl service add api vip=web port=8080 pool=api
+  lvsctl pool set api slow_start=30s";
+
+/// Add, change or remove one pool.
+#[derive(Debug, clap::Subcommand)]
+#[command(after_help = EXAMPLES)]
+pub(crate) enum Pool {
+    /// Add a pool, with keys as in the document.
+    Add(Add),
+    /// Change keys of a pool.
+    Set(Set),
+    /// Remove a pool that no service uses.
+    Remove(Remove),
+}
+
+impl Pool {
+    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+        match self {
+            Self::Add(add) => add.run(POOL, options).await,
+            Self::Set(set) => set.run(POOL, options).await,
+            Self::Remove(remove) => remove.run(POOL, options).await,
+        }
+    }
+}

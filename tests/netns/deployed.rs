@@ -1,0 +1,160 @@
+//! Sources and receivers as they are deployed: behind client certificates and proxies, and with formats of their own.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use lvsmesh_tests::cluster::Cluster;
+use lvsmesh_tests::document::{CLIENT, Document, LVS_1};
+use lvsmesh_tests::eventually;
+use lvsmesh_tests::fleet::Fleet;
+use lvsmesh_tests::lab::Node;
+use lvsmesh_tests::process::Process;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+fn start(node: &Node, directory: &Path, line: &str) -> Process {
+    let mut words = line.split(' ');
+    let program = words.next().expect("a line has a word");
+    let mut command = Command::new(program);
+    command.args(words).current_dir(directory);
+    Process::start(
+        &node.namespace,
+        program,
+        &mut command,
+        &directory.join(format!("{program}.log")),
+    )
+    .expect("it is installed")
+}
+
+/// The output, if it succeeds.
+fn run(node: &Node, directory: &Path, script: &str) -> Option<String> {
+    let mut command = Command::new("sh");
+    command.args(["-ec", script]).current_dir(directory);
+    let output = node.namespace.inside(|| command.output()).ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+fn happens(fleet: &Fleet, what: &str) {
+    eventually(what, PATIENCE, || {
+        fleet.ctl.run(&["events", "-n", "0"]).out.contains(what).then_some(())
+    });
+}
+
+#[test]
+fn an_etcd_that_requires_client_certificates_fills_a_pool() {
+    let fleet = Fleet::start();
+    let (node, files, at) = (fleet.client(), fleet.lab.directory("secrets"), CLIENT.1);
+    let new = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 1";
+    let leaf = "-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:false";
+    let certificates = format!(
+        "{new} -subj /CN=ca -keyout ca.key -out ca.pem
+         {new} {leaf} -subj /O=etcd -addext subjectAltName=IP:{at} -keyout etcd.key -out etcd.pem
+         {new} {leaf} -subj /O=lvsmesh -keyout own.key -out own.pem"
+    );
+    run(node, &files, &certificates).expect("openssl is installed");
+    let url = format!("https://{at}:2379");
+    let tls =
+        "--cert-file etcd.pem --key-file etcd.key --trusted-ca-file ca.pem --client-cert-auth";
+    let _etcd = start(
+        node,
+        &files,
+        &format!("etcd --listen-client-urls {url} --advertise-client-urls {url} {tls}"),
+    );
+    let put = format!(
+        r#"ETCDCTL_API=3 etcdctl --endpoints {url} --cacert ca.pem --cert own.pem --key own.key put /web/a '{{"targets": ["10.9.0.1:80"]}}'"#
+    );
+    eventually("etcd answers", PATIENCE, || run(node, &files, &put));
+
+    let files = files.display();
+    let apply = |keys: &str| {
+        let source = format!(
+            "etcd: {{ prefix: /web/, endpoints: ['{url}'], ca_file: {files}/ca.pem{keys} }}"
+        );
+        let rest = format!("pools: [{{ name: web, discovery: {{ {source} }} }}]\n");
+        fleet.apply(&Document { rest, ..Document::vip_alone() });
+    };
+    apply("");
+    happens(&fleet, "discovery for pool web fails");
+    apply(&format!(", cert_file: {files}/own.pem, key_file: {files}/own.key"));
+    fleet.until("the pool is filled", PATIENCE, |status| status.pools[0].real_servers == 1);
+    happens(&fleet, "discovery for pool web no longer fails");
+}
+
+#[test]
+fn alertmanager_takes_an_alert_and_its_recovery() {
+    let fleet = Fleet::start();
+    let (node, directory, at) = (fleet.client(), fleet.lab.directory(CLIENT.0), CLIENT.1);
+    let url = format!("http://{at}:9093/api/v2/alerts");
+    fleet.apply(&Document {
+        fleet: format!(", notifications: {{ webhooks: [{{ url: '{url}', format: alertmanager }}] }}"),
+        rest: "pools: [{ name: web, real_servers: [{ address: 10.9.0.1, port: 80 }, { address: 10.9.0.2, port: 80 }] }]\n".into(),
+        ..Document::vip_alone()
+    });
+    let _drained = fleet.ctl.run(&["drain", "10.9.0.1"]).succeeded();
+    happens(&fleet, &format!("notifications to http://{at}:9093 fail"));
+
+    std::fs::write(
+        directory.join("alerts.yml"),
+        "route: { receiver: none }\nreceivers: [{ name: none }]\n",
+    )
+    .expect("the lab's directory is writable");
+    let _alertmanager = start(
+        node,
+        &directory,
+        "prometheus-alertmanager --config.file=alerts.yml --storage.path=. --cluster.listen-address=",
+    );
+    let firing = |wanted: bool| {
+        eventually(&format!("the alert fires: {wanted}"), PATIENCE, || {
+            let alerts = run(node, &directory, &format!("curl -sf --noproxy '*' {url}"))?;
+            let labels = r#""alertname":"drained","fleet":"lab","real_server":"10.9.0.1"#;
+            (alerts.contains(labels) == wanted).then_some(())
+        });
+    };
+    firing(true);
+    let _undrained = fleet.ctl.run(&["undrain", "10.9.0.1"]).succeeded();
+    firing(false);
+}
+
+#[test]
+fn a_source_is_asked_through_the_proxy_of_the_environment() {
+    let mut cluster = Cluster::fleet("strict", false);
+    let proxy = cluster
+        .lab
+        .node(CLIENT.0)
+        .namespace
+        .inside(|| TcpListener::bind((CLIENT.1, 3128)))
+        .expect("the port is free");
+    std::thread::spawn(move || {
+        for mut connection in proxy.incoming().flatten().take(1000) {
+            let head: Vec<String> = BufReader::new(&connection)
+                .lines()
+                .map_while(Result::ok)
+                .take_while(|line| !line.is_empty())
+                .collect();
+            if head.first().is_some_and(|line| line.starts_with("GET http://sd.lab.test/web ")) {
+                let body = r#"[{"targets": ["10.9.0.1:80", "web-2.lab.test:80"]}]"#;
+                let _sent = write!(
+                    connection,
+                    "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}",
+                    body.len()
+                );
+            }
+        }
+    });
+    let rest = "pools: [{ name: web, discovery: { http: { url: 'http://sd.lab.test/web', interval: 500ms } } }]\n";
+    for name in cluster.agents.keys().cloned().collect::<Vec<_>>() {
+        cluster.restart_with(&name, &format!("export HTTP_PROXY=http://{}:3128", CLIENT.1));
+        cluster.settle();
+    }
+    let _applied = cluster
+        .ctl(LVS_1.0)
+        .apply(&Document { rest: rest.into(), ..cluster.document() }.yaml(), &[])
+        .succeeded();
+    cluster.until(LVS_1.0, "the address is taken and the name passed over", |status| {
+        status.pools.first().is_some_and(|pool| pool.real_servers == 1)
+            && status.complaints().contains("is a host name")
+    });
+}

@@ -1,0 +1,81 @@
+//! Changes that promise a safety net have one.
+
+use std::net::TcpListener;
+use std::time::Duration;
+
+use lvsmesh_tests::cluster::Cluster;
+use lvsmesh_tests::document::{Document, LVS_1};
+use lvsmesh_tests::eventually;
+
+#[test]
+fn a_plan_leads_with_its_outage_and_an_apply_says_what_it_confirms() {
+    let cluster = Cluster::fleet("strict", true);
+    let ctl = cluster.ctl(LVS_1.0);
+    let file = cluster.lab.root().join("next.yaml");
+    std::fs::write(&file, cluster.document().yaml().replace("eth2", "eth9"))
+        .expect("the lab's directory is writable");
+    let plan = ctl.run(&["plan", "-f", &file.display().to_string()]).out;
+    assert!(plan.starts_with("OUTAGE after this change: VIP group second is down"), "{plan}");
+
+    let rest = "pools: [{ name: web, real_servers: [{ address: 10.9.0.1, port: 80 }] }]\n";
+    let document = Document { rest: rest.into(), ..cluster.document() }.yaml();
+    let _tried = ctl.apply(&document, &["--confirm-within", "5m"]).succeeded();
+    let again = ctl.apply(&document, &[]).succeeded();
+    assert!(again.contains("nothing changed") && again.contains("is confirmed now"), "{again}");
+}
+
+#[test]
+fn a_new_pool_and_its_real_servers_need_no_file_and_a_dead_one_stays_down_in_a_new_pool() {
+    let cluster = Cluster::fleet("strict", true);
+    let ctl = cluster.ctl(LVS_1.0);
+    let run = |line: &str| ctl.run(&line.split('|').collect::<Vec<_>>()).succeeded();
+    let _open = cluster.lab.node(LVS_1.0).namespace.inside(|| TcpListener::bind((LVS_1.1, 8080)));
+    let check = "check={kind: tcp,interval: 500ms,delay_before_retry: 3s,fall: 3}";
+    run(&format!("pool|add|api|{check}|real_servers=[{{address: {},port: 8080}}]", LVS_1.1));
+    let added = run("realserver|add|192.168.3.4|--pool|api");
+    assert!(added.contains("192.168.3.4:8080"), "{added}");
+    assert!(run("get|pools|api").contains("retries: 2"));
+
+    let down = |pool: &str| {
+        let what = format!("192.168.3.4:8080 of pool {pool} is down");
+        eventually(&what, Duration::from_secs(30), || {
+            run("events").lines().find(|line| line.contains(&what)).map(str::to_owned)
+        })
+    };
+    down("api");
+    let renamed = run("get").replace("name: api", "name: renamed");
+    let _applied = ctl.apply(&renamed, &["--yes"]).succeeded();
+    down("renamed");
+    let probes =
+        cluster.agents[LVS_1.0].logged().matches("real server is down pool=renamed").count();
+    assert_eq!(probes, 0, "it did not have to fail its probes again");
+    run("pool|remove|renamed|--yes");
+    let hint = ctl.run(&["service", "list"]).err;
+    assert!(hint.contains("use `lvsctl get services`"), "{hint}");
+}
+
+#[test]
+fn whoever_rotates_the_ca_keeps_a_login_and_is_told_whose_end() {
+    let cluster = Cluster::fleet("strict", true);
+    let (root, home) = (cluster.ctl(LVS_1.0), cluster.lab.directory("home"));
+    let login = |name: &str| home.join(format!("{name}.login")).display().to_string();
+    for name in ["ann", "bob"] {
+        let _made = root
+            .run(&["operator", "create", name, "--role", "admin", "-f", &login(name)])
+            .succeeded();
+    }
+    let run = |arguments: &[&str]| {
+        let mut command = std::process::Command::new(lvsmesh_tests::process::program("lvsctl"));
+        command.args(arguments).env("HOME", &home);
+        let output =
+            cluster.lab.node(LVS_1.0).namespace.inside(|| command.output()).expect("it runs");
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        assert!(output.status.success(), "{arguments:?}: {said}");
+        said
+    };
+    run(&["login", &login("ann")]);
+    let rotated = run(&["ca", "rotate", "--wait"]);
+    assert!(rotated.contains("logins end") && rotated.contains("bob"), "{rotated}");
+    let operators = run(&["operator", "list"]);
+    assert!(operators.contains("ann") && !operators.contains("bob"), "{operators}");
+}

@@ -1,0 +1,103 @@
+//! Secrets stay out of logs, events, traces and bundles, and other people's text stays text.
+
+use std::process::Command;
+use std::time::Duration;
+
+use lvsmesh_tests::cluster::Cluster;
+use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1};
+use lvsmesh_tests::eventually;
+use lvsmesh_tests::fleet::Fleet;
+
+/// Every field that may hold a secret has the marker, and everything that uses one fails.
+fn document(fleet: &Fleet, marker: &str) -> String {
+    let (at, secrets) = (CLIENT.1, fleet.lab.directory("secrets"));
+    let file = secrets.join("token").display().to_string();
+    let url_file = secrets.join("url").display().to_string();
+    std::fs::write(&file, marker).expect("the lab's directory is writable");
+    std::fs::write(&url_file, format!("http://{at}:2/{marker}")).expect("the same");
+    let quick = "interval: 500ms, retries: 0";
+    let server = format!("real_servers: [{{ address: {at}, port: 1 }}]");
+    let rest = format!(
+        "pools:
+  - {{ name: page, {server}, check: {{ kind: http, path: '/up?key={marker}', body: {marker}, headers: [{{ name: X-Key, value: {marker} }}, {{ name: X-File, value_file: {file} }}], {quick} }} }}
+  - {{ name: datagram, {server}, check: {{ kind: udp, payload: {marker}, reply: {marker}, {quick} }} }}
+  - {{ name: listed, discovery: {{ http: {{ url: 'http://{at}:1/sd?key={marker}', token_file: {file}, interval: 500ms }} }} }}
+  - {{ name: keys, discovery: {{ etcd: {{ prefix: /web/, endpoints: ['http://{at}:1'], user: lvs, password_file: {file} }} }} }}
+"
+    );
+    let mut document = Document { rest, vrrp_version: 2, ..Document::vip_alone() };
+    document.fleet += &format!(
+        ", notifications: {{ webhooks: [{{ url: 'http://{at}:1/{marker}', token_file: {file} }}, {{ url_file: {url_file} }}] }}"
+    );
+    document.yaml().replace("pass: \"1111\"", &format!("pass: {marker}"))
+}
+
+#[test]
+fn a_marker_in_every_secret_field_of_any_revision_appears_nowhere() {
+    let fleet = Fleet::start();
+    let ctl = &fleet.ctl;
+    for marker in ["abbaabba", "cddccddc"] {
+        let _applied = ctl.apply(&document(&fleet, marker), &["-m", "failed"]).succeeded();
+        let failures = [
+            "pool page is down",
+            "pool datagram is down",
+            "pool listed fails",
+            "pool keys fails",
+            ":1 fail",
+            "/url fail",
+        ];
+        eventually("everything has failed", Duration::from_secs(60), || {
+            let events = ctl.run(&["events", "-n", "0"]).out;
+            failures.iter().all(|failure| events.contains(failure)).then_some(())
+        });
+    }
+    let _drained =
+        ctl.run(&["drain", &CLIENT.1.to_string(), "-m", "first line\neffeeffe"]).succeeded();
+    let file = fleet.lab.root().join("bundle.tar.gz").display().to_string();
+    let _made = ctl.run(&["debug", "bundle", "-f", &file]).succeeded();
+    let bundle = Command::new("tar").args(["-xzOf", &file]).output().expect("tar runs").stdout;
+    let bundle = String::from_utf8_lossy(&bundle).into_owned();
+    assert!(bundle.contains("check.path") && !bundle.contains("effeeffe"), "{bundle}");
+
+    let asked = [
+        &["events", "-n", "0", "-o", "json"][..],
+        &["status", "-o", "json"],
+        &["trace", "-o", "json"],
+    ];
+    let mut places: Vec<String> = asked.iter().map(|command| ctl.run(command).out).collect();
+    places.extend(fleet.names().iter().map(|name| fleet.agent(name).logged()));
+    for text in places.iter().chain([&bundle]) {
+        assert!(!text.is_empty());
+        let leak = text.lines().find(|line| line.contains("abbaabba") || line.contains("cddccddc"));
+        assert_eq!(leak, None);
+    }
+}
+
+#[test]
+fn control_characters_reach_neither_terminal_nor_log_and_a_removed_node_reads_nothing() {
+    let cluster = Cluster::fleet("strict", true);
+    let ctl = cluster.ctl(LVS_1.0);
+    let file = cluster.lab.root().join("targets.json");
+    std::fs::write(&file, r#"[{"targets": ["10.9.0.1:80"], "\u001b[31m\nforged": 1}]"#)
+        .expect("the lab's directory is writable");
+    let rest = format!(
+        "pools: [{{ name: web, discovery: {{ file: {{ path: {} }} }} }}]\n",
+        file.display()
+    );
+    let _applied =
+        ctl.apply(&Document { rest, ..cluster.document() }.yaml(), &["-m", "\x1b[31m"]).succeeded();
+    cluster.until(LVS_1.0, "the key is named", |status| status.complaints().contains("forged"));
+    let _drained = ctl.run(&["drain", "10.9.0.1", "-m", "\x1b[31m\nforged"]).succeeded();
+    let printed =
+        [&["status", "-o", "wide"][..], &["history"], &["events"]].map(|it| ctl.run(it).out);
+    for text in printed.iter().chain([&cluster.agents[LVS_1.0].logged()]) {
+        assert!(text.contains("[31m") && !text.contains('\x1b'), "{text}");
+        assert!(!text.lines().any(|line| line.starts_with("forged")), "{text}");
+    }
+
+    let _removed = ctl.run(&["node", "remove", RS_1.0, "--yes"]).succeeded();
+    cluster.until(RS_1.0, "the others tell it nothing", |status| {
+        status.vips.iter().all(|vip| vip.holder.is_empty())
+            && status.node(LVS_2.0).is_some_and(|it| it.revision == 0)
+    });
+}
