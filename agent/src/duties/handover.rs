@@ -20,6 +20,7 @@ use lvsmesh_proto::internal::v1::{AnnounceRequest, SelfResponse, SyncLogRequest}
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::Code;
 
+use crate::fleet::answers::heard;
 use crate::fleet::call_error::CallError;
 use crate::fleet::context::Context;
 use crate::fleet::leader::Errand;
@@ -142,6 +143,7 @@ pub async fn before_stop(context: &Context, deadline: Instant) {
     };
     let Some(successor) = successor else { return };
     tracing::info!(to = successor.name, "handing over before stopping");
+    let held = !context.report.borrow().vips_attached.is_empty();
     let name = &context.identity.name;
     let explained = explain(context, format!("the agent of {name} was stopped"));
     let _committed = timeout_at(deadline.min(Instant::now() + EXPLANATION), explained).await;
@@ -151,10 +153,28 @@ pub async fn before_stop(context: &Context, deadline: Instant) {
             let mut status = context.raft.status.clone();
             // An error says that the raft thread is gone, and leads no more.
             drop(status.wait_for(|status| !status.leading).await);
+            let pair = status.borrow().voters.len() == 2;
+            if pair && held && successor.is_director() {
+                until_serving(context, &successor).await;
+            }
         }
     };
     if timeout_at(deadline, handover).await.is_err() {
         tracing::warn!(to = successor.name, "the successor did not take over in time");
+    }
+}
+
+/// The other one of a pair needs this node's promise for its first lease. Once it has claimed, `no_quorum` lets it go on; before, it would have to
+/// wait for two missed adverts.
+async fn until_serving(context: &Context, successor: &Member) {
+    loop {
+        let answers = context.answers_of([successor.clone()]).await;
+        if heard(&answers)
+            .all(|(_, it)| !it.eligible || (it.holding && !it.vips_attached.is_empty()))
+        {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
