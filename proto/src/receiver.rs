@@ -6,6 +6,7 @@
 mod way;
 mod web;
 
+use std::path::Path;
 use std::time::Duration;
 
 use opentelemetry_otlp::{
@@ -13,6 +14,7 @@ use opentelemetry_otlp::{
     WithHttpConfig, WithTonicConfig,
 };
 use rustls::RootCertStore;
+use rustls_native_certs::{load_certs_from_paths, load_native_certs};
 use tonic::transport::ClientTlsConfig;
 
 pub use way::{Signal, Unusable, Way};
@@ -60,26 +62,44 @@ impl Way {
         }
     }
 
+    fn authorities(&self) -> RootCertStore {
+        let file = std::env::var_os("OTEL_EXPORTER_OTLP_CERTIFICATE").filter(|it| !it.is_empty());
+        authorities(&self.endpoint, file.as_ref().map(Path::new))
+    }
+
     fn grpc<B: WithExportConfig + WithTonicConfig>(&self, exporter: B, timeout: Duration) -> B {
-        let tls = ClientTlsConfig::new().trust_anchors(authorities(&self.endpoint).roots);
+        let tls = ClientTlsConfig::new().trust_anchors(self.authorities().roots);
         exporter.with_tls_config(tls).with_endpoint(&self.endpoint).with_timeout(timeout)
     }
 
     fn http<B: WithExportConfig + WithHttpConfig>(&self, exporter: B, timeout: Duration) -> B {
         exporter
-            .with_http_client(web::Client::new(authorities(&self.endpoint), timeout))
+            .with_http_client(web::Client::new(self.authorities(), timeout))
             .with_protocol(Protocol::HttpBinary)
             .with_endpoint(&self.endpoint)
             .with_timeout(timeout)
     }
 }
 
-/// The system's authorities, for a receiver stands outside the fleet. They are only read for an endpoint of `https://`; another one is not asked for a certificate.
+/// The CAs in `file`, or else the system's, for a receiver stands outside the fleet. They are only read for an endpoint of `https://`; another one is not asked for a certificate.
 /// `SSL_CERT_FILE` and `SSL_CERT_DIR` name others. rustls-native-certs finds them where each distribution keeps them.
-fn authorities(endpoint: &str) -> RootCertStore {
+fn authorities(endpoint: &str, file: Option<&Path>) -> RootCertStore {
     let mut authorities = RootCertStore::empty();
     if endpoint.trim_start().to_ascii_lowercase().starts_with("https:") {
-        authorities.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        let found =
+            file.map_or_else(load_native_certs, |file| load_certs_from_paths(Some(file), None));
+        authorities.add_parsable_certificates(found.certs);
     }
     authorities
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_named_ca_replaces_the_systems() {
+        let file = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/src/receiver/test-ca.pem"));
+        assert_eq!(authorities("https://otlp", Some(file)).len(), 1);
+    }
 }
