@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use protox::prost::Message as _;
+
 fn main() -> std::io::Result<()> {
     println!("cargo::rustc-env=LVSMESH_COMMIT={}", commit());
     println!("cargo::rerun-if-changed=lvsmesh");
@@ -14,9 +16,9 @@ fn main() -> std::io::Result<()> {
     ];
     let descriptors =
         PathBuf::from(std::env::var_os("OUT_DIR").unwrap_or_default()).join("descriptors.bin");
-    tonic_prost_build::configure()
-        .file_descriptor_set_path(descriptors)
-        .compile_protos(&files, &["."])
+    let compiled = protox::compile(files, ["."]).map_err(std::io::Error::other)?;
+    std::fs::write(descriptors, compiled.encode_to_vec())?;
+    tonic_prost_build::configure().compile_fds(compiled)
 }
 
 /// `LVSMESH_COMMIT` if it is set, as for a build from a source archive; else that of the checkout; else `unknown`.

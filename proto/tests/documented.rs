@@ -44,7 +44,7 @@ fn all_silent(file: &FileDescriptorProto) -> Vec<String> {
 
 #[test]
 fn every_field_that_operators_see_has_a_comment() {
-    let files = FileDescriptorSet::decode(lvsmesh_proto::DESCRIPTORS).expect("protoc wrote them");
+    let files = FileDescriptorSet::decode(lvsmesh_proto::DESCRIPTORS).expect("they were compiled");
     let public: Vec<_> = files.file.iter().filter(|file| file.package() == "lvsmesh.v1").collect();
     let fields = public.iter().flat_map(|file| &file.message_type).map(|it| it.field.len());
     assert!(fields.sum::<usize>() > 400, "the protos are not whole");

@@ -12,7 +12,7 @@ use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 
 /// Every call, field and value, as one line each.
 fn contract(descriptors: &[u8]) -> BTreeSet<String> {
-    let files = FileDescriptorSet::decode(descriptors).expect("protoc wrote them").file;
+    let files = FileDescriptorSet::decode(descriptors).expect("they were compiled").file;
     let mut lines = BTreeSet::new();
     for file in files {
         let package = file.package();

@@ -1,23 +1,25 @@
 //! TLS to servers that are no members of the fleet: real servers, and those that name them. They are believed as browsers believe them.
 
+mod unverified;
+
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use lvsmesh_core::model::{Secret, TlsFiles};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{
-    AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore,
-    SignatureScheme,
-};
+use rustls::{AlertDescription, CertificateError, ClientConfig, Error, RootCertStore};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use self::unverified::unverified;
 use super::secrets::Secrets;
+
+/// What a refused handshake usually means.
+const UNSUPPORTED: &str = "; probably no common cipher suite: CBC, RSA or DHE key exchange and TLS below 1.2 are not supported. Enable ECDHE with AES-GCM on the server, or use a check of kind `tcp` or `command`";
 
 /// Whom an HTTPS client trusts, and how it authenticates. The default trusts any server.
 #[derive(Clone, Debug, Default)]
@@ -134,6 +136,11 @@ impl Encryption {
                     CertificateError::NotValidForName
                     | CertificateError::NotValidForNameContext { .. },
                 )) => "; `check.host` says which one is asked for",
+                Some(Error::AlertReceived(
+                    AlertDescription::HandshakeFailure
+                    | AlertDescription::InsufficientSecurity
+                    | AlertDescription::ProtocolVersion,
+                )) => UNSUPPORTED,
                 Some(_) | None => "",
             };
             failed(cause.map_or_else(|| error.to_string(), reason) + hint)
@@ -199,62 +206,6 @@ fn trusting(roots: RootCertStore) -> ClientConfig {
         .expect("ring has the suites of both versions")
         .with_root_certificates(roots)
         .with_no_client_auth()
-}
-
-/// Takes any certificate.
-fn unverified() -> Arc<ClientConfig> {
-    static CONFIG: OnceLock<Arc<ClientConfig>> = OnceLock::new();
-    let config = || {
-        let config = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()
-            .expect("ring has the suites of both versions")
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Anybody(provider())))
-            .with_no_client_auth();
-        Arc::new(config)
-    };
-    Arc::clone(CONFIG.get_or_init(config))
-}
-
-/// Only checks that the other end has the certificate's key.
-#[derive(Debug)]
-struct Anybody(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for Anybody {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signature, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signature, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
-    }
 }
 
 #[cfg(test)]

@@ -71,6 +71,11 @@ mod tests {
         let (own, other) = (write("secrets/mail", "sesame\nmore\n"), write("shadow", "root:x\n"));
         let secrets = Secrets::below(&below);
         assert_eq!(secrets.read(&own), Ok("sesame".into()));
+        let latin = below.join("latin");
+        std::fs::write(&latin, b"s\xe4same").unwrap();
+        assert!(
+            secrets.read(&latin.display().to_string()).unwrap_err().contains("invalid encoding")
+        );
         let around = format!("{}/../shadow", below.display());
         for file in [other, around] {
             let refused = secrets.read(&file).unwrap_err();

@@ -1,5 +1,7 @@
 //! One HTTP exchange on a given connection, as health checks need it. Whatever comes is read up to a limit and no further.
 
+mod request_first;
+
 use std::convert::Infallible;
 use std::fmt::Write as _;
 use std::future::pending;
@@ -11,6 +13,7 @@ use hyper::client::conn::{http1, http2};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use self::request_first::RequestFirst;
 use super::tasks::Tasks;
 
 /// Of what a server says about a failure, in characters.
@@ -63,7 +66,8 @@ impl From<usize> for Extent {
     }
 }
 
-/// Sends the request over a connection of its own, and reads so much of the answer's body.
+/// Sends the request over a connection of its own, and reads so much of the answer's body. Malformed headers are tolerated, and a body ends
+/// where the connection does.
 ///
 /// # Errors
 ///
@@ -77,7 +81,12 @@ where
     B: Body<Data = Bytes, Error = Infallible> + Send + 'static,
 {
     let extent = extent.into();
-    let (mut sender, connection) = http1::handshake(TokioIo::new(connection)).await?;
+    let (mut sender, connection) = http1::Builder::new()
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .allow_spaces_after_header_name_in_responses(true)
+        .ignore_invalid_headers_in_responses(true)
+        .handshake(TokioIo::new(RequestFirst::new(connection)))
+        .await?;
     answered(sender.send_request(request), connection, extent).await
 }
 
@@ -114,10 +123,9 @@ async fn answered(
     let exchanged = async {
         let answer = answer.await?;
         let (status, headers) = (answer.status(), answer.headers().clone());
-        let (body, whole) = match extent.bytes {
-            0 => (Vec::new(), false),
-            _ => read(answer.into_body(), extent).await?,
-        };
+        let mut body = Vec::new();
+        let whole =
+            extent.bytes > 0 && fill(&mut body, answer.into_body(), extent).await.unwrap_or(true);
         Ok(Answer { status, headers, body, whole })
     };
     tokio::select! {
@@ -128,24 +136,33 @@ async fn answered(
 
 /// Reads so much of a body, and says whether that was all of it.
 pub(super) async fn read<B: Body<Data = Bytes> + Unpin>(
-    mut body: B,
+    body: B,
     extent: Extent,
 ) -> Result<(Vec<u8>, bool), B::Error> {
     let mut bytes = Vec::new();
+    let whole = fill(&mut bytes, body, extent).await?;
+    Ok((bytes, whole))
+}
+
+async fn fill<B: Body<Data = Bytes> + Unpin>(
+    bytes: &mut Vec<u8>,
+    mut body: B,
+    extent: Extent,
+) -> Result<bool, B::Error> {
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame?.into_data() else { continue };
         let room = extent.bytes - bytes.len();
         if data.len() > room {
             bytes.extend_from_slice(&data[..room]);
-            return Ok((bytes, false));
+            return Ok(false);
         }
         bytes.extend_from_slice(&data);
         let ends = || bytes.iter().filter(|&&byte| byte == b'\n').count();
         if extent.lines.is_some_and(|lines| ends() >= lines) {
-            return Ok((bytes, true));
+            return Ok(true);
         }
     }
-    Ok((bytes, true))
+    Ok(true)
 }
 
 /// Text as part of a URL (RFC 3986 §2).

@@ -1,0 +1,58 @@
+//! Holds back a response that arrives before the request was written. Status scripts behind inetd send one, and hyper takes it for a protocol error.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, Waker, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// A connection that is not readable until something was written to it.
+pub(super) struct RequestFirst<C> {
+    connection: C,
+    written: bool,
+    reader: Option<Waker>,
+}
+
+impl<C> RequestFirst<C> {
+    pub(super) const fn new(connection: C) -> Self {
+        Self { connection, written: false, reader: None }
+    }
+}
+
+impl<C: AsyncRead + Unpin> AsyncRead for RequestFirst<C> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if !self.written {
+            self.reader = Some(context.waker().clone());
+            return Poll::Pending;
+        }
+        Pin::new(&mut self.connection).poll_read(context, buffer)
+    }
+}
+
+/// A write fails if the server has answered and closed already. Its response can still be read; without one, the read fails.
+impl<C: AsyncWrite + Unpin> AsyncWrite for RequestFirst<C> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = ready!(Pin::new(&mut self.connection).poll_write(context, bytes));
+        self.written = true;
+        if let Some(reader) = self.reader.take() {
+            reader.wake();
+        }
+        Poll::Ready(Ok(written.unwrap_or(bytes.len())))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.connection).poll_flush(context).map(|_| Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.connection).poll_shutdown(context)
+    }
+}
