@@ -117,6 +117,8 @@ pub async fn run(
 /// Everything that runs.
 struct Parts {
     context: Context,
+    /// Set before the handover, and `shutdown` after it.
+    stopping: watch::Sender<bool>,
     shutdown: watch::Sender<bool>,
     /// Tasks that end when `shutdown` turns true; none of them ends before.
     tasks: JoinSet<Ended>,
@@ -234,7 +236,7 @@ impl Parts {
             failback: FailbackHandle::default(),
             remarks: Remarks::default(),
             opinion: Arc::default(),
-            tracked: watch::Sender::new(Tracked::new(config.track.programs.commands.keys())),
+            tracked: watch::Sender::new(Tracked::new(config.track.items.keys())),
             observer: sources.observer.clone(),
             survival: sources.survival.clone(),
             listeners: Listeners::default(),
@@ -272,8 +274,15 @@ impl Parts {
             let counting = sources.clone().keep_counting(shutdown.subscribe());
             Spawner(&mut tasks).part("IPVS's counters", counting);
         }
-        let mut parts =
-            Self { context, shutdown, tasks, raft: raft_thread, lease: lease_thread, guard };
+        let mut parts = Self {
+            context,
+            stopping: watch::Sender::new(false),
+            shutdown,
+            tasks,
+            raft: raft_thread,
+            lease: lease_thread,
+            guard,
+        };
         if let Some(front) = front {
             let shown = parts.context.door.as_ref().and_then(|door| door.shown.clone());
             let serving = front.serve(parts.context.clone(), shown);
@@ -286,7 +295,7 @@ impl Parts {
         let means = health::Means {
             own: parts.context.identity.id,
             files: open_files(),
-            programs: Arc::new(health::Allowed::new(&config.checks, &config.secrets)),
+            programs: Arc::new(health::Allowed::with_scripts(config)),
             channels: parts.context.channels.clone(),
         };
         let shown = parts.context.opinion.clone();
@@ -303,6 +312,8 @@ impl Parts {
             let ear = notices::Ear { way, pools: true, real_servers: true };
             notices::run(ear, parts.context.clone(), stop())
         });
+        let scripts = notices::Ear::of_scripts(&config.notify_scripts, &parts.stopping.subscribe())
+            .map(|ear| notices::run(ear, parts.context.clone(), stop()));
         let takeovers = takeover::run(parts.context.clone(), telemetry.tracer(), stop());
         let mut spawn = Spawner(&mut parts.tasks);
         if let Some(fifo) = fifo {
@@ -311,6 +322,9 @@ impl Parts {
         spawn.apart("the probes", async { ((), ()) = tokio::join!(probes, opinions) });
         spawn.part("the slow starts", slow_starts);
         spawn.part("the notices", notices);
+        for scripts in scripts {
+            spawn.part("the notify scripts", scripts);
+        }
         spawn.part("the traces of failovers", takeovers);
         Ok(parts)
     }
@@ -336,7 +350,18 @@ impl Parts {
         let (news, news_seen) = mpsc::channel(reconcile::NEWS);
         let (unordered, out_of_order) = mpsc::channel(1);
         let (onward, handed_on) = watch::channel(Applied::default());
+        let (faults, routing_faults) = watch::channel(reconcile::routing::Faults::default());
+        let routing = reconcile::routing::Routing {
+            interfaces: context.config.interfaces.clone(),
+            applied: handed_on.clone(),
+            outlook: context.lease.outlook.clone(),
+            links: links_seen.clone(),
+            guard: self.guard.clone(),
+            faults,
+        };
+        let tracking = health::track::run(context.clone(), links_seen.clone(), stop());
         let reconciler = Reconciler {
+            routing: routing_faults,
             own: context.identity.id,
             interfaces: context.config.interfaces.clone(),
             kernel,
@@ -394,10 +419,11 @@ impl Parts {
         );
         spawn.part("the ranking", ranking::run(context.clone(), stop()));
         if context.config.roles.contains(&Role::Director) {
+            spawn.part("the routes of VIP groups", routing.run(stop()));
             // Listing routes and addresses blocks.
             spawn.apart("the uplinks", uplinks::run(context.clone(), stop()));
         }
-        spawn.part("the tracked programs", health::track::run(context.clone(), stop()));
+        spawn.part("the tracked programs", tracking);
         spawn.part("the order of real servers", order::run(context.clone(), unordered, stop()));
         spawn.part("the certificate", certificate::run(context.clone(), stop()));
         spawn.part("the lease keys", lease_key::run(context.clone(), stop()));
@@ -447,6 +473,7 @@ impl Parts {
 
     /// Hands the lease over while the successor can still be reached, then stops the lease thread, the tasks, the raft thread and the guard.
     async fn stop(mut self) -> Result<(), AppError> {
+        self.stopping.send_replace(true);
         handover::before_stop(&self.context, Instant::now() + HANDOVER).await;
         self.context.resign(Instant::now() + HANDOVER).await;
         self.context.lease.inputs.order(Order::Stop);

@@ -54,6 +54,12 @@ pub enum Command {
         #[command(flatten)]
         common: Common,
     },
+    /// Start the scripts of agent.toml when the agent asks; `lvs-scripts.service` runs this. Exits at once if there are none.
+    Scripts {
+        /// The configuration.
+        #[arg(long, value_name = "FILE", default_value = config::PATH)]
+        config: PathBuf,
+    },
     /// Exit with 1 if this machine is in no fleet; the unit asks before it starts the agent.
     #[command(hide = true)]
     InFleet {

@@ -6,13 +6,15 @@ mod beat;
 mod checks;
 mod interfaces;
 mod log;
+mod notify;
 mod page;
+mod script;
 mod section;
 mod telemetry;
 mod track;
 mod value;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,11 +25,13 @@ use lvsmesh_proto::text::{NOT_UTF_8, Text, Unreadable, file};
 
 pub use beat::Beat;
 pub use checks::Checks;
+pub use notify::NotifyScript;
 pub use page::PageNames;
+pub use script::Script;
 pub use section::Fault;
 use section::{Section, boolean, text};
 pub use telemetry::{LogFormat, Telemetry};
-pub use track::Track;
+pub use track::{Process, Target, Track, Tracker};
 use value::{absolute, command, list, name};
 
 /// The commented file that `--print-default-config` prints.
@@ -88,6 +92,10 @@ pub struct Config {
     pub notify_real_servers: bool,
     /// A named pipe that gets all of this as lines.
     pub notify_fifo: Option<PathBuf>,
+    /// Scripts for single VIP groups, services and real servers, by name.
+    pub notify_scripts: BTreeMap<String, NotifyScript>,
+    /// By VIP group, the name that all of these are told in its place.
+    pub notify_instances: BTreeMap<String, String>,
     /// Programs that may say whether a real server is well.
     pub checks: Checks,
     /// Programs that say whether this director should hold the VIPs.
@@ -226,6 +234,26 @@ impl Config {
         Self::from_table(table)
     }
 
+    /// All scripts for the script runner, each with its key in the file.
+    pub fn scripts(&self) -> impl Iterator<Item = (String, &Script)> {
+        let checks =
+            self.checks.scripts.iter().map(|(name, it)| (format!("checks.script.{name}"), it));
+        let tracked = self.track.items.iter().filter_map(|(name, it)| {
+            let Target::Script(script) = &it.target else { return None };
+            Some((format!("track.script.{name}"), script))
+        });
+        let notify = self.notify_scripts.iter();
+        checks
+            .chain(tracked)
+            .chain(notify.map(|(name, it)| (format!("notify.script.{name}"), &it.script)))
+    }
+
+    /// What scripts are told as the name of a VIP group.
+    #[must_use]
+    pub fn instance<'a>(&'a self, group: &'a str) -> &'a str {
+        self.notify_instances.get(group).map_or(group, String::as_str)
+    }
+
     fn from_table(table: toml::Table) -> Result<Self, Vec<Fault>> {
         let mut faults = Vec::new();
         let mut root = Section::root(table, &mut faults);
@@ -267,15 +295,18 @@ impl Config {
         let notify_pools = section.optional("pools", boolean).unwrap_or_default();
         let notify_real_servers = section.optional("real_servers", boolean).unwrap_or_default();
         let notify_fifo = section.optional("fifo", absolute);
+        let notify_instances = section.optional("instances", notify::instances).unwrap_or_default();
+        let notify_scripts = script::each(&mut section, "script", notify::read_script);
         section.finish();
 
         let checks = checks::read(root.section("checks"));
         let track = track::read(root.section("track"));
-        let tracks = track.as_ref().is_some_and(|track| !track.programs.commands.is_empty());
+        let tracks = !track.items.is_empty();
         if tracks && roles.as_ref().is_some_and(|roles| !roles.contains(&Role::Director)) {
             let message =
                 "only directors hold VIPs; for a real server, write a check with `by: agent`";
-            root.fault("track.commands", message.to_owned());
+            let key = if track.programs.commands.is_empty() { "track" } else { "track.commands" };
+            root.fault(key, message.to_owned());
         }
 
         let telemetry = telemetry::read(root.section("telemetry"));
@@ -306,8 +337,10 @@ impl Config {
                 notify_pools,
                 notify_real_servers,
                 notify_fifo,
+                notify_scripts,
+                notify_instances,
                 checks,
-                track: track?,
+                track,
                 telemetry: telemetry?,
             })
         };

@@ -26,7 +26,6 @@ pub mod notices;
 pub mod notifications;
 pub mod order;
 pub mod overrides;
-mod program;
 pub mod publishing;
 pub mod ranking;
 pub mod report;

@@ -30,6 +30,10 @@ pub(crate) fn ip(last: u8) -> IpAddr {
 
 pub(crate) fn vip() -> Vip {
     Vip {
+        prefixes: BTreeMap::new(),
+        unnumbered: false,
+        routes: Vec::new(),
+        rules: Vec::new(),
         name: "web".into(),
         addresses: vec![ip(100)],
         interface: "eth0".into(),
@@ -39,6 +43,7 @@ pub(crate) fn vip() -> Vip {
         arbiters: Vec::new(),
         preference: vec!["lvs-1".into()],
         vrrp: Vrrp {
+            virtual_mac: false,
             vrid: 51,
             version: VrrpVersion::V2,
             advert_interval: Duration::from_secs(1),

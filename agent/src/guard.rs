@@ -45,6 +45,7 @@ struct State {
     credentials: Option<Credentials>,
     peers: BTreeSet<SocketAddr>,
     watching: bool,
+    routing: bool,
     goodbyes: BTreeMap<String, Vec<Goodbye>>,
     vips: BTreeSet<Vip>,
     services: BTreeSet<ServiceKey>,
@@ -72,6 +73,7 @@ impl Guard {
             credentials: None,
             peers: BTreeSet::new(),
             watching: false,
+            routing: false,
             goodbyes: BTreeMap::new(),
             vips: BTreeSet::new(),
             services: BTreeSet::new(),
@@ -111,6 +113,14 @@ impl Guard {
         let mut state = self.locked();
         state.watching = true;
         state.tell(Line::Watch);
+    }
+
+    /// From here on routes, rules or devices of VIP groups may be in the kernel.
+    pub fn routing(&self) {
+        let mut state = self.locked();
+        if !std::mem::replace(&mut state.routing, true) {
+            state.tell(Line::Routing);
+        }
     }
 
     /// Says that a group is announced, with the adverts that take it back. Replaces what was said of the group before.
@@ -241,6 +251,9 @@ impl State {
         }
         for goodbye in self.goodbyes.clone().into_values().flatten() {
             self.tell(Line::Goodbye(goodbye));
+        }
+        if self.routing {
+            self.tell(Line::Routing);
         }
         if self.watching {
             self.tell(Line::Watch);

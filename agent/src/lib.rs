@@ -51,6 +51,7 @@ pub mod metrics;
 pub mod node;
 pub mod raft;
 pub mod reconcile;
+pub mod scripts;
 pub mod setup;
 pub mod telemetry;
 pub mod wire;

@@ -17,7 +17,7 @@ use lvsmesh_agent::setup::machine::{Machine, MachineError, Said};
 use lvsmesh_agent::setup::{bootstrap, doctor, enrol, leave, recover};
 use lvsmesh_agent::telemetry::{Telemetry, stderr};
 use lvsmesh_agent::wire::token::Ticket;
-use lvsmesh_agent::{app, guard};
+use lvsmesh_agent::{app, guard, scripts};
 use lvsmesh_core::model::Role;
 use lvsmesh_kernel::chain;
 use serde_json::json;
@@ -45,9 +45,10 @@ fn main() -> ExitCode {
         None => Ok(()),
         Some(Command::Guard { run_dir }) => {
             // The guard waits for signals that other threads must not take, so it has neither runtime nor exporter.
-            let _flushes = guard_log();
+            let _flushes = plain_log();
             guard::main(&run_dir).map_err(failure(|_| None))
         }
+        Some(Command::Scripts { config }) => run_scripts(&config),
         Some(Command::InFleet { common }) => in_fleet(&common.config),
         Some(Command::Doctor { machine, config }) => examine(&config, &machine),
         Some(command) => in_runtime(command),
@@ -63,6 +64,15 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn run_scripts(config: &Path) -> Result<(), Failure> {
+    let _flushes = plain_log();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(failure(|_: &io::Error| None))?;
+    runtime.block_on(scripts::serve(config)).map_err(failure(|_| None))
 }
 
 /// Only a machine without an identity is in no fleet. About anything else that is wrong `run` has more to say, and fails.
@@ -162,6 +172,7 @@ fn machine(command: &Command, path: &Path) -> Result<Machine, Failure> {
         | Command::Recover(_)
         | Command::InFleet { .. }
         | Command::Doctor { .. }
+        | Command::Scripts { .. }
         | Command::Guard { .. } => {
             let config = Config::load(path).map_err(failure(config::ConfigError::hint))?;
             return Ok(Machine::from(config));
@@ -237,7 +248,10 @@ async fn execute(
                 "this node is the fleet now; start its agent, then wipe the others and let them join"
             );
         }
-        Command::Guard { .. } | Command::InFleet { .. } | Command::Doctor { .. } => {}
+        Command::Guard { .. }
+        | Command::InFleet { .. }
+        | Command::Doctor { .. }
+        | Command::Scripts { .. } => {}
     }
     Ok(())
 }
@@ -264,8 +278,8 @@ fn next_machines(config: &Config, invitations: &[Invitation]) -> String {
     text
 }
 
-/// What the guard has to say goes where the agent's log goes.
-fn guard_log() -> WorkerGuard {
+/// What the guard and the script runner have to say goes where the agent's log goes.
+fn plain_log() -> WorkerGuard {
     let (writer, flushes) = stderr::queued();
     // The only subscriber of this process.
     drop(

@@ -11,6 +11,7 @@ mod monitor;
 mod perform;
 mod report;
 mod round;
+pub mod routing;
 pub mod seen;
 mod teardown;
 #[cfg(test)]
@@ -61,6 +62,8 @@ pub struct Reconciler<K> {
     pub out_of_order: mpsc::Receiver<PutBack>,
     /// Whether this node holds, and the way to say that the table stands.
     pub lease: LeaseHandle,
+    /// What went wrong with the routes and devices of VIP groups.
+    pub routing: watch::Receiver<routing::Faults>,
     /// Told which services must not outlive this process.
     pub guard: Option<Guard>,
     /// Where the report goes.
@@ -87,6 +90,7 @@ pub async fn run<K: Kernel>(
         mut news,
         mut out_of_order,
         mut lease,
+        mut routing,
         guard,
         report,
     } = reconciler;
@@ -109,6 +113,7 @@ pub async fn run<K: Kernel>(
                 look = Look::Change;
             }
             Ok(()) = links.changed() => {}
+            Ok(()) = routing.changed() => {}
             Ok(()) = lease.outlook.changed() => {}
             Some(event) = news.recv() => {
                 let mut wanted = heed(&mut rounds, &lease, &event);
@@ -165,6 +170,9 @@ pub async fn run<K: Kernel>(
         latest.warnings.extend(outlook(&mut lease));
         let groups = &state.state.document().vips;
         let mut unclaimable = lease.outlook.borrow().unclaimable.clone();
+        let faults = routing.borrow_and_update().clone();
+        unclaimable.extend(faults.unclaimable);
+        latest.warnings.extend(faults.warnings);
         // The lease thread may not have the newest document yet.
         unclaimable.retain(|name, _| groups.iter().any(|vip| vip.name == *name));
         latest.cannot_claim(unclaimable, groups.len());

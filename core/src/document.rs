@@ -21,6 +21,7 @@ mod notifications;
 mod pool;
 mod publishing;
 mod real_server;
+mod routing;
 mod service;
 mod sorry;
 mod tls;
@@ -57,7 +58,7 @@ const DOCUMENT: Object =
 
 /// Every kind of map that a document is made of.
 pub fn objects() -> impl Iterator<Item = &'static Object> {
-    let kinds: [&[&Object]; 13] = [
+    let kinds: [&[&Object]; 14] = [
         &[&DOCUMENT],
         fleet::OBJECTS,
         ipvs::OBJECTS,
@@ -65,6 +66,7 @@ pub fn objects() -> impl Iterator<Item = &'static Object> {
         publishing::OBJECTS,
         vip::OBJECTS,
         vrrp::OBJECTS,
+        routing::OBJECTS,
         pool::OBJECTS,
         real_server::OBJECTS,
         forwarding::OBJECTS,

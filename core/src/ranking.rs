@@ -25,6 +25,8 @@ pub struct Fitness {
     pub connected: BTreeMap<String, bool>,
     /// Its tracked programs.
     pub programs: Programs,
+    /// How many of them fail, and their weights.
+    pub score: Score,
     /// Which real servers it reaches, compared with the leader.
     pub real_servers: Opinion,
     /// Why its log cannot be written.
@@ -43,12 +45,43 @@ pub enum Programs {
     Fail(String),
 }
 
+/// What a director's tracked programs, processes, files and links add up to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Score {
+    /// How many without a weight fail. An older agent says 0.
+    pub failing: u32,
+    /// `track.priority`.
+    pub priority: Option<u8>,
+    /// The sum of the weights that apply.
+    pub adjustment: i32,
+    /// Why that sum is less than it could be.
+    pub lowered: Option<String>,
+}
+
+impl Score {
+    /// The priority with its weights, within VRRP's range.
+    #[must_use]
+    pub fn effective(&self) -> Option<i32> {
+        self.priority.map(|priority| (i32::from(priority) + self.adjustment).clamp(1, 254))
+    }
+
+    /// Why weights put this director behind `other`. They must outweigh a lead in priority, and priority alone moves nothing.
+    fn behind(&self, other: &Self) -> Option<String> {
+        let overtaken =
+            self.effective().zip(other.effective()).is_none_or(|(own, others)| own < others);
+        let why = || {
+            self.lowered.clone().unwrap_or_else(|| "its tracked weights add up to less".to_owned())
+        };
+        (self.adjustment < other.adjustment && overtaken).then(why)
+    }
+}
+
 /// What directors are compared by, the most important first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Criterion {
     /// One serves no VIP group, and the other some.
     AnyGroup,
-    /// A tracked program fails on one, and all pass on the other.
+    /// More tracked programs fail on one, or their weights put it behind the other.
     Programs,
     /// One serves fewer VIP groups.
     Groups,
@@ -82,6 +115,7 @@ impl Fitness {
         self.unclaimable.is_empty()
             && self.connected.values().all(|connected| *connected)
             && !matches!(self.programs, Programs::Fail(_))
+            && self.score.lowered.is_none()
             && self.log.is_none()
     }
 
@@ -99,6 +133,15 @@ impl Fitness {
             lacking.filter(|_| own.len() > others.len()).map(|(_, reason)| reason.clone());
         let failing = match (&self.programs, &other.programs) {
             (Programs::Fail(reason), Programs::Pass) => Some(reason.clone()),
+            (Programs::Fail(reason), Programs::Fail(_))
+                if (1..self.score.failing).contains(&other.score.failing) =>
+            {
+                Some(reason.clone())
+            }
+            (Programs::Pass, Programs::Pass) => self.score.behind(&other.score),
+            (Programs::Fail(_), Programs::Fail(_)) if self.score.failing == other.score.failing => {
+                self.score.behind(&other.score)
+            }
             _ => None,
         };
         let cut_off = (self.reach() < other.reach()).then(|| {

@@ -118,7 +118,7 @@ impl Feature {
             Self::OwnCa => return None,
             Self::LeaseKeyRotation => "a new lease key after a node is removed",
             Self::Level4Keys => {
-                "url_file and format of webhooks; ca_file, cert_file and key_file for HTTPS"
+                "url_file and format of webhooks; ca_file, cert_file and key_file for HTTPS; routes, rules, prefix lengths and virtual MACs of VIP groups; checks for single real servers"
             }
             Self::UnhealthyInstances => {
                 "instances that a registry reports as unhealthy are down, not only without weight"

@@ -9,6 +9,7 @@
 //!
 //! Pure: files are read and agents are asked in `command/`.
 
+pub(crate) mod agent_file;
 #[cfg(test)]
 #[path = "../../core/src/document/arbitrary.rs"]
 mod arbitrary;
@@ -38,4 +39,6 @@ pub(crate) struct Import {
     /// It keeps every rule of the document, unless a remark says otherwise.
     pub(crate) document: Document,
     pub(crate) report: Report,
+    /// For each keepalived director, a name for its directory and its `agent.toml`.
+    pub(crate) agents: Vec<(String, agent_file::AgentFile)>,
 }

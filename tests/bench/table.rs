@@ -152,6 +152,10 @@ fn changed(options: &Options) -> u16 {
 
 fn document(options: &Options, weight: u32) -> Document {
     let vip = Vip {
+        prefixes: std::collections::BTreeMap::new(),
+        unnumbered: false,
+        routes: Vec::new(),
+        rules: Vec::new(),
         name: "web".into(),
         addresses: vec![VIP.into()],
         interface: "lo".into(),
@@ -161,6 +165,7 @@ fn document(options: &Options, weight: u32) -> Document {
         arbiters: Vec::new(),
         preference: vec![],
         vrrp: Vrrp {
+            virtual_mac: false,
             vrid: 51,
             version: VrrpVersion::V2,
             advert_interval: Duration::from_secs(1),
@@ -402,6 +407,7 @@ fn run_lvsmesh(options: &Options, times: &mut Times) -> BTreeSet<u64> {
             let (_links_to, links) = watch::channel(reconcile::Links::default());
             let (_news_to, news) = mpsc::channel(NEWS);
             let reconciler = Reconciler {
+                routing: watch::channel(reconcile::routing::Faults::default()).1,
                 interfaces: lvsmesh_core::placement::Interfaces::default(),
                 own: NodeId(1),
                 kernel: Linux::open().unwrap(),

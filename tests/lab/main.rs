@@ -5,6 +5,7 @@
 mod ipvs_checks;
 mod ipvs_combined;
 mod ipvs_degraded;
+mod ipvs_differential;
 mod ipvs_doctor;
 mod ipvs_drain;
 mod ipvs_explain;

@@ -246,7 +246,7 @@ fn a_wrong_clock_a_slow_disk_and_a_director_without_rights_are_found() {
     fleet.apply(&Document { vips: vips.to_owned(), ..Document::vip_alone() });
     let _moved = fleet.ctl.run(&["failover", "--to", LVS_2.0]).succeeded();
     shell(&namespaces[0], "ip link set other down");
-    let expected = [(LVS_1, "interface"), (LVS_2, "clock"), (LVS_2, "gate")]
+    let expected = [(LVS_1, "interface"), (LVS_2, "clock"), (LVS_2, "gate"), (LVS_2, "redundancy")]
         .map(|((name, _), check)| format!("{name} {check}"));
     finds(&fleet, "a link without a carrier", &set(&expected));
 

@@ -231,3 +231,31 @@ fn a_fresh_debian_runs_the_programs_and_lintian_has_no_complaint() {
     assert_eq!(faults, [""; 0]);
     assert!(lintian.status.success(), "{said}{}", String::from_utf8_lossy(&lintian.stderr));
 }
+
+#[test]
+fn the_rpm_installs_upgrades_and_is_removed() {
+    let site = Site::boot(Path::new("/"));
+    let machine = site.machine(LVS_1.0);
+    let deb = package();
+    let version = deb
+        .file_name()
+        .and_then(|name| name.to_str()?.split('_').nth(1))
+        .expect("it has a version");
+    let rpm = deb.with_file_name(format!("lvsmesh-{version}-1.{}.rpm", std::env::consts::ARCH));
+    std::fs::copy(rpm, machine.file("/root/lvsmesh.rpm"))
+        .expect("`deploy/package --formats all` has made it");
+    let before = machine.succeed(KERNEL);
+    // Debian's RPM database does not know that there is a C library.
+    machine.succeed(
+        "rpm -i --nodeps lvsmesh.rpm; lvs-agent init --fleet web; systemctl enable --now lvs-agent",
+    );
+    apply(machine, VIP_ALONE);
+    until(machine, "it holds", "ip address | grep -q 192.168.3.100");
+    let state = "systemctl show --value --property MainPID lvs-agent";
+    let running = machine.succeed(state);
+    machine.succeed("rpm --reinstall --nodeps lvsmesh.rpm; systemctl is-active lvs-agent");
+    assert_ne!(machine.succeed(state), running);
+    until(machine, "it has its document", "lvsctl get | grep -q 192.168.3.100");
+    machine.succeed("rpm -e lvsmesh; test ! -e /usr/bin/lvs-agent -a -s /etc/lvsmesh/agent.toml");
+    assert_eq!(machine.succeed(KERNEL), before);
+}

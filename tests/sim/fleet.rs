@@ -139,6 +139,10 @@ fn document(rng: &mut Rng) -> Document {
     Document {
         fleet: Fleet { name: FLEET.to_owned(), ..Fleet::default() },
         vips: vec![Vip {
+            prefixes: std::collections::BTreeMap::new(),
+            unnumbered: false,
+            routes: Vec::new(),
+            rules: Vec::new(),
             name: "main".to_owned(),
             addresses: vec![IpAddr::V4(Ipv4Addr::new(10, 0, 0, 100))],
             interface: "eth0".to_owned(),
@@ -148,6 +152,7 @@ fn document(rng: &mut Rng) -> Document {
             arbiters: Vec::new(),
             preference,
             vrrp: Vrrp {
+                virtual_mac: false,
                 vrid: 51,
                 version: VrrpVersion::V2,
                 advert_interval: Duration::from_secs(1),

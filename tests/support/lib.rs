@@ -23,6 +23,7 @@ pub mod capture;
 pub mod cluster;
 pub mod connections;
 pub mod ctl;
+pub mod differential;
 pub mod disk;
 pub mod document;
 pub mod fleet;

@@ -1,5 +1,6 @@
 //! Programs that other people wrote, beside which a fleet must live.
 
+mod awkward;
 mod consul;
 mod dig;
 mod etcd;
@@ -22,6 +23,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
+pub use awkward::awkward_servers;
 pub use consul::Consul;
 pub use dig::dig;
 pub use etcd::Etcd;

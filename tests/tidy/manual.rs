@@ -139,6 +139,8 @@ fn every_key_of_the_agents_configuration_is_in_the_reference() {
         } else if let Some((key, value)) = bare.split_once(" = ")
             && !bare.starts_with(' ')
         {
+            // Of `script.NAME` the name is the user's.
+            let key = key.split('.').next().unwrap_or(key);
             printed.insert(format!("{section}{key}"), (line.starts_with('#'), value.to_owned()));
         }
     }

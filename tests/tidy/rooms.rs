@@ -19,7 +19,7 @@ const ROOMS: [(&str, &[&str]); 4] = [
     ("proto", &["lib", "backup", "convert", "receiver", "text", "version"]),
     ("agent", &[
         "lib", "arguments", "app", "setup", "metrics", "api", "duties", "doctor", "fleet", "reconcile", "lease", "guard", "raft", "node", "wire",
-        "telemetry", "config",
+        "scripts", "telemetry", "config",
     ]),
     ("ctl", &[
         "lib", "completion", "args", "command", "options", "client", "config", "interchange", "ipvsadm", "manifest", "output", "telemetry", "tls",

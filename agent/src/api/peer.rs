@@ -37,7 +37,7 @@ impl PeerService {
     /// Answers for this node.
     #[must_use]
     pub fn new(context: Context) -> Self {
-        let programs = Allowed::new(&context.config.checks, &context.config.secrets);
+        let programs = Allowed::with_scripts(&context.config);
         Self { context, reports: Reports::default(), programs: Arc::new(programs) }
     }
 

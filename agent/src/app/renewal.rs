@@ -132,6 +132,8 @@ fn waiting(running: &Config, fresh: &Config) -> Vec<&'static str> {
         ("notify.pools",            running.notify_pools != fresh.notify_pools),
         ("notify.real_servers",     running.notify_real_servers != fresh.notify_real_servers),
         ("notify.fifo",             running.notify_fifo != fresh.notify_fifo),
+        ("notify.script",           running.notify_scripts != fresh.notify_scripts),
+        ("notify.instances",        running.notify_instances != fresh.notify_instances),
         ("checks",                  running.checks != fresh.checks),
         ("track",                   running.track != fresh.track),
         ("telemetry.otlp_endpoint", before.otlp_endpoint != after.otlp_endpoint),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::script::{self, Script};
 use super::section::{Section, text};
 use super::value::{command, name};
 
@@ -15,19 +16,31 @@ pub struct Checks {
     pub user: String,
     /// By name: a program and its first arguments.
     pub commands: BTreeMap<String, Vec<String>>,
+    /// By name: those that the script runner starts.
+    pub scripts: BTreeMap<String, Script>,
 }
 
 impl Default for Checks {
     fn default() -> Self {
-        Self { user: USER.to_owned(), commands: BTreeMap::new() }
+        Self { user: USER.to_owned(), commands: BTreeMap::new(), scripts: BTreeMap::new() }
     }
 }
 
 pub(super) fn read(mut section: Section<'_>) -> Checks {
+    let programs = programs(&mut section);
+    let scripts = script::each(&mut section, "script", |one| script::read(one, script::OF_CHECK));
+    for name in scripts.keys().filter(|name| programs.commands.contains_key(*name)) {
+        section.fault(&format!("script.{name}"), "`checks.commands` has this name, too".to_owned());
+    }
+    section.finish();
+    Checks { scripts, ..programs }
+}
+
+/// `user` and `commands`.
+pub(super) fn programs(section: &mut Section<'_>) -> Checks {
     let user = section.or("user", USER, text).unwrap_or_default();
     let commands = section.optional("commands", commands).unwrap_or_default();
-    section.finish();
-    Checks { user, commands }
+    Checks { user, commands, scripts: BTreeMap::new() }
 }
 
 fn commands(value: toml::Value) -> Result<BTreeMap<String, Vec<String>>, String> {

@@ -31,6 +31,19 @@ impl<'a> Section<'a> {
         Section { prefix, table, taken: Vec::new(), faults: self.faults }
     }
 
+    /// The keys that are left.
+    pub(super) fn keys(&self) -> Vec<String> {
+        self.table.keys().cloned().collect()
+    }
+
+    /// The table under a key of the user's choice.
+    pub(super) fn named(&mut self, key: &str) -> Section<'_> {
+        let read = self.table.remove(key).map(table).transpose();
+        let table = read.map_err(|message| self.fault(key, message)).ok().flatten();
+        let prefix = format!("{}{key}.", self.prefix);
+        Section { prefix, table: table.unwrap_or_default(), taken: Vec::new(), faults: self.faults }
+    }
+
     /// The table under `key`, if there is one.
     pub(super) fn subsection(&mut self, key: &'static str) -> Option<Section<'_>> {
         let prefix = format!("{}{key}.", self.prefix);

@@ -78,6 +78,14 @@ fn every_default_that_the_file_shows_is_the_default() {
         cert: "/etc/lvsmesh/node.pem".into(),
         key: "/etc/lvsmesh/node.key".into(),
     });
+    assert_eq!(
+        (shown.scripts().count(), shown.track.items.len(), shown.instance("web")),
+        (3, 6, "VI_1")
+    );
+    expected.notify_scripts.clone_from(&shown.notify_scripts);
+    expected.notify_instances.clone_from(&shown.notify_instances);
+    expected.checks.scripts.clone_from(&shown.checks.scripts);
+    (expected.track.items, expected.track.priority) = (shown.track.items.clone(), Some(100));
     assert_eq!(shown, expected);
 }
 

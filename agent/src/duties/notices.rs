@@ -6,11 +6,12 @@
 
 mod fifo;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use lvsmesh_core::model::{Member, Vip};
 use lvsmesh_core::notices::{Part, Quorum, Standing, Told, ToldQuorums, ToldStandings};
 use lvsmesh_core::placement;
@@ -18,9 +19,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use self::fifo::Fifo;
-use super::program::{Running, prepare};
+use crate::config::NotifyScript;
 use crate::fleet::context::Context;
 use crate::lease::Tenure;
+use crate::scripts::program::{Running, prepare};
+use crate::scripts::{Request, Runner};
 
 /// A command that runs longer is killed, so that the next news is not held up for good.
 const LIMIT: Duration = Duration::from_secs(60);
@@ -47,12 +50,32 @@ pub enum Way {
     Command(Vec<String>),
     /// It reads lines from the named pipe there.
     Fifo(PathBuf),
+    /// The script runner starts those of these scripts that are for the news. Once the flag is set the agent is stopping, and as under
+    /// keepalived they hear nothing but `STOP`.
+    Scripts(BTreeMap<String, NotifyScript>, watch::Receiver<bool>),
+}
+
+impl Ear {
+    /// For the scripts of VIP groups, and for the others: a slow script of a real server must not hold up a failover's.
+    #[must_use]
+    pub fn of_scripts(
+        scripts: &BTreeMap<String, NotifyScript>,
+        stopping: &watch::Receiver<bool>,
+    ) -> [Self; 2] {
+        let (vips, others) = scripts.clone().into_iter().partition(|(_, it)| it.vip().is_some());
+        [(vips, false), (others, true)].map(|(scripts, servers)| Self {
+            way: Way::Scripts(scripts, stopping.clone()),
+            pools: servers,
+            real_servers: servers,
+        })
+    }
 }
 
 /// The same, ready to be used.
 enum Teller {
     Command(Vec<String>),
     Fifo(Fifo),
+    Scripts(BTreeMap<String, NotifyScript>),
 }
 
 /// Runs until `shutdown` turns true, and says `STOP` then.
@@ -61,6 +84,7 @@ pub async fn run(ear: Ear, context: Context, mut shutdown: watch::Receiver<bool>
     let teller = match &ear.way {
         Way::Command(command) if command.is_empty() => None,
         Way::Command(command) => Some(Teller::Command(command.clone())),
+        Way::Scripts(scripts, _) => (!scripts.is_empty()).then(|| Teller::Scripts(scripts.clone())),
         Way::Fifo(path) => match Fifo::open(path) {
             Ok(fifo) => Some(Teller::Fifo(fifo)),
             Err(error) => {
@@ -82,7 +106,7 @@ pub async fn run(ear: Ear, context: Context, mut shutdown: watch::Receiver<bool>
     let end = Instant::now() + FAREWELL;
     let vips = vips(&context);
     while let Some(notice) = told.next(&vips, |_| Part::Stop) {
-        teller.tell(&notice.arguments(), end).await;
+        teller.tell(&context, &notice.arguments(), end).await;
     }
 }
 
@@ -96,6 +120,9 @@ async fn follow(teller: &mut Teller, ear: &Ear, context: &Context, told: &mut To
     // Until the kernel was looked at, a node that could hold looks like one that could not.
     drop(timeout(START, report.wait_for(|report| report.ineligible.is_none())).await);
     loop {
+        if matches!(&ear.way, Way::Scripts(_, stopping) if *stopping.borrow()) {
+            return std::future::pending().await;
+        }
         let holds = matches!(*tenure.borrow_and_update(), Tenure::Holding { .. });
         let left: BTreeSet<String> = {
             let outlook = outlook.borrow_and_update();
@@ -104,7 +131,9 @@ async fn follow(teller: &mut Teller, ear: &Ear, context: &Context, told: &mut To
         };
         let passes = tracked.borrow_and_update().fault().is_none();
         let fit = report.borrow_and_update().ineligible.is_none() && passes;
+        let down = report.borrow().unclaimable.clone();
         let part = |vip: &Vip| match (holds && !left.contains(&vip.name), fit) {
+            _ if down.contains_key(&vip.name) => Part::Fault,
             (true, _) => Part::Master,
             (false, true) => Part::Backup,
             (false, false) => Part::Fault,
@@ -115,13 +144,13 @@ async fn follow(teller: &mut Teller, ear: &Ear, context: &Context, told: &mut To
         }
         state.mark_unchanged();
         if let Some(notice) = told.next(&vips(context), part) {
-            teller.tell(&notice.arguments(), Instant::now() + LIMIT).await;
+            teller.tell(context, &notice.arguments(), Instant::now() + LIMIT).await;
             continue;
         }
         if ear.pools
             && let Some(quorum) = told_quorums.next(&quorums(context))
         {
-            teller.tell(&quorum.arguments(), Instant::now() + LIMIT).await;
+            teller.tell(context, &quorum.arguments(), Instant::now() + LIMIT).await;
             continue;
         }
         if ear.real_servers {
@@ -131,7 +160,7 @@ async fn follow(teller: &mut Teller, ear: &Ear, context: &Context, told: &mut To
                 news
             });
             if let Some(standing) = rest.pop() {
-                teller.tell(&standing.arguments(), Instant::now() + LIMIT).await;
+                teller.tell(context, &standing.arguments(), Instant::now() + LIMIT).await;
                 told_standings.told(&standing);
                 continue;
             }
@@ -173,11 +202,42 @@ fn real_servers(context: &Context) -> Vec<Standing> {
 
 impl Teller {
     /// Tells one thing, in keepalived's words, until `end` at the latest.
-    async fn tell(&mut self, words: &[String], end: Instant) {
-        match self {
-            Self::Command(command) => call(command, words, end).await,
-            Self::Fifo(fifo) => fifo.write(words),
+    async fn tell(&mut self, context: &Context, words: &[String], end: Instant) {
+        let config = &context.config;
+        let mut told = words.to_vec();
+        if let [kind, group, _, priority] = told.as_mut_slice()
+            && kind == "INSTANCE"
+        {
+            *group = config.instance(group).to_owned();
+            if let Some(own) = context.tracked.borrow().score(config.track.priority).effective() {
+                *priority = own.to_string();
+            }
         }
+        match self {
+            Self::Command(command) => call(command, &told, end).await,
+            Self::Fifo(fifo) => fifo.write(&told),
+            Self::Scripts(scripts) => {
+                let priority = told.last().and_then(|word| word.parse().ok()).unwrap_or_default();
+                let runner = Runner::below(&config.run_dir);
+                let runs = scripts.iter().filter_map(|(name, script)| {
+                    let state = words.strip_prefix(script.subject.as_slice())?.first()?;
+                    let request =
+                        Request::Notify { name: name.clone(), state: state.clone(), priority };
+                    script.on.contains(state).then(|| start(&runner, name, request, end))
+                });
+                join_all(runs).await;
+            }
+        }
+    }
+}
+
+/// Has a script run, and waits for it until `end` at the latest.
+async fn start(runner: &Runner, script: &str, request: Request, end: Instant) {
+    match timeout_at(end, runner.run(&request)).await {
+        Ok(Ok(ended)) if ended.code == Some(0) => tracing::info!(script, "a notify script was run"),
+        Ok(Ok(ended)) => tracing::error!(script, error = ended.report, "a notify script failed"),
+        Ok(Err(error)) => tracing::error!(script, error, "a notify script cannot be run"),
+        Err(_) => tracing::warn!(script, "a notify script is still running; not waiting for it"),
     }
 }
 

@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 use self::links::Tester;
 use crate::fleet::context::Context;
 use crate::fleet::risks::Risks;
+use crate::scripts::Runner;
 
 /// Between two tests of the links.
 const ROUND: Duration = Duration::from_secs(1);
@@ -28,6 +29,7 @@ pub async fn run(context: Context, mut shutdown: watch::Receiver<bool>) {
         _ = shutdown.wait_for(|stop| *stop) => {}
         () = test_links(&context) => {}
         () = look_at_machine(&context) => {}
+        () = verify_scripts(&context) => {}
         () = count_single_points(&context) => {}
     }
 }
@@ -70,6 +72,22 @@ async fn look_at_machine(context: &Context) {
         if changed.is_ok_and(|changed| changed.is_err()) {
             std::future::pending::<()>().await;
         }
+    }
+}
+
+async fn verify_scripts(context: &Context) {
+    let (config, runner) = (&context.config, Runner::below(&context.config.run_dir));
+    if config.notify.is_empty() && config.scripts().next().is_none() {
+        return std::future::pending().await;
+    }
+    loop {
+        let mut scripts = Vec::from_iter(needs::notify_command(config));
+        if config.scripts().next().is_some() {
+            let stuck = |_| Some("the script runner does not answer".to_owned());
+            scripts.extend(timeout(LOOK, runner.fault()).await.unwrap_or_else(stuck));
+        }
+        context.survival.send_modify(|found| found.scripts = scripts);
+        sleep(LOOK).await;
     }
 }
 

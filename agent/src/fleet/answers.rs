@@ -84,7 +84,7 @@ impl Context {
                 local.into_iter().collect(),
                 unserved,
                 report.warnings,
-                tracked.fault().into_iter().collect(),
+                tracked.warnings(),
                 checks.warnings(),
                 survival.warnings(&checks),
                 self.copies(&applied),
@@ -153,6 +153,10 @@ impl Context {
                 connected: fitness.connected.into_iter().collect(),
                 starting: fitness.programs == Programs::Unknown,
                 log: fitness.log,
+                failing: fitness.score.failing,
+                priority: fitness.score.priority.map_or(0, u32::from),
+                adjustment: fitness.score.adjustment,
+                lowered: fitness.score.lowered,
             }),
             doubt: tracked.doubt().unwrap_or_default(),
             interfaces: member
@@ -173,7 +177,8 @@ impl Context {
             None => Programs::Pass,
         };
         let real_servers = if leading { Opinion::default() } else { self.opinion.borrow().clone() };
-        Fitness { unclaimable, connected, programs, real_servers, log: self.raft.fault() }
+        let score = tracked.score(self.config.track.priority);
+        Fitness { unclaimable, connected, programs, score, real_servers, log: self.raft.fault() }
     }
 
     /// Certificates that end soon.

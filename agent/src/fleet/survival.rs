@@ -11,6 +11,8 @@ pub struct Survival {
     pub links: Option<Links>,
     /// Files and programs that the document names and this director lacks, one line each.
     pub lacks: Vec<String>,
+    /// Why scripts of `agent.toml` cannot be started.
+    pub scripts: Vec<String>,
     /// Kernel modules that it would need as the holder.
     pub missing_modules: Vec<String>,
     /// On the leader: how many nodes' failure would take VIPs down.
@@ -23,6 +25,11 @@ impl Survival {
         let lacks = self.lacks.iter().filter(|_| checks.revision.is_none()).cloned();
         let modules =
             self.missing_modules.iter().map(|name| format!("the kernel module {name} is missing"));
-        lacks.chain(modules).map(|line| format!("not ready to take over: {line}")).collect()
+        let scripts = self.scripts.iter().map(|line| format!("a script cannot run: {line}"));
+        lacks
+            .chain(modules)
+            .map(|line| format!("not ready to take over: {line}"))
+            .chain(scripts)
+            .collect()
     }
 }

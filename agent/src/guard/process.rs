@@ -108,6 +108,9 @@ pub fn main(run_dir: &Path) -> Result<(), GuardFault> {
         relinquish(&held, &page);
     }
     left += remove_services(&held.services);
+    if held.routing {
+        left += remove_routing();
+    }
     if left == 0 {
         remove_gates(&held, &mut routes);
     }
@@ -137,6 +140,7 @@ struct Held {
     goodbyes: BTreeMap<(String, Option<IpAddr>), Goodbye>,
     services: BTreeSet<ServiceKey>,
     gates: BTreeSet<u32>,
+    routing: bool,
 }
 
 impl Held {
@@ -329,6 +333,7 @@ impl Watcher {
             Line::Unserve(key) => {
                 held.services.remove(&key);
             }
+            Line::Routing => held.routing = true,
             // That there was a line is all that it takes.
             Line::Watch | Line::Done => {}
         }
@@ -490,6 +495,18 @@ fn relinquish(held: &Held, page: &Page) {
         }
     }
     tracing::warn!(term, last_seq, voters = held.peers.len(), "relinquished for a dead agent");
+}
+
+/// Returns how many routes, rules and devices are left.
+fn remove_routing() -> usize {
+    let left = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime.block_on(lvsmesh_kernel::routing::withdraw()),
+        Err(error) => vec![error.to_string()],
+    };
+    for error in &left {
+        tracing::error!(error, "the guard could not remove a route, rule or device");
+    }
+    left.len()
 }
 
 /// Returns how many services are left.

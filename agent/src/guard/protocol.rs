@@ -77,6 +77,8 @@ pub enum Line {
     Serve(ServiceKey),
     /// It is no longer, or it may stay after the agent's death.
     Unserve(ServiceKey),
+    /// From here on routes, rules or devices of VIP groups may be in the kernel.
+    Routing,
     /// The agent ends on purpose and has cleaned up itself.
     Done,
 }
@@ -114,6 +116,7 @@ impl fmt::Display for Line {
                 f.write_str("unserve ")?;
                 service(f, key)
             }
+            Self::Routing => f.write_str("routing"),
             Self::Done => f.write_str("done"),
         }
     }
@@ -167,6 +170,7 @@ impl FromStr for Line {
             Some("drop") => Self::Drop(vip(&mut words)?),
             Some("serve") => Self::Serve(key(&mut words)?),
             Some("unserve") => Self::Unserve(key(&mut words)?),
+            Some("routing") => Self::Routing,
             Some("done") => Self::Done,
             _ => return Err(Unreadable),
         };

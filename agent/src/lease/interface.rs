@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use lvsmesh_core::arp::Mac;
 use lvsmesh_core::model::{Peers, Vip};
 use lvsmesh_core::plan::Sysctl;
+use lvsmesh_core::plan::path::DUMMY;
 use lvsmesh_core::vrrp::fallback::Policy;
 use lvsmesh_kernel::gateway::gateways;
 use lvsmesh_kernel::interface::look_up;
@@ -20,7 +21,7 @@ pub(super) struct Interface {
     /// Its first IPv4 address that is no VIP, or for a group whose adverts go over IPv6 its first link-local one, or with unicast peers its
     /// first other one: adverts come from it.
     pub(super) source: IpAddr,
-    /// Of that address.
+    /// Of that address; `None` if the interface is unnumbered and the address is another one's.
     pub(super) netmask: Option<IpAddr>,
     /// It forwards IPv6, which neighbour advertisements have to say. Not looked at for a group without IPv6 addresses.
     pub(super) router: bool,
@@ -67,6 +68,8 @@ pub(super) fn resolve(
     let source =
         found.addresses.iter().find(|own| suits(own.addr()) && !vips.contains(&own.addr()));
     let source = source.map(|own| (own.addr(), Some(own.netmask())));
+    let source = source
+        .or_else(|| (vip.unnumbered && !over_ipv6).then(|| borrowed(vips))?.map(|own| (own, None)));
     let mac =
         mac.ok_or_else(|| format!("vips/{group}: interface {name} has no hardware address"))?;
     let kind = match (over_ipv6, link_local) {
@@ -84,6 +87,13 @@ pub(super) fn resolve(
         Policy::Sticky | Policy::Vrrp => vip.arbiters.clone(),
     };
     Ok(Interface { index, mac, source, netmask, router, arbiters })
+}
+
+/// This machine's first IPv4 address that others can use, for the adverts on an interface that has none.
+fn borrowed(vips: &BTreeSet<IpAddr>) -> Option<IpAddr> {
+    let all = nix::ifaddrs::getifaddrs().ok()?;
+    all.filter_map(|it| Some(IpAddr::V4(it.address?.as_sockaddr_in()?.ip())))
+        .find(|own| !own.is_loopback() && *own != DUMMY && !vips.contains(own))
 }
 
 /// Whether the interface forwards IPv6 (`forwarding`, ip-sysctl.rst). Where that cannot be read there is no IPv6.

@@ -33,6 +33,8 @@ pub(super) struct Responder {
     router: bool,
     /// The group's VIPs. The kernel may also pass questions for other addresses.
     vips: BTreeSet<IpAddr>,
+    /// What answers have in place of the interface's hardware address.
+    virtual_mac: Option<arp::Mac>,
 }
 
 impl Responder {
@@ -54,7 +56,7 @@ impl Responder {
         let ndp = (!v6.is_empty()).then(|| QuestionSocket::ndp(interface.index, &v6, &groups));
         let (arp, ndp) = (arp.transpose()?, ndp.transpose()?);
         let vips = vip.addresses.iter().copied().collect();
-        Ok(Some(Self { arp, ndp, router: interface.router, vips }))
+        Ok(Some(Self { arp, ndp, router: interface.router, vips, virtual_mac: vip.virtual_mac() }))
     }
 
     fn each(&self) -> impl Iterator<Item = &QuestionSocket> {
@@ -87,7 +89,7 @@ impl Responder {
                 let asked = asked.filter(|asked| self.vips.contains(&asked.target.into()));
                 let Some(asked) = asked else { continue };
                 let Some(mac) = socket.hardware_address()? else { continue };
-                if let Some(answer) = asked.answer(mac) {
+                if let Some(answer) = asked.answer(self.virtual_mac.unwrap_or(mac)) {
                     return Ok(Some(Answer::Arp(answer)));
                 }
                 continue;
@@ -98,7 +100,9 @@ impl Responder {
             let asked = asked.filter(|asked| self.vips.contains(&asked.target.into()));
             let Some(asked) = asked else { continue };
             if let Some(mac) = socket.hardware_address()? {
-                return Ok(Some(Answer::Ndp(asked.answer(mac, self.router))));
+                return Ok(Some(Answer::Ndp(
+                    asked.answer(self.virtual_mac.unwrap_or(mac), self.router),
+                )));
             }
         }
         Ok(None)

@@ -7,6 +7,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use lvsmesh_core::arp::{self, Mac};
 use lvsmesh_core::model::{Peers, Vip};
 use lvsmesh_core::ndp;
+use lvsmesh_core::vrrp::packet::frame;
 use lvsmesh_core::vrrp::{Advert, group};
 use lvsmesh_kernel::gate::Guarded;
 use lvsmesh_kernel::raw::{
@@ -88,6 +89,8 @@ struct Letter {
     to: Option<IpAddr>,
     advert: Vec<u8>,
     goodbye: Vec<u8>,
+    /// The advert as a frame from the virtual MAC, if there is one and the advert goes to every router.
+    frame: Option<Vec<u8>>,
 }
 
 /// Sockets and prepared packets of one group.
@@ -101,8 +104,10 @@ pub(super) struct Segment {
     letters: Vec<Letter>,
     /// The priority in adverts. A holder without a lease has another one than the group's.
     priority: u8,
+    virtual_mac: Option<Mac>,
     frames: FrameSender,
     link: LinkTarget,
+    link_v4: LinkTarget,
     link_v6: LinkTarget,
     pub(super) vrrp: Wire,
     /// What others say about the group's IPv4 addresses. The interface's hardware address is read at this socket, too.
@@ -130,6 +135,7 @@ impl Segment {
         };
         let frames = FrameSender::open().map_err(|error| failed(&error))?;
         let link = LinkTarget::new(interface.index).map_err(|error| failed(&error))?;
+        let link_v4 = LinkTarget::ipv4(interface.index).map_err(|error| failed(&error))?;
         let link_v6 = LinkTarget::ipv6(interface.index).map_err(|error| failed(&error))?;
         let vrrp = Wire::open(vip, &interface).map_err(|error| failed(&error))?;
         let (mut v4, mut v6) = (Vec::new(), Vec::new());
@@ -157,9 +163,11 @@ impl Segment {
             responder,
             letters: Vec::new(),
             priority: vip.vrrp.priority,
+            virtual_mac: vip.virtual_mac(),
             interface,
             frames,
             link,
+            link_v4,
             link_v6,
             vrrp,
             arp,
@@ -176,7 +184,9 @@ impl Segment {
         let letter = |to: Option<IpAddr>| {
             let destination = to.unwrap_or_else(|| group(source));
             let encode = |advert: &Advert| advert.encode(source, destination, vip.vrrp.checksum);
-            Letter { to, advert: encode(&advert), goodbye: encode(&advert.goodbye()) }
+            let mac = vip.virtual_mac().filter(|_| to.is_none());
+            let frame = mac.map(|mac| frame(mac, source, &encode(&advert)));
+            Letter { to, advert: encode(&advert), goodbye: encode(&advert.goodbye()), frame }
         };
         self.letters = match &vip.vrrp.peers {
             Peers::Multicast => vec![letter(None)],
@@ -197,6 +207,9 @@ impl Segment {
         for letter in &mut self.letters {
             let destination = letter.to.unwrap_or_else(|| group(source));
             letter.advert = advert.encode(source, destination, vip.vrrp.checksum);
+            if let (Some(old), Some(mac)) = (&mut letter.frame, self.virtual_mac) {
+                *old = frame(mac, source, &letter.advert);
+            }
         }
     }
 
@@ -247,7 +260,7 @@ impl Segment {
     /// One gratuitous ARP frame or neighbour advertisement for the address at `index`, with the hardware address that the interface has now.
     pub(super) fn announce(&self, index: usize) -> Result<(), Errno> {
         let Some(prepared) = self.addresses.get(index) else { return Ok(()) };
-        let mac = self.mac();
+        let mac = self.virtual_mac.unwrap_or_else(|| self.mac());
         match prepared.address() {
             IpAddr::V4(vip) => self.frames.send(&self.link, &arp::gratuitous(mac, vip)),
             IpAddr::V6(vip) => {
@@ -309,6 +322,15 @@ impl Segment {
             }
         }
         None
+    }
+
+    /// The advert of a claimed group. Only this one comes from the virtual MAC: any other would draw traffic to a machine that does not hold.
+    pub(super) fn advertise_claim(&self) -> Result<(), Errno> {
+        let link = if self.interface.source.is_ipv6() { &self.link_v6 } else { &self.link_v4 };
+        match self.letters.first().and_then(|letter| letter.frame.as_ref()) {
+            Some(frame) => self.frames.send(link, frame),
+            None => self.advertise(),
+        }
     }
 
     /// An advert to everybody that it is for; the first error, if any of them could not be sent.

@@ -1,28 +1,69 @@
-//! What the programs in `track` of `agent.toml` say of this director.
+//! What the things in `track` of `agent.toml` say of this director.
 
 use std::collections::BTreeMap;
 
-/// By name, the programs that do not pass, and why; `None`: it has neither failed nor passed often enough since the agent started.
+use lvsmesh_core::ranking::Score;
+
+/// What one of them says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reading {
+    /// It has neither failed nor passed often enough since the agent started.
+    Pending,
+    /// So much is added to the priority; with the reason, if that is less than it could be.
+    Adds(i32, Option<String>),
+    /// It fails, and has no weight.
+    Fails(String),
+}
+
+/// The readings by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tracked(pub BTreeMap<String, Option<String>>);
+pub struct Tracked(pub BTreeMap<String, Reading>);
 
 impl Tracked {
     /// Before any of them has run.
-    #[must_use]
     pub fn new<'a>(names: impl Iterator<Item = &'a String>) -> Self {
-        Self(names.map(|name| (name.clone(), None)).collect())
+        Self(names.map(|name| (name.clone(), Reading::Pending)).collect())
     }
 
     /// Why this director should give the VIPs away.
     #[must_use]
     pub fn fault(&self) -> Option<String> {
-        self.0.values().flatten().next().map(|fault| format!("a tracked program fails: {fault}"))
+        self.faults().next().cloned()
     }
 
     /// Why it should not be given them.
     #[must_use]
     pub fn doubt(&self) -> Option<String> {
-        let waits = |name: &String| format!("the tracked program `{name}` has not passed yet");
-        self.fault().or_else(|| self.0.keys().next().map(waits))
+        let pending = self.0.iter().find(|(_, reading)| **reading == Reading::Pending);
+        self.fault().or_else(|| {
+            pending.map(|(name, _)| format!("the tracked program `{name}` has not passed yet"))
+        })
+    }
+
+    /// One line for each that fails, with or without a weight.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        self.faults().chain(self.weights().filter_map(|(_, why)| why)).cloned().collect()
+    }
+
+    /// For a director with that priority.
+    #[must_use]
+    pub fn score(&self, priority: Option<u8>) -> Score {
+        Score {
+            failing: u32::try_from(self.faults().count()).unwrap_or(u32::MAX),
+            priority,
+            adjustment: self.weights().map(|(weight, _)| weight).sum(),
+            lowered: self.weights().find_map(|(_, why)| why.cloned()),
+        }
+    }
+
+    fn faults(&self) -> impl Iterator<Item = &String> {
+        self.0.values().filter_map(|it| if let Reading::Fails(why) = it { Some(why) } else { None })
+    }
+
+    fn weights(&self) -> impl Iterator<Item = (i32, Option<&String>)> {
+        self.0.values().filter_map(|it| {
+            if let Reading::Adds(weight, why) = it { Some((*weight, why.as_ref())) } else { None }
+        })
     }
 }

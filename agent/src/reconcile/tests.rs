@@ -444,6 +444,7 @@ impl Loop {
         let (report, report_seen) = watch::channel(NodeReport::default());
         let (shutdown, shutdown_seen) = watch::channel(false);
         let reconciler = Reconciler {
+            routing: watch::channel(routing::Faults::default()).1,
             interfaces: Interfaces::default(),
             own,
             kernel: kernel.clone(),

@@ -70,11 +70,12 @@ async fn clear(
         Err(_) => None,
     };
     let mut kernel = Linux::open()?;
-    let left = reconcile::teardown(
+    let mut left = reconcile::teardown(
         &mut kernel,
         &OwnerRecord::below(&config.data_dir).or_below(&config.run_dir),
     )
     .await?;
+    left.extend(lvsmesh_kernel::routing::withdraw().await);
     if !left.is_empty() {
         return Err(BootstrapError::Left(left));
     }

@@ -11,6 +11,7 @@ pub fn advice(document: &Document) -> Vec<String> {
     let mut lines = [without_quorum(document), connections(document)].concat();
     lines.extend(failback(document));
     lines.extend(brief(hashing(document)));
+    lines.extend(brief(checks_for_nobody(document)));
     lines.extend(brief(published_and_found(document)));
     lines.extend(brief(unreachable(document)));
     lines
@@ -103,6 +104,18 @@ fn failback(document: &Document) -> Option<String> {
         ),
         (Failback::Never | Failback::Delayed(_) | Failback::Immediate, _) => None,
     }
+}
+
+/// Real servers in a check's `only` that its pool does not list: a typo leaves the one that was meant unchecked.
+fn checks_for_nobody(document: &Document) -> impl Iterator<Item = String> {
+    document.pools.iter().enumerate().filter_map(|(index, pool)| {
+        let PoolSource::Listed(listed) = &pool.source else { return None };
+        let mut named = pool.checks.iter().flat_map(|check| &check.only);
+        let unknown = named.find(|at| listed.iter().all(|it| it.socket_addr() != **at))?;
+        Some(format!(
+            "pools[{index}].check: `only` names {unknown}, which is no real server of the pool"
+        ))
+    })
 }
 
 /// Hash schedulers that refuse or starve clients.
@@ -331,6 +344,16 @@ mod tests {
             }
         }
         assert_eq!(advice(&Document::default()), [""; 0]);
+    }
+
+    #[test]
+    fn a_check_for_a_real_server_that_is_not_listed_is_named() {
+        use crate::model::{Check, CheckKind};
+        let check = Check { only: vec![([192, 0, 2, 1], 81).into()], ..Check::new(CheckKind::Tcp) };
+        let pool = Pool::new("web", vec![RealServer::new([192, 0, 2, 1].into(), 80, 1)]);
+        let document =
+            Document { pools: vec![Pool { checks: vec![check], ..pool }], ..Document::default() };
+        assert!(advice(&document).concat().contains("`only` names 192.0.2.1:81"));
     }
 
     #[test]

@@ -209,6 +209,10 @@ fn vip() -> impl Strategy<Value = Vip> {
                     vrrp.advert_interval = vrrp.advert_interval.min(Duration::from_secs(40));
                 }
                 Vip {
+                    prefixes: std::collections::BTreeMap::new(),
+                    unnumbered: false,
+                    routes: Vec::new(),
+                    rules: Vec::new(),
                     name,
                     excluded,
                     addresses,
@@ -249,6 +253,7 @@ fn vrrp() -> impl Strategy<Value = Vrrp> {
     let coexist = select(&Coexist::ALL[..]);
     (1u8..=255, 1u8..=254, prop_oneof![v2, v3], peers, coexist).prop_map(
         |(vrid, priority, (version, advert_interval, auth, checksum), peers, coexist)| Vrrp {
+            virtual_mac: false,
             vrid,
             version,
             advert_interval,
@@ -461,6 +466,7 @@ fn check() -> impl Strategy<Value = Check> {
     let own = (page(), lookup(), exchange());
     (select(&CheckKind::ALL[..]), option::of(1u16..), timing, host, any::<bool>(), own).prop_map(
         |(kind, port, (interval, timeout, retries, delay, rise), host, verify, own)| Check {
+            only: Vec::new(),
             kind,
             port: port.filter(|_| kind.has_port()),
             through: if rise % 2 == 0 && kind.connects() { Through::Vip } else { Through::Address },

@@ -5,17 +5,15 @@ mod headers;
 mod lookup;
 mod page;
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
-
-use ipnet::IpNet;
 
 use super::discovery::file_path;
 use super::grammar::limits::{INTERVAL, MARK, PORT};
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, Object, Value, Words, boolean, duration, number, object,
-    span, string, word,
+    At, Difference, Faults, Findings, Map, Object, Value, Words, boolean, duration, names, network,
+    number, object, span, string, values, word,
 };
 use crate::model::{By, Check, CheckKind, Through, text};
 
@@ -26,6 +24,7 @@ const CHECK: Object = Object {
     keys: &[
         "kind",
         "port",
+        "only",
         "through",
         "by",
         "source",
@@ -145,6 +144,7 @@ fn read_keys(at: At<'_>, faults: &mut Faults) -> Check {
     let default = Check::new(kind);
     Check {
         port: map.optional("port", number(&PORT)),
+        only: map.list("only", endpoint).into_iter().flatten().collect(),
         through: map.word("through", &THROUGH).unwrap_or_default(),
         by: map.word("by", &BY).unwrap_or_default(),
         source: map.optional("source", network).flatten(),
@@ -170,17 +170,14 @@ fn read_keys(at: At<'_>, faults: &mut Faults) -> Check {
     }
 }
 
-/// `10.1.0.0/16`, or an address alone.
-fn network(at: At<'_>, faults: &mut Faults) -> Option<IpNet> {
+fn endpoint(at: At<'_>, faults: &mut Faults) -> Option<SocketAddr> {
     let path = at.path.clone();
     let given = string(at, faults);
-    let address = || given.parse::<IpAddr>().map(IpNet::from);
-    let read = given.parse::<IpNet>().map(|network| network.trunc()).or_else(|_| address());
-    if read.is_err() && !given.is_empty() {
-        let hint = "write it as in `10.1.0.0/16`";
-        faults.hint(&path, format!("{given:?} is no network"), hint);
+    let read = given.parse().ok();
+    if read.is_none() && !given.is_empty() {
+        faults.add(&path, format!("invalid real server {given:?}: expected ADDRESS:PORT"));
     }
-    read.ok()
+    read
 }
 
 /// Refuses keys that this kind of check makes no use of.
@@ -204,6 +201,7 @@ pub(super) fn write(check: &Check) -> Value {
         [
             Some(check.kind.name().into()),
             check.port.map(|port| u32::from(port).into()),
+            (!check.only.is_empty()).then(|| values(&check.only, |at| at.to_string().into())),
             (check.through != default.through).then(|| check.through.name().into()),
             (check.by != default.by).then(|| check.by.name().into()),
             check.source.map(|network| network.to_string().into()),
@@ -280,6 +278,11 @@ pub(super) fn rules(path: &str, check: &Check, found: &mut Findings) {
     if let Some(page) = &check.page {
         page::rules(path, page, found);
         headers::rules(path, &page.headers, found);
+        if page.http2 && check.host_header().is_some() {
+            found
+                .add(format!("{path}.headers"), "HTTP/2 has no `Host` header")
+                .hint("use `check.host`");
+        }
     }
     if let Some(command) = &check.command {
         found.name(&format!("{path}.command"), command);
@@ -324,6 +327,7 @@ pub(super) fn differences(old: &Check, new: &Check, difference: &mut Difference)
     difference.field("check.kind", old.kind.name(), new.kind.name());
     let port = |check: &Check| check.port.map(|port| port.to_string()).unwrap_or_default();
     difference.field("check.port", port(old), port(new));
+    difference.field("check.only", names(&old.only), names(&new.only));
     difference.field("check.through", old.through.name(), new.through.name());
     difference.field("check.by", old.by.name(), new.by.name());
     let network = |check: &Check| check.source.map(|it| it.to_string()).unwrap_or_default();

@@ -17,7 +17,8 @@ pub use fault::{Fault, Faults, nearest};
 pub use object::Object;
 pub use read::{At, Map, boolean, list, string};
 pub(super) use read::{
-    NO_ADDRESS, Words, address, duration, integer, number, range, secret, suggest, word, wrong_type,
+    NO_ADDRESS, Words, address, duration, integer, network, number, range, secret, suggest, word,
+    wrong_type,
 };
 pub(super) use rules::{Findings, interface, is_link_local, outside, unique_names, whole};
 pub use value::Value;

@@ -25,9 +25,14 @@ use crate::version::OLDEST;
 /// Every key of the document that the oldest release does not know, in the document's order.
 #[must_use]
 pub fn needs(document: &Document) -> Vec<Need> {
-    let Document { fleet, vips: _, pools, services } = document;
+    let Document { fleet, vips, pools, services } = document;
     let mut needs = Needs::default();
     of_fleet(fleet, &mut needs);
+    for (index, group) in vips.iter().enumerate() {
+        for (key, value) in vip::newer_keys(group) {
+            needs.add(4, format!("vips[{index}].{key}"), value);
+        }
+    }
     for (index, pool) in pools.iter().enumerate() {
         pool::needs(index, pool, &mut needs);
     }

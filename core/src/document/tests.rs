@@ -148,7 +148,7 @@ fn every_fault_is_reported_at_once() {
     assert_snapshot!(faults(&[
         ("fleet.name", tree!("Blue Fleet")),
         ("fleet.no_quorum", tree!("stiky")),
-        ("vips.0.addresses.0", tree!("192.0.2.100/24")),
+        ("vips.0.addresses.0", tree!("192.0.2.100/33")),
         ("vips.0.vrrp.priority", tree!(255)),
         ("pools.0.real_servers.0.weight", tree!(3000000000)),
         ("services.0.scheduler", tree!("wlcc")),
@@ -157,7 +157,7 @@ fn every_fault_is_reported_at_once() {
         ("services.0.pool", tree!("wbe")),
     ]), @r#"
     fleet.no_quorum: no no-quorum policy "stiky"; did you mean "sticky"?
-    vips[0].addresses[0]: "192.0.2.100/24" is not an IP address; leave out the prefix length
+    vips[0].addresses[0]: "192.0.2.100/33" has an invalid prefix length: expected 1 to 32
     services[0].prot: no such key; did you mean "protocol"?
     services[0].scheduler: no scheduler "wlcc"; did you mean "wlc"?
     services[0].persistence: 50 has no unit; write a whole number and a unit (ms, s, m, h), such as `6s` or `500ms`
@@ -170,16 +170,9 @@ fn every_fault_is_reported_at_once() {
 
 #[test]
 fn what_is_not_built_yet_is_refused_by_name() {
-    let mut text = String::new();
-    for (path, value) in
-        [("vips.0.vrrp.auth", tree!({ pass: "1111", hmac: {} })), ("vips.0.vrrp.vmac", tree!(true))]
-    {
-        text += &faults(&[(path, value)]);
-        text.push('\n');
-    }
+    let text = faults(&[("vips.0.vrrp.auth", tree!({ pass: "1111", hmac: {} }))]);
     assert_snapshot!(text, @r#"
     vips[0].vrrp.auth.hmac: `hmac` is not supported yet; leave it out
-    vips[0].vrrp.vmac: `vmac` is not supported yet; leave it out
     "#);
 }
 

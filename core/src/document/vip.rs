@@ -5,11 +5,14 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use ipnet::IpNet;
+
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, Object, Value, Words, address, addresses, duration,
-    interface, is_link_local, list, names, number, object, span, string, unique_names, values,
+    At, Difference, Faults, Findings, Map, Object, Value, Words, address, addresses, boolean,
+    duration, interface, is_link_local, list, names, number, object, span, string, unique_names,
+    values,
 };
-use super::vrrp;
+use super::{routing, vrrp};
 use crate::model::{Attach, Document, Garp, Vip, Vrrp, text};
 
 pub(super) const OBJECTS: &[&Object] = &[&VIP, &GARP];
@@ -26,6 +29,9 @@ const VIP: Object = Object {
         "garp",
         "vrrp",
         "arbiters",
+        "unnumbered",
+        "routes",
+        "rules",
     ],
     planned: &[],
 };
@@ -59,10 +65,12 @@ const ARBITERS: RangeInclusive<usize> = 0..=8;
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
     let mut map = Map::open(at, &VIP, faults);
     let name = map.required("name", string).unwrap_or_default();
-    let mut addresses =
-        map.required("addresses", |at, faults| list(at, faults, address)).unwrap_or_default();
-    let excluded = map.list("excluded", address);
-    addresses.extend(&excluded);
+    let mut all =
+        map.required("addresses", |at, faults| list(at, faults, prefixed)).unwrap_or_default();
+    let excluded = map.list("excluded", prefixed);
+    all.extend(&excluded);
+    let addresses = all.iter().map(IpNet::addr).collect();
+    let prefixes = all.iter().filter(|it| it.prefix_len() < it.max_prefix_len());
     Vip {
         name,
         addresses,
@@ -73,7 +81,31 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
         garp: map.optional("garp", garp).unwrap_or_default(),
         vrrp: map.required("vrrp", vrrp::read).unwrap_or_else(|| Vrrp::new(0)),
         arbiters: map.list("arbiters", address),
+        prefixes: prefixes.map(|it| (it.addr(), it.prefix_len())).collect(),
+        unnumbered: map.optional("unnumbered", boolean).unwrap_or_default(),
+        routes: map.list("routes", routing::read_route),
+        rules: map.list("rules", routing::read_rule),
     }
+}
+
+/// An address, with or without a prefix length.
+fn prefixed(at: At<'_>, faults: &mut Faults) -> IpNet {
+    let Value::Text(text) = at.value else { return address(at, faults).into() };
+    let parts = text
+        .split_once('/')
+        .and_then(|(address, length)| Some((address.parse::<IpAddr>().ok()?, length)));
+    let Some((address, length)) = parts else { return address(at, faults).into() };
+    let read = length
+        .parse()
+        .ok()
+        .filter(|length| *length > 0)
+        .and_then(|length| IpNet::new(address, length).ok());
+    read.unwrap_or_else(|| {
+        let most = IpNet::from(address).prefix_len();
+        faults
+            .add(&at.path, format!("{text:?} has an invalid prefix length: expected 1 to {most}"));
+        address.into()
+    })
 }
 
 fn garp(at: At<'_>, faults: &mut Faults) -> Garp {
@@ -88,18 +120,22 @@ fn garp(at: At<'_>, faults: &mut Faults) -> Garp {
 
 pub(super) fn write(vip: &Vip) -> Value {
     let excluded = &vip.addresses[vip.advertised().len()..];
+    let written = |all: &[IpAddr]| values(all, |address| vip.written(*address).into());
     object(
         &VIP,
         [
             Some(vip.name.as_str().into()),
-            Some(addresses(vip.advertised())),
-            (!excluded.is_empty()).then(|| addresses(excluded)),
+            Some(written(vip.advertised())),
+            (!excluded.is_empty()).then(|| written(excluded)),
             Some(vip.interface.as_str().into()),
             Some(vip.attach.name().into()),
             Some(values(&vip.preference, |name| name.as_str().into())),
             (vip.garp != Garp::default()).then(|| write_garp(&vip.garp)),
             Some(vrrp::write(&vip.vrrp)),
             (!vip.arbiters.is_empty()).then(|| addresses(&vip.arbiters)),
+            vip.unnumbered.then_some(Value::Bool(true)),
+            (!vip.routes.is_empty()).then(|| values(&vip.routes, routing::write_route)),
+            (!vip.rules.is_empty()).then(|| values(&vip.rules, routing::write_rule)),
         ],
     )
 }
@@ -124,6 +160,12 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
         vrrp::rules(&format!("{path}.vrrp"), &vip.vrrp, found);
         vrrp::unicast_peers(&path, vip, vips, found);
         arbiters(&path, vip, vips, found);
+        routing::rules(&path, vip, found);
+        if vip.vrrp.virtual_mac && vip.attach != Attach::Responder {
+            found
+                .add(format!("{path}.vrrp.virtual_mac"), "needs `attach: responder`")
+                .about([format!("{path}.attach")]);
+        }
         if vip.is_ipv6_only() {
             vrrp::over_ipv6(&path, &vip.vrrp, found);
         }
@@ -216,6 +258,11 @@ pub(super) fn differences(old: &Vip, new: &Vip, difference: &mut Difference) {
     difference.list("address", old.advertised(), new.advertised(), ToString::to_string);
     let excluded = |vip: &Vip| vip.addresses[vip.advertised().len()..].to_vec();
     difference.list("excluded", &excluded(old), &excluded(new), ToString::to_string);
+    let prefixes = |vip: &Vip| vip.prefixes.keys().map(|it| vip.written(*it)).collect::<Vec<_>>();
+    difference.list("prefix", &prefixes(old), &prefixes(new), ToString::to_string);
+    difference.list("route", &old.routes, &new.routes, ToString::to_string);
+    difference.list("rule", &old.rules, &new.rules, ToString::to_string);
+    difference.field("unnumbered", old.unnumbered, new.unnumbered);
     difference.field("interface", &old.interface, &new.interface);
     difference.field("attach", old.attach.name(), new.attach.name());
     difference.field("preference", names(&old.preference), names(&new.preference));

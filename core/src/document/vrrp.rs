@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, Object, Value, Words, address, addresses, duration,
-    number, object, outside, secret, span, whole,
+    At, Difference, Faults, Findings, Map, Object, Value, Words, address, addresses, boolean,
+    duration, number, object, outside, secret, span, whole,
 };
 use crate::model::{
     Auth, Checksum, Coexist, Document, NoQuorum, Peers, Vip, Vrrp, VrrpVersion, text,
@@ -25,8 +25,9 @@ const VRRP: Object = Object {
         "coexist",
         "peers",
         "unicast_peers",
+        "virtual_mac",
     ],
-    planned: &["vmac"],
+    planned: &[],
 };
 
 /// `vrrp.auth`.
@@ -89,6 +90,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vrrp {
         checksum: map.word("checksum", &CHECKSUM).unwrap_or_default(),
         coexist: map.word("coexist", &COEXIST).unwrap_or_default(),
         peers: peers(&mut map),
+        virtual_mac: map.optional("virtual_mac", boolean).unwrap_or_default(),
         ..default
     }
 }
@@ -143,6 +145,7 @@ pub(super) fn write(vrrp: &Vrrp) -> Value {
             Some(vrrp.coexist.name().into()),
             Some(vrrp.peers.name().into()),
             (!vrrp.peers.listed().is_empty()).then(|| addresses(vrrp.peers.listed())),
+            vrrp.virtual_mac.then_some(Value::Bool(true)),
         ],
     )
 }
@@ -273,6 +276,7 @@ pub(super) fn unicast_peers(path: &str, vip: &Vip, vips: &[Vip], found: &mut Fin
 }
 
 pub(super) fn differences(old: &Vrrp, new: &Vrrp, difference: &mut Difference) {
+    difference.field("vrrp.virtual_mac", old.virtual_mac, new.virtual_mac);
     difference.field("vrrp.vrid", old.vrid, new.vrid);
     difference.field("vrrp.version", old.version.number(), new.version.number());
     let interval = |span| text::duration(span);

@@ -14,6 +14,7 @@
 mod datagram;
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -27,6 +28,8 @@ pub struct Check {
     pub kind: CheckKind,
     /// Port to probe; the real server's own if none.
     pub port: Option<u16>,
+    /// The real servers of the pool that it is for; empty: all.
+    pub only: Vec<SocketAddr>,
     /// By which way a probe travels.
     pub through: Through,
     /// Who probes.
@@ -68,12 +71,25 @@ pub struct Check {
 }
 
 impl Check {
+    /// Whether it is for that real server.
+    #[must_use]
+    pub fn is_for(&self, real_server: SocketAddr) -> bool {
+        self.only.is_empty() || self.only.contains(&real_server)
+    }
+
+    /// The `Host` header among its `headers`, which replaces the one made of `host` and the port.
+    #[must_use]
+    pub fn host_header(&self) -> Option<&Header> {
+        self.page.as_ref()?.headers.iter().find(|header| header.name.eq_ignore_ascii_case("host"))
+    }
+
     /// With every default.
     #[must_use]
     pub fn new(kind: CheckKind) -> Self {
         Self {
             kind,
             port: None,
+            only: Vec::new(),
             through: Through::default(),
             by: By::default(),
             source: None,

@@ -1,7 +1,12 @@
 //! A VIP group: addresses that move together.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
+
+use ipnet::IpNet;
+
+use super::routing::{VipRoute, VipRule};
 
 /// Addresses with one VRID, one interface and one holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +34,14 @@ pub struct Vip {
     /// none of them a VIP. Who holds without a quorum has to hear from one of them. Empty: the interface's default gateways, and where
     /// there are none, carrier alone.
     pub arbiters: Vec<IpAddr>,
+    /// The prefix lengths of addresses that have one: the holder gets a route to that network.
+    pub prefixes: BTreeMap<IpAddr, u8>,
+    /// The interface need not have an IPv4 address of its own.
+    pub unnumbered: bool,
+    /// Routes that the holder has.
+    pub routes: Vec<VipRoute>,
+    /// Policy rules that the holder has.
+    pub rules: Vec<VipRule>,
 }
 
 impl Vip {
@@ -45,7 +58,46 @@ impl Vip {
             garp: Garp::default(),
             vrrp: Vrrp::new(vrid),
             arbiters: Vec::new(),
+            prefixes: BTreeMap::new(),
+            unnumbered: false,
+            routes: Vec::new(),
+            rules: Vec::new(),
         }
+    }
+
+    /// One of its addresses as it is written, with its prefix length if it has one.
+    #[must_use]
+    pub fn written(&self, address: IpAddr) -> String {
+        self.prefixes
+            .get(&address)
+            .map_or_else(|| address.to_string(), |length| format!("{address}/{length}"))
+    }
+
+    /// The holder's routes in the order in which they can be added, where the interface has the addresses `own`. A VIP's network needs no route
+    /// if another address is in it.
+    #[must_use]
+    pub fn holder_routes(&self, own: &[IpNet]) -> Vec<VipRoute> {
+        let mut reached: Vec<IpNet> = own.iter().map(IpNet::trunc).collect();
+        let mut routes = Vec::new();
+        for address in self.served() {
+            let network =
+                self.prefixes.get(&address).and_then(|length| IpNet::new(address, *length).ok());
+            if let Some(network) = network.map(|it| it.trunc()).filter(|it| !reached.contains(it)) {
+                reached.push(network);
+                let (interface, source) = (Some(self.interface.clone()), Some(address));
+                routes.push(VipRoute { interface, source, ..VipRoute::new(network) });
+            }
+        }
+        routes.extend(self.routes.iter().cloned());
+        routes.sort_by_key(|route| route.via.is_some());
+        routes
+    }
+
+    /// The group's virtual MAC address, if it uses one (RFC 9568 §7.3).
+    #[must_use]
+    pub fn virtual_mac(&self) -> Option<[u8; 6]> {
+        let family = if self.is_ipv6_only() { 2 } else { 1 };
+        self.vrrp.virtual_mac.then_some([0, 0, 0x5e, 0, family, self.vrrp.vrid])
     }
 
     /// The addresses that services listen on: all but a link-local one, which on each link is another machine's.
@@ -135,6 +187,8 @@ pub struct Vrrp {
     pub coexist: Coexist,
     /// Where adverts go.
     pub peers: Peers,
+    /// The addresses have the virtual router's MAC address, which moves with them.
+    pub virtual_mac: bool,
 }
 
 impl Vrrp {
@@ -150,6 +204,7 @@ impl Vrrp {
             checksum: Checksum::default(),
             coexist: Coexist::default(),
             peers: Peers::default(),
+            virtual_mac: false,
         }
     }
 }

@@ -293,9 +293,16 @@ fn check(
     verdict: Option<Verdict>,
     (at, managed): (SocketAddr, bool),
 ) -> Link {
-    let kinds: Vec<String> = tier.pool.checks.iter().map(|check| asked(check, managed)).collect();
+    let kinds: Vec<String> = tier
+        .pool
+        .checks
+        .iter()
+        .filter(|check| check.is_for(at))
+        .map(|check| asked(check, managed))
+        .collect();
     if kinds.is_empty() {
-        return Link::fine("check", format!("pool {} has none", tier.pool.name));
+        let scope = if tier.pool.checks.is_empty() { "" } else { " for this real server" };
+        return Link::fine("check", format!("pool {} has none{scope}", tier.pool.name));
     }
     let kind = kinds.join(", ");
     let began = || {

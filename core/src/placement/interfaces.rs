@@ -19,9 +19,16 @@ impl Interfaces {
     /// The VIP groups with this machine's names.
     #[must_use]
     pub fn vips(&self, vips: &[Vip]) -> Vec<Vip> {
-        vips.iter()
-            .map(|vip| Vip { interface: self.local(&vip.interface).to_owned(), ..vip.clone() })
-            .collect()
+        let localised = |vip: &Vip| {
+            let mut vip = vip.clone();
+            let routes = vip.routes.iter_mut().flat_map(|route| &mut route.interface);
+            let rules = vip.rules.iter_mut().flat_map(|rule| &mut rule.interface);
+            for name in routes.chain(rules).chain([&mut vip.interface]) {
+                *name = self.local(name).to_owned();
+            }
+            vip
+        };
+        vips.iter().map(localised).collect()
     }
 
     /// A plan with this machine's names.

@@ -18,7 +18,9 @@ pub struct Delegate {
 
 /// One of the things that a pool wants to know of each real server.
 #[derive(Debug)]
-pub(super) struct Wish {
+pub(super) struct Wish<'a> {
+    /// The pool's check that it comes from.
+    check: &'a Check,
     /// `None`: the real server's own.
     pub(super) port: Option<u16>,
     /// Without what other pools need not share: the port, and who probes.
@@ -27,10 +29,11 @@ pub(super) struct Wish {
 }
 
 /// What a pool wants to know, in the order of its checks.
-pub(super) fn wishes(pool: &Pool, rounds: u32) -> Vec<Wish> {
+pub(super) fn wishes(pool: &Pool, rounds: u32) -> Vec<Wish<'_>> {
     let wishes = pool.checks.iter().flat_map(|check| {
         let interval = check.interval.saturating_mul(rounds);
-        let settings = Check { port: None, by: By::default(), interval, ..check.clone() };
+        let settings =
+            Check { port: None, only: Vec::new(), by: By::default(), interval, ..check.clone() };
         let wish = move |by, through| {
             let mut settings = Check { through, ..settings.clone() };
             if by != By::Director {
@@ -38,7 +41,7 @@ pub(super) fn wishes(pool: &Pool, rounds: u32) -> Vec<Wish> {
                 (settings.source, settings.fwmark) = (None, None);
             }
             let settings = Arc::new(settings);
-            Wish { port: check.port, settings, by }
+            Wish { check, port: check.port, settings, by }
         };
         match check.by {
             By::Director => vec![wish(By::Director, check.through)],
@@ -49,10 +52,10 @@ pub(super) fn wishes(pool: &Pool, rounds: u32) -> Vec<Wish> {
     wishes.collect()
 }
 
-impl Wish {
+impl Wish<'_> {
     /// Whether it makes sense for a real server with that agent.
-    pub(super) fn applies(&self, agent: Option<SocketAddr>) -> bool {
-        self.by != By::Both || agent.is_some()
+    pub(super) fn applies(&self, real_server: SocketAddr, agent: Option<SocketAddr>) -> bool {
+        self.check.is_for(real_server) && (self.by != By::Both || agent.is_some())
     }
 
     /// Who probes a real server with that agent; `None`: this machine.

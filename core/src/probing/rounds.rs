@@ -186,7 +186,7 @@ impl Rounds {
                 for wish in &wishes {
                     let agent = wish.delegate(own);
                     // To a director that does not lead it would only say the same again.
-                    if !wish.applies(own) || (agent.is_some() && self.left_out > 0) {
+                    if !wish.applies(real_server, own) || (agent.is_some() && self.left_out > 0) {
                         continue;
                     }
                     let settings = &wish.settings;

@@ -120,3 +120,37 @@ fn a_better_director_succeeds_only_if_it_and_a_majority_can_write_their_logs() {
     assert!(!succeeds(None, false));
     assert!(!succeeds(Some("the disk is full"), true));
 }
+
+#[test]
+fn the_director_on_which_fewer_programs_fail_is_better() {
+    let with = |failing| Fitness {
+        programs: Programs::Fail("proxy".into()),
+        score: Score { failing, ..Score::default() },
+        ..Fitness::default()
+    };
+    assert!(with(2).deficit(&with(1), 1).is_some());
+    assert_eq!(with(1).deficit(&with(2), 1), None);
+    assert_eq!(with(2).deficit(&with(2), 1), None);
+    assert_eq!(with(2).deficit(&with(0), 1), None, "an older agent does not count");
+}
+
+#[test]
+fn weights_must_outweigh_a_lead_in_priority() {
+    let with = |priority, adjustment| Fitness {
+        score: Score { priority, adjustment, ..Score::default() },
+        ..Fitness::default()
+    };
+    for (own, other, worse) in [
+        ((Some(101), 0), (Some(100), 2), true),
+        ((Some(150), -20), (Some(100), 0), false),
+        ((Some(110), -10), (Some(100), 0), false),
+        ((Some(100), 0), (Some(150), 0), false),
+        ((None, -1), (None, 0), true),
+    ] {
+        assert_eq!(
+            with(own.0, own.1).deficit(&with(other.0, other.1), 1).is_some(),
+            worse,
+            "{own:?} {other:?}"
+        );
+    }
+}

@@ -343,6 +343,29 @@ fn verify(
     }
 }
 
+/// An encoded advert as a multicast Ethernet frame from `mac`, with the IP header that the agent's VRRP socket gives it.
+#[must_use]
+pub fn frame(mac: [u8; 6], source: IpAddr, advert: &[u8]) -> Vec<u8> {
+    let length =
+        |header: usize| u16::try_from(header + advert.len()).unwrap_or(u16::MAX).to_be_bytes();
+    match source {
+        IpAddr::V4(source) => {
+            let rest = [0, 0, 0x40, 0, super::TTL, PROTOCOL, 0, 0];
+            let mut ip =
+                [&[0x45, 0xc1][..], &length(20), &rest, &source.octets(), &super::GROUP.octets()]
+                    .concat();
+            let checksum = plain_checksum(&ip);
+            ip[10..12].copy_from_slice(&checksum.to_be_bytes());
+            [&[1, 0, 0x5e, 0, 0, 18][..], &mac, &[8, 0], &ip, advert].concat()
+        }
+        IpAddr::V6(source) => {
+            let (next, group) = ([PROTOCOL, super::TTL], super::GROUP_V6.octets());
+            let ip = [&[0x6c, 0, 0, 0][..], &length(0), &next, &source.octets(), &group].concat();
+            [&[0x33, 0x33, 0, 0, 0, 18][..], &mac, &[0x86, 0xdd], &ip, advert].concat()
+        }
+    }
+}
+
 fn plain_checksum(message: &[u8]) -> u16 {
     fold(sum(message))
 }

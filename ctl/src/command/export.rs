@@ -2,10 +2,13 @@
 
 use std::path::PathBuf;
 
-use lvsmesh_core::model::Document;
+use lvsmesh_core::model::{Document, Peers};
+use lvsmesh_proto::v1;
 
 use super::get::{Desired, desired};
+use crate::client::Repeat;
 use crate::failure::{Exit, Failure};
+use crate::interchange::export::keepalived::Known;
 use crate::interchange::export::{Exported, ipvsadm, keepalived};
 use crate::manifest;
 use crate::names::Names;
@@ -20,6 +23,9 @@ pub(crate) enum Export {
         /// The director, which decides about priority and state; the most preferred one if not given.
         #[arg(long, value_name = "NAME", add = Names::Directors)]
         node: Option<String>,
+        /// That director's agent.toml, whose scripts and tracking are exported too.
+        #[arg(long, value_name = "FILE")]
+        agent_config: Option<PathBuf>,
 
         #[command(flatten)]
         source: ExportSource,
@@ -33,11 +39,33 @@ pub(crate) enum Export {
 
 impl Export {
     pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        if let Some(file) = &self.source().file {
-            return print(&self, &manifest::read(file)?);
+        let mut known = Known::default();
+        if let Self::Keepalived { agent_config: Some(file), .. } = &self {
+            let (_, text) = manifest::text(file)?;
+            let invalid = |error| Failure::usage(format!("invalid {}: {error}", file.display()));
+            known.agent = toml::from_str(text.as_str()).map_err(invalid)?;
         }
-        let Desired { document, warning, .. } = desired(&options.client()?).await?;
-        let done = print(&self, &document)?;
+        if let Some(file) = &self.source().file {
+            return print(&self, &manifest::read(file)?, &known);
+        }
+        let client = options.client()?;
+        let Desired { document, warning, .. } = desired(&client).await?;
+        if document.vips.iter().any(|vip| vip.vrrp.peers != Peers::Multicast) {
+            let request = v1::StatusRequest::default();
+            let status = client
+                .call(Repeat::Freely, request, async |control, request| {
+                    control.status(request).await
+                })
+                .await?;
+            let directors = status
+                .nodes
+                .into_iter()
+                .filter(|node| node.roles.iter().any(|role| role == "director"));
+            known.directors = directors
+                .map(|node| (node.name, node.addresses.iter().flat_map(|it| it.parse()).collect()))
+                .collect();
+        }
+        let done = print(&self, &document, &known)?;
         Ok(Done { complaint: format!("{warning}{}", done.complaint), ..done })
     }
 
@@ -57,13 +85,13 @@ pub(crate) struct ExportSource {
     file: Option<PathBuf>,
 }
 
-fn print(export: &Export, document: &Document) -> Result<Done, Failure> {
+fn print(export: &Export, document: &Document, known: &Known) -> Result<Done, Failure> {
     let Exported { text, notes } = match export {
         Export::Keepalived { node, .. } => {
             if let Some(node) = node {
-                known(document, node)?;
+                is_preferred(document, node)?;
             }
-            keepalived::export(document, node.as_deref())
+            keepalived::export(document, node.as_deref(), known)
         }
         Export::Ipvsadm { .. } => ipvsadm::export(document),
     };
@@ -72,7 +100,7 @@ fn print(export: &Export, document: &Document) -> Result<Done, Failure> {
 }
 
 /// A director that no group prefers has no place in their order.
-fn known(document: &Document, node: &str) -> Result<(), Failure> {
+fn is_preferred(document: &Document, node: &str) -> Result<(), Failure> {
     let preferred: Vec<&str> =
         document.vips.iter().flat_map(|vip| &vip.preference).map(String::as_str).collect();
     if preferred.is_empty() || preferred.contains(&node) {

@@ -57,6 +57,9 @@ pub(crate) struct Keepalived {
     /// keepalived's --config-id, which chooses lines that begin with `@`. Unless given, it is the name in --node.
     #[arg(long, value_name = "ID")]
     id: Option<String>,
+    /// Write the document, the report and each director's agent.toml into this directory, which must not have them yet.
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
 
     #[command(flatten)]
     given: ImportOptions,
@@ -82,7 +85,7 @@ pub(crate) struct ImportOptions {
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
 
-    /// Exit with 3 if anything that was read is not in the document.
+    /// Exit with 3 if anything that was read is not imported, or if the holder, a check's result or a script call would differ.
     #[arg(long)]
     strict: bool,
 }
@@ -137,8 +140,24 @@ fn keepalived(format: Option<Format>, import: &Keepalived) -> Result<Done, Failu
         ));
     }
     let names = names(&import.given)?;
-    let made = interchange::keepalived::import(&sources, &Disk, import.id.as_deref(), &names);
-    print(format, made, &import.given)
+    let mut made = interchange::keepalived::import(&sources, &Disk, import.id.as_deref(), &names);
+    let Some(directory) = import.out.as_ref().filter(|_| !made.document.vips.is_empty()) else {
+        if made.agents.iter().any(|(_, file)| file.is_needed()) && import.out.is_none() {
+            let why = "scripts and tracking need an `agent.toml` on each director: import with --out DIR, which writes them";
+            made.report.lead_differences(vec![why.to_owned()]);
+        }
+        return print(format, made, &import.given);
+    };
+    let mut written = vec![
+        (PathBuf::from(format!("{}.yaml", names.fleet)), yaml(&document::encode(&made.document))?),
+        ("report.txt".into(), made.report.text()),
+    ];
+    for (name, file) in &made.agents {
+        let text = file.text().map_err(|error| Failure::new(Exit::Failed, error.to_string()))?;
+        written.push((PathBuf::from(name).join("agent.toml"), text));
+    }
+    let text = files::write_new(directory, &written)?;
+    Ok(Done { text, ..print(format, made, &import.given)? })
 }
 
 /// A table says nothing about interfaces.
@@ -170,7 +189,7 @@ fn print(
     made: interchange::Import,
     given: &ImportOptions,
 ) -> Result<Done, Failure> {
-    let interchange::Import { document, report } = made;
+    let interchange::Import { document, report, .. } = made;
     let tree = document::encode(&document);
     let text = match format {
         None | Some(Format::Table | Format::Wide | Format::Yaml) => yaml(&tree)?,
@@ -191,7 +210,11 @@ fn print(
             String::new()
         }
     };
-    let exit = if given.strict && report.has_loss() { Exit::Pending } else { Exit::Done };
+    let exit = if given.strict && (report.has_loss() || report.differs) {
+        Exit::Pending
+    } else {
+        Exit::Done
+    };
     if document.vips.is_empty() {
         let exit = if exit == Exit::Done { Exit::Failed } else { exit };
         let mut failure = Failure::new(exit, "nothing that was read makes a document");

@@ -42,6 +42,15 @@ pub(crate) fn assemble(
     let mut made = build(groups, &entries, fates, report);
     made.document.fleet = fleet;
     prune(&mut made, fates, report);
+    let Document { vips, services, .. } = &mut made.document;
+    for vip in vips {
+        vip.prefixes.retain(|address, _| vip.addresses.contains(address));
+        // Programs on a standby must reach the holder, and on a link without another address the kernel needs the VIP for its own ARP requests.
+        let serves = services.iter().any(|service| service.vip == vip.name);
+        if (!serves || vip.unnumbered) && !vip.vrrp.virtual_mac {
+            vip.attach = Attach::Address;
+        }
+    }
     // What serves comes before what stands in.
     let pools = &mut made.document.pools;
     let behind = pools.iter().filter_map(|pool| pool.stand_in().map(ToOwned::to_owned));
@@ -144,6 +153,13 @@ fn build(groups: Vec<Group>, entries: &[Entry], fates: &mut Fates, report: &mut 
                 preference: group.preference.clone(),
                 garp: group.garp,
                 arbiters: Vec::new(),
+                prefixes: addresses
+                    .iter()
+                    .filter_map(|(it, _)| Some((*it, *group.prefixes.get(it)?)))
+                    .collect(),
+                unnumbered: group.unnumbered,
+                routes: if index == 0 { group.routes.clone() } else { Vec::new() },
+                rules: if index == 0 { group.rules.clone() } else { Vec::new() },
                 vrrp,
             };
             made.vips.push(VipOrigin {

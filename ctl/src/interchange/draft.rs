@@ -1,9 +1,9 @@
 //! What every importer finds, before it has names: VIP groups, and services on addresses.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use lvsmesh_core::model::{Fleet, Garp, Pool, RealServer, Service, Vrrp};
+use lvsmesh_core::model::{Fleet, Garp, Pool, RealServer, Service, VipRoute, VipRule, Vrrp};
 
 /// Everything that one import found.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +25,12 @@ pub(crate) struct Group {
     pub(crate) addresses: Vec<(IpAddr, usize)>,
     /// Those of them that adverts do not name.
     pub(crate) excluded: BTreeSet<IpAddr>,
+    /// The prefix lengths of addresses, perhaps of others too.
+    pub(crate) prefixes: BTreeMap<IpAddr, u8>,
+    /// keepalived sent no adverts on its interface, which so needed no address.
+    pub(crate) unnumbered: bool,
+    pub(crate) routes: Vec<VipRoute>,
+    pub(crate) rules: Vec<VipRule>,
     pub(crate) garp: Garp,
     /// Directors, most preferred first.
     pub(crate) preference: Vec<String>,
@@ -41,6 +47,10 @@ impl Group {
             vrrp: Vrrp::new(vrid),
             addresses: Vec::new(),
             excluded: BTreeSet::new(),
+            prefixes: BTreeMap::new(),
+            unnumbered: false,
+            routes: Vec::new(),
+            rules: Vec::new(),
             garp: Garp::default(),
             preference: Vec::new(),
             origin,

@@ -6,7 +6,7 @@ use super::report::Fate;
 
 /// Fates that differ from what a statement's word says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Fates(BTreeMap<usize, (Fate, String)>);
+pub(crate) struct Fates(BTreeMap<usize, (Fate, String)>, BTreeMap<String, usize>);
 
 impl Fates {
     /// Says what became of a statement. Of several sayings the one that an operator should care about most stands, the first of equals.
@@ -25,6 +25,21 @@ impl Fates {
 
     pub(crate) fn changed(&mut self, id: usize, note: impl Into<String>) {
         self.set(id, Fate::Changed, note);
+    }
+
+    /// A change after which the holder, a check's result or a script call may differ.
+    pub(crate) fn differs(&mut self, id: usize, note: impl Into<String>) {
+        let note = note.into();
+        self.1.entry(note.clone()).or_insert(id);
+        self.changed(id, note);
+    }
+
+    /// Those changes, each once and with its first statement.
+    pub(crate) fn differences(&self) -> Vec<(usize, &str)> {
+        let mut all: Vec<(usize, &str)> =
+            self.1.iter().map(|(note, id)| (*id, note.as_str())).collect();
+        all.sort_unstable();
+        all
     }
 
     pub(crate) fn unsupported(&mut self, id: usize, note: impl Into<String>) {

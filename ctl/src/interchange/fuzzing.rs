@@ -23,7 +23,11 @@ pub struct Imported {
 }
 
 impl Imported {
-    fn new(Import { document, report }: Import) -> Self {
+    fn new(Import { document, report, agents }: Import) -> Self {
+        assert!(
+            agents.iter().all(|(_, file)| file.text().is_ok()),
+            "an agent.toml cannot be written"
+        );
         Self {
             yaml: crate::output::yaml(&document::encode(&document)).ok(),
             document,

@@ -1,5 +1,7 @@
 //! What `ipvsadm -S` prints, and scripts that call `ipvsadm`, become a document.
 
+mod shell;
+
 use std::sync::Arc;
 
 use super::Import;
@@ -22,7 +24,7 @@ pub(crate) fn import(name: &str, text: &str, names: &Names) -> Import {
         let (fate, note) = fates.get(number).unwrap_or((Fate::Taken, ""));
         report.add(Place::new(&file, number), line, fate, note);
     }
-    Import { document, report }
+    Import { document, report, agents: Vec::new() }
 }
 
 /// Lines with rules, from 1.
@@ -36,8 +38,8 @@ fn rows(text: &str, fates: &mut Fates) -> Vec<Row> {
     let mut rules = Rules::default();
     // The line of each service, and those of its destinations.
     let mut origins: Vec<(usize, Vec<usize>)> = Vec::new();
-    for (number, line) in lines(text) {
-        let added = match script::rule(line) {
+    for (number, line) in shell::rules(&lines(text).collect::<Vec<_>>(), fates) {
+        let added = match script::rule(&line) {
             Rule::Command(line) => rules.add(&line),
             Rule::Clear => {
                 fates.set(number, Fate::Idle, "the document is the whole table anyway");

@@ -1,5 +1,6 @@
 //! keepalived's configuration, of any age.
 
+mod agents;
 mod lex;
 mod merge;
 mod places;
@@ -57,6 +58,8 @@ pub(crate) fn import(
         order.extend(opened.into_iter().filter(|file| !order.contains(file)).collect::<Vec<_>>());
     }
     let places = Places::of(&trees);
+    agents::track_own_servers(&mut directors, &mut fates);
+    let checks = agents::name_checks(&mut directors);
     let draft = merge::merge(&mut directors, &places, &mut fates, &mut report);
     let document = assemble(draft, names, &mut fates, &mut report);
     report.lead(review::directors(&directors, &document));
@@ -64,7 +67,13 @@ pub(crate) fn import(
         settle(nodes, Inner::Words(Context::Top), None, None, &fates, &mut report);
     }
     report.arrange(&order);
-    Import { document, report }
+    let differences =
+        fates.differences().into_iter().map(|(id, note)| format!("{}: {note}", places.name(id)));
+    report
+        .lead_differences(super::review::torn(&document).into_iter().chain(differences).collect());
+    report.lead_losses();
+    let agents = agents::files(&directors, &checks, &document);
+    Import { document, report, agents }
 }
 
 /// Puts every statement into the report: with what was found out about it, else with what its word says, else as unknown.

@@ -43,7 +43,7 @@ pub(crate) fn import(table: &v1::ListIpvsResponse, names: &Names) -> Import {
         let (fate, note) = fates.get(number).unwrap_or((Fate::Taken, ""));
         report.add(Place::new(&file, number), line, fate, note);
     }
-    Import { document, report }
+    Import { document, report, agents: Vec::new() }
 }
 
 /// The rule that makes a service, or one of its destinations.

@@ -108,6 +108,8 @@ pub(crate) struct Report {
     pub(crate) lines: Vec<Line>,
     /// What concerns the whole import, the most important first.
     pub(crate) remarks: Vec<String>,
+    /// A remark says that the holder, a check's result or a script call may differ.
+    pub(crate) differs: bool,
 }
 
 impl Report {
@@ -138,6 +140,24 @@ impl Report {
     /// Puts these before all that was remarked so far.
     pub(crate) fn lead(&mut self, remarks: impl IntoIterator<Item = String>) {
         self.remarks.splice(0..0, remarks.into_iter().map(|text| printable(&text)));
+    }
+
+    /// Puts first what the fleet does differently.
+    pub(crate) fn lead_differences(&mut self, differences: Vec<String>) {
+        self.differs |= !differences.is_empty();
+        self.lead(differences.iter().map(|text| format!("behaves differently: {text}")));
+    }
+
+    /// Puts first which statements are not imported.
+    pub(crate) fn lead_losses(&mut self) {
+        let lost = self.lines.iter().filter(|line| line.fate.is_loss() && line.inside.is_none());
+        let word = |line: &Line| format!("`{}`", line.words.split(' ').next().unwrap_or_default());
+        let words: BTreeSet<String> = lost.map(word).collect();
+        if !words.is_empty() {
+            let shown: Vec<&str> = words.iter().take(12).map(String::as_str).collect();
+            let more = if words.len() > shown.len() { " and more" } else { "" };
+            self.lead([format!("not imported, see below: {}{more}", shown.join(", "))]);
+        }
     }
 
     /// Something that is said once.

@@ -6,7 +6,7 @@ use lvsmesh_core::model::{Document, Pool, PoolSource};
 
 /// What the document alone tells, wherever it came from.
 pub(crate) fn document(document: &Document) -> Vec<String> {
-    [unprobed(document), torn(document)].into_iter().flatten().collect()
+    unprobed(document).into_iter().collect()
 }
 
 fn unprobed(document: &Document) -> Option<String> {
@@ -29,7 +29,7 @@ fn unprobed(document: &Document) -> Option<String> {
 }
 
 /// Groups that were on different machines are on one.
-fn torn(document: &Document) -> Option<String> {
+pub(crate) fn torn(document: &Document) -> Option<String> {
     let first = |name: Option<&String>| {
         let of = document.vips.iter().filter(|vip| vip.preference.first() == name);
         of.map(|vip| vip.name.as_str()).collect::<Vec<_>>()
@@ -84,7 +84,7 @@ mod tests {
                 let preference = names.split_whitespace().map(str::to_owned).collect();
                 Vip { preference, ..Vip::new(&format!("v{vrid}"), "eth0", vrid, Vec::new()) }
             });
-            document(&Document { vips: vips.collect(), ..Document::default() }).join("\n")
+            torn(&Document { vips: vips.collect(), ..Document::default() }).unwrap_or_default()
         };
         assert_eq!(said(["a b", "a", ""]), "");
         assert_eq!(

@@ -9,7 +9,7 @@ use nix::sys::socket::{LinkAddr, MsgFlags, SockaddrStorage, getsockname, recv};
 use socket2::{Domain, Protocol, SockAddr, SockFilter, Socket, Type};
 
 use super::vrrp::errno;
-use super::{ETH_P_ARP, ETH_P_IPV6, link_address};
+use super::{ETH_P_ARP, ETH_P_IP, ETH_P_IPV6, link_address};
 use crate::error::KernelError;
 
 /// An interface as the target of frames; made once, so that sending allocates nothing.
@@ -24,6 +24,15 @@ impl LinkTarget {
     /// `ENODEV` for an index above 2^31 - 1, which the kernel gives to none.
     pub fn new(ifindex: u32) -> Result<Self, Errno> {
         link_address(ifindex, ETH_P_ARP).map(Self)
+    }
+
+    /// The interface with that index, for IPv4 frames.
+    ///
+    /// # Errors
+    ///
+    /// As for [`new`](Self::new).
+    pub fn ipv4(ifindex: u32) -> Result<Self, Errno> {
+        link_address(ifindex, ETH_P_IP).map(Self)
     }
 
     /// The interface with that index, for IPv6 frames.

@@ -33,6 +33,8 @@ pub struct VrrpSocket {
     socket: Socket,
     group: SockAddr,
     source: Option<Ipv4Addr>,
+    /// `source` is an address of another interface.
+    borrowed: bool,
     ifindex: u32,
 }
 
@@ -65,7 +67,8 @@ impl VrrpSocket {
         ifindex: u32,
         source: Option<Ipv4Addr>,
     ) -> Result<Self, KernelError> {
-        let open = || -> io::Result<Socket> {
+        let mut borrowed = false;
+        let mut open = || -> io::Result<Socket> {
             let socket = Socket::new(
                 Domain::IPV4,
                 Type::RAW.nonblocking().cloexec(),
@@ -81,7 +84,10 @@ impl VrrpSocket {
             socket.set_multicast_loop_v4(false)?;
             socket.set_tos_v4(TOS | MARK)?;
             if let Some(source) = source {
-                socket.set_multicast_if_v4(&source)?;
+                match socket.set_multicast_if_v4(&source) {
+                    Err(error) if errno(&error) == Errno::EINVAL => borrowed = true,
+                    outcome => outcome?,
+                }
             }
             discard(&socket);
             Ok(socket)
@@ -89,7 +95,7 @@ impl VrrpSocket {
         let socket = open().map_err(|error| {
             KernelError::io("open", format!("a VRRP socket on {interface}"), &error)
         })?;
-        Ok(Self { socket, group: SocketAddrV4::new(GROUP, 0).into(), source, ifindex })
+        Ok(Self { socket, group: SocketAddrV4::new(GROUP, 0).into(), source, borrowed, ifindex })
     }
 
     /// Sends a VRRP message, without IP header, to all routers on the link.
@@ -99,6 +105,9 @@ impl VrrpSocket {
     /// `ENETDOWN` or `ENETUNREACH` while the interface is down, `ENODEV` or `ENXIO` when it is gone (open anew then), `EAGAIN` and
     /// `ENOBUFS` when the card's queue is full.
     pub fn send(&self, message: &[u8]) -> Result<(), Errno> {
+        if self.borrowed {
+            return self.send_to(message, GROUP);
+        }
         match self.socket.send_to(message, &self.group) {
             Ok(_) => Ok(()),
             Err(error) => Err(errno(&error)),

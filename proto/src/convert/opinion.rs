@@ -1,7 +1,7 @@
 //! What a director makes of the real servers, and of its own fitness.
 
 use lvsmesh_core::probing::{Differing, Opinion};
-use lvsmesh_core::ranking::{Fitness, Programs};
+use lvsmesh_core::ranking::{Fitness, Programs, Score};
 
 use crate::internal::v1 as internal;
 
@@ -46,6 +46,12 @@ impl From<&internal::SelfResponse> for Fitness {
             },
             real_servers: answer.opinion.clone().map(Opinion::from).unwrap_or_default(),
             log: fitness.log,
+            score: Score {
+                failing: fitness.failing,
+                priority: u8::try_from(fitness.priority).ok().filter(|priority| *priority > 0),
+                adjustment: fitness.adjustment.clamp(-1 << 20, 1 << 20),
+                lowered: fitness.lowered,
+            },
         }
     }
 }

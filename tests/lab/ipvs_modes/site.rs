@@ -241,6 +241,10 @@ impl Site {
     fn document(&self, scheduler: Scheduler, weights: [u32; 2]) -> Document {
         let way = self.way;
         let vip = |name: &str, vrid, address| Vip {
+            prefixes: BTreeMap::new(),
+            unnumbered: false,
+            routes: Vec::new(),
+            rules: Vec::new(),
             name: name.into(),
             addresses: vec![address],
             interface: "eth0".into(),
@@ -250,6 +254,7 @@ impl Site {
             arbiters: Vec::new(),
             preference: vec![],
             vrrp: Vrrp {
+                virtual_mac: false,
                 vrid,
                 version: VrrpVersion::V3,
                 advert_interval: Duration::from_secs(1),

@@ -28,6 +28,8 @@ const PLACES: &[(&str, &str)] = &[
     ("vips[].garp", "Garp"),
     ("vips[].vrrp", "Vrrp"),
     ("vips[].vrrp.auth", "Auth"),
+    ("vips[].routes[]", "VipRoute"),
+    ("vips[].rules[]", "VipRule"),
     ("pools[]", "Pool"),
     ("pools[].real_servers[]", "RealServer"),
     ("pools[].discovery", "Discovery"),
@@ -75,6 +77,7 @@ fn whole() -> Json {
         "vips": [{
             "name": "web", "addresses": ["192.0.2.100"], "interface": "eth0", "garp": {},
             "vrrp": { "vrid": 51, "auth": { "pass": "1111" } },
+            "routes": [{ "to": "10.0.0.0/8", "via": "192.0.2.1" }], "rules": [{ "priority": 9, "table": 9 }],
         }],
         "pools": [
             { "name": "listed", "real_servers": [{ "address": "192.0.2.3", "port": 80 }], "check": { "kind": "https" },

@@ -4,26 +4,17 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::pin::pin;
-use std::process::Stdio;
 use std::sync::Arc;
-use std::time::Duration;
 
 use lvsmesh_core::model::Secret;
 use lvsmesh_kernel::chain;
 use nix::unistd::{User, geteuid};
-use tokio::io::{AsyncRead, AsyncReadExt as _};
-use tokio::time::timeout;
 
 use super::connect::Found;
-use crate::config::Checks;
-use crate::duties::program::{Running, prepare};
+use crate::config::{Checks, Config};
+use crate::scripts::program::{finish, prepare};
+use crate::scripts::{Ended, Request, Runner};
 use crate::wire::secrets::Secrets;
-
-/// Of what a program prints, the first line is shown, up to this length.
-const LINE: usize = 200;
-/// What a program has started may keep its output open; that is waited for no longer than this.
-const REST: Duration = Duration::from_millis(100);
 
 /// What this machine's `agent.toml` allows.
 #[derive(Clone, Debug, Default)]
@@ -32,12 +23,22 @@ pub struct Allowed {
     /// Whom they run as; `None`: as the agent, which is not root.
     user: Option<Result<(u32, u32), String>>,
     secrets: Option<Secrets>,
+    /// The names in `checks.script`, each with who starts it.
+    scripts: BTreeMap<String, Runner>,
 }
 
 impl Allowed {
     #[must_use]
     pub fn new(checks: &Checks, secrets: &Path) -> Self {
         Self { secrets: Some(Secrets::below(secrets)), ..Self::of("checks", checks) }
+    }
+
+    /// The same, with the scripts that the script runner starts.
+    #[must_use]
+    pub fn with_scripts(config: &Config) -> Self {
+        let scripts =
+            config.checks.scripts.keys().map(|name| (name.clone(), Runner::below(&config.run_dir)));
+        Self { scripts: scripts.collect(), ..Self::new(&config.checks, &config.secrets) }
     }
 
     /// The programs of that section of `agent.toml`.
@@ -49,11 +50,20 @@ impl Allowed {
         };
         let programs = checks.commands.iter();
         let programs = programs.map(|(name, words)| (name.clone(), words.as_slice().into()));
-        Self { programs: programs.collect(), user: geteuid().is_root().then(ids), secrets: None }
+        Self {
+            programs: programs.collect(),
+            user: geteuid().is_root().then(ids),
+            secrets: None,
+            scripts: BTreeMap::new(),
+        }
     }
 
     /// Why the program of that name could not be started, as far as that shows without starting it.
     pub(crate) fn unrunnable(&self, name: &str) -> Option<String> {
+        if self.scripts.contains_key(name) {
+            // The runner verifies its own.
+            return None;
+        }
         let Some(program) = self.programs.get(name).and_then(|words| words.first()) else {
             return Some(format!("`checks.commands` in agent.toml has no `{name}`"));
         };
@@ -81,6 +91,10 @@ impl Allowed {
 
     /// Runs the program of that name for a real server. `dynamic`: an exit status from 2 on is a weight of 2 less.
     pub(super) async fn ask(&self, name: &str, target: SocketAddr, dynamic: bool) -> Found {
+        if let Some(runner) = self.scripts.get(name) {
+            let request = Request::Check { name: name.to_owned(), real_server: target };
+            return found(name, runner.run(&request).await, dynamic);
+        }
         self.run(name, &[target.ip().to_string(), target.port().to_string()], dynamic).await
     }
 
@@ -90,7 +104,6 @@ impl Allowed {
             return Found::Unasked(format!("`checks.commands` in agent.toml has no `{name}`"));
         };
         let mut command = prepare(program, arguments);
-        command.stdout(Stdio::piped()).stderr(Stdio::null());
         match &self.user {
             Some(Ok((user, group))) => {
                 command.uid(*user).gid(*group);
@@ -98,62 +111,34 @@ impl Allowed {
             Some(Err(reason)) => return Found::Unasked(reason.clone()),
             None => {}
         }
-        let mut running = match Running::start(&mut command) {
-            Ok(running) => running,
-            Err(error) => {
-                return Found::Unasked(format!("check command `{name}`: {}", chain(&error)));
-            }
-        };
-        let mut said = Vec::new();
-        let ended = {
-            let mut reading = pin!(read(running.0.stdout.take(), &mut said));
-            let mut finished = false;
-            let ended = loop {
-                tokio::select! {
-                    ended = running.0.wait() => break ended,
-                    () = &mut reading, if !finished => finished = true,
-                }
-            };
-            if !finished {
-                let _read = timeout(REST, reading).await;
-            }
-            ended
-        };
-        let said = first_line(&said);
-        match ended {
-            Ok(status) if status.success() => Found::Well,
-            Ok(status) if let (true, Some(code @ 2..)) = (dynamic, status.code()) => {
-                Found::Weighs(code.unsigned_abs() - 2)
-            }
-            Ok(status) if said.is_empty() => Found::Failed(format!("`{name}`: {status}")),
-            Ok(status) => Found::Failed(format!("`{name}`: {status}: {said}")),
-            Err(error) => Found::Unasked(format!("check command `{name}`: {error}")),
+        let ended = finish(command)
+            .await
+            .map_err(|error| format!("check command `{name}`: {}", chain(&error)));
+        found(name, ended, dynamic)
+    }
+}
+
+/// What the end of a program says of a real server.
+pub(super) fn found(name: &str, ended: Result<Ended, String>, dynamic: bool) -> Found {
+    match ended {
+        Ok(Ended { code: Some(0), .. }) => Found::Well,
+        Ok(Ended { code: Some(code @ 2..), .. }) if dynamic => {
+            Found::Weighs(code.unsigned_abs() - 2)
         }
+        Ok(Ended { report, .. }) => Found::Failed(format!("`{name}`: {report}")),
+        Err(why) => Found::Unasked(why),
     }
-}
-
-/// Reads to the end, so that the program is not held up, and keeps the beginning.
-async fn read(output: Option<impl AsyncRead + Unpin>, kept: &mut Vec<u8>) {
-    let Some(mut output) = output else { return };
-    let mut buffer = [0; 4096];
-    while let Ok(count @ 1..) = output.read(&mut buffer).await {
-        let room = LINE.saturating_sub(kept.len()).min(count);
-        kept.extend_from_slice(buffer.get(..room).unwrap_or_default());
-    }
-}
-
-/// The first line, without what a terminal would obey.
-pub(super) fn first_line(output: &[u8]) -> String {
-    let text = String::from_utf8_lossy(output);
-    text.lines().next().unwrap_or_default().trim().chars().filter(|c| !c.is_control()).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::model::{Check, CheckKind};
 
+    use std::time::Duration;
+
     use super::*;
     use crate::duties::health::probe::{How, Probe};
+    use crate::scripts::program::LINE;
 
     /// What a probe by a shell's script finds.
     async fn asked(script: &str, patience: Duration) -> Found {

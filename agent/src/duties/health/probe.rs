@@ -2,7 +2,7 @@
 
 mod datagram;
 mod echo;
-mod file;
+pub(super) mod file;
 mod grpc;
 mod lookup;
 mod mail;

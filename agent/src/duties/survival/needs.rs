@@ -1,6 +1,7 @@
 //! What the document needs on the holder, and this director lacks. Blocks.
 
 use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use lvsmesh_core::doctor::modules::Presence;
@@ -14,17 +15,16 @@ use crate::wire::secrets::Secrets;
 /// More lines would hide the other warnings.
 const MOST: usize = 8;
 
-/// Check programs, check files, discovery files, secret files and certificates, one line each.
+/// Check programs, discovery files, secret files and certificates, one line each.
 pub(super) fn lacks(config: &Config, document: &Document) -> Vec<String> {
-    let allowed = Allowed::new(&config.checks, &config.secrets);
+    let allowed = Allowed::with_scripts(config);
     let checks =
         || document.pools.iter().flat_map(|pool| &pool.checks).filter(|it| it.by != By::Agent);
     let programs: BTreeSet<&str> = checks().filter_map(|check| check.command.as_deref()).collect();
     let sources = sources(document).filter_map(|source| {
         if let Discovery::File(file) = source { Some(file.path.as_str()) } else { None }
     });
-    let files: BTreeSet<&str> =
-        checks().filter_map(|check| check.file.as_deref()).chain(sources).collect();
+    let files: BTreeSet<&str> = sources.collect();
     let secrets = Secrets::below(&config.secrets);
 
     let programs = programs.into_iter().filter_map(|name| allowed.unrunnable(name));
@@ -34,6 +34,16 @@ pub(super) fn lacks(config: &Config, document: &Document) -> Vec<String> {
         .map(|file| format!("{file} does not exist"));
     let secrets = secret_files(document).into_iter().filter_map(|file| secrets.whole(file).err());
     programs.chain(files).chain(secrets).take(MOST).collect()
+}
+
+/// Why `notify.command` could not be started.
+pub(super) fn notify_command(config: &Config) -> Option<String> {
+    let program = config.notify.first()?;
+    match std::fs::metadata(program) {
+        Ok(file) => (file.mode() & 0o111 == 0)
+            .then(|| format!("notify.command: {program} is not executable")),
+        Err(error) => Some(format!("notify.command: {program}: {error}")),
+    }
 }
 
 /// Those of these kernel modules that cannot be loaded.

@@ -35,7 +35,7 @@ impl Group {
                 return;
             }
             self.advertised = tools.clock.now();
-            match segment.advertise() {
+            match segment.advertise_claim() {
                 Ok(()) => tools.counters.adverts_sent.add(),
                 Err(error) => trouble = Some(format!("sending an advert: {error}")),
             }

@@ -163,7 +163,9 @@ impl Group {
 
     /// Whether a holder's adverts should arrive here and do not. Unicast adverts may go to an address on another interface.
     pub(super) fn is_unadvertised(&self, now: Mono) -> bool {
-        let listens = self.segment.is_ok() && !self.down && self.vip.vrrp.peers == Peers::Multicast;
+        // `rp_filter` drops what arrives on an interface without an address.
+        let numbered = self.segment.as_ref().is_ok_and(|it| it.interface.netmask.is_some());
+        let listens = numbered && !self.down && self.vip.vrrp.peers == Peers::Multicast;
         listens
             && now.since(self.advertised)
                 > (self.vip.vrrp.advert_interval * 3).max(Duration::from_secs(3))

@@ -10,6 +10,7 @@ use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::fallback::Policy;
 
 use lvsmesh_kernel::interface::look_up;
+use lvsmesh_kernel::macvlan;
 
 use super::state::{LOOK, RENEW, Thread};
 use crate::lease::group::{Group, Home};
@@ -204,7 +205,13 @@ fn home(groups: &[Group]) -> Home {
         let addresses = look_up(name).into_iter().flat_map(|found| found.addresses);
         addresses.map(|address| (name.clone(), address.addr()))
     });
-    listed.collect()
+    // A keepalived with `use_vmac` has the VIPs on a device of its own.
+    let on_macvlans = groups.iter().flat_map(|group| {
+        let devices = group.vip.virtual_mac().into_iter().flat_map(macvlan::foreign);
+        let addresses = devices.flat_map(|name| look_up(&name)).flat_map(|found| found.addresses);
+        addresses.map(|address| (group.vip.interface.clone(), address.addr()))
+    });
+    listed.chain(on_macvlans).collect()
 }
 
 fn all_vips<'a>(vips: impl IntoIterator<Item = &'a Vip>) -> BTreeSet<IpAddr> {

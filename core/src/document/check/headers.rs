@@ -19,8 +19,7 @@ const NAME: RangeInclusive<usize> = 1..=100;
 const VALUE: RangeInclusive<usize> = 0..=1000;
 
 /// Headers that follow from the request, or from other keys.
-const OWN: [&str; 6] =
-    ["host", "connection", "content-length", "transfer-encoding", "upgrade", "te"];
+const OWN: [&str; 5] = ["connection", "content-length", "transfer-encoding", "upgrade", "te"];
 
 pub(super) fn read(map: &mut Map<'_, '_>) -> Vec<Header> {
     map.list("headers", header)
@@ -68,7 +67,7 @@ pub(super) fn rules(path: &str, headers: &[Header], found: &mut Findings) {
         } else if OWN.iter().any(|own| own.eq_ignore_ascii_case(name)) {
             found
                 .add(at("name"), format!("`{name}` belongs to the request itself"))
-                .hint("leave it out; `check.host` says which host is asked for");
+                .hint("leave it out");
         }
         match value {
             HeaderValue::File(file) => file_path(&at("value_file"), file, found),

@@ -373,3 +373,16 @@ pub(crate) fn wrong_type(at: &At<'_>, expected: &str, faults: &mut Faults) {
         faults.add(&at.path, message);
     }
 }
+
+/// `10.1.0.0/16`, or a single address.
+pub(crate) fn network(at: At<'_>, faults: &mut Faults) -> Option<ipnet::IpNet> {
+    let path = at.path.clone();
+    let given = string(at, faults);
+    let address = || given.parse::<IpAddr>().map(ipnet::IpNet::from);
+    let read = given.parse::<ipnet::IpNet>().map(|network| network.trunc()).or_else(|_| address());
+    if read.is_err() && !given.is_empty() {
+        let hint = "write it as in `10.1.0.0/16`";
+        faults.hint(&path, format!("{given:?} is no network"), hint);
+    }
+    read.ok()
+}

@@ -5,9 +5,12 @@
 
 use std::mem::take;
 
+use super::vip::newer_keys;
+use crate::document::pool::check_name;
 use crate::model::{
-    ConsulAgent, ConsulSource, Discovery, Document, EtcdSource, HttpSource, KubernetesSource,
-    NacosSource, PoolSource, Registry, TlsFiles, Webhook, WebhookFormat, WebhookUrl,
+    Check, ConsulAgent, ConsulSource, Discovery, Document, EtcdSource, HttpSource,
+    KubernetesSource, NacosSource, PoolSource, Registry, TlsFiles, Webhook, WebhookFormat,
+    WebhookUrl,
 };
 
 /// Older clients refuse a webhook without `url`, so one with `url_file` is hidden whole.
@@ -22,6 +25,11 @@ pub fn for_client(document: &Document, level: u32) -> Document {
     visible.fleet.notifications.webhooks.retain(|webhook| !is_hidden(webhook, level));
     if level < 4 {
         take_keys(&mut visible);
+        for vip in &mut visible.vips {
+            (vip.unnumbered, vip.vrrp.virtual_mac) = (false, false);
+            (vip.prefixes, vip.routes, vip.rules) = Default::default();
+        }
+        visible.pools.iter_mut().for_each(|pool| pool.checks.retain(|check| !is_newer(check)));
     }
     visible
 }
@@ -37,6 +45,8 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
         }
     }
     if level < 4 {
+        keep_in_vips(sent, current, &mut kept);
+        keep_checks(sent, current, &mut kept);
         let mut hidden = take_keys(&mut current.clone());
         for mut owner in owners(sent) {
             if let Some(place) = hidden.iter().position(|(id, ..)| *id == owner.id) {
@@ -47,6 +57,34 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
         }
     }
     kept
+}
+
+/// A check that means something else without its keys of level 4, and so is hidden whole.
+fn is_newer(check: &Check) -> bool {
+    !check.only.is_empty() || check.host_header().is_some()
+}
+
+fn keep_checks(sent: &mut Document, current: &Document, kept: &mut Vec<String>) {
+    for (index, pool) in current.pools.iter().enumerate() {
+        let own = sent.pools.iter_mut().find(|own| own.name == pool.name);
+        let Some(own) = own.filter(|own| !own.checks.iter().any(is_newer)) else { continue };
+        for (place, check) in pool.checks.iter().enumerate().filter(|(_, it)| is_newer(it)) {
+            own.checks.insert(place.min(own.checks.len()), check.clone());
+            kept.push(format!("pools[{index}].{}", check_name(&pool.checks, place)));
+        }
+    }
+}
+
+fn keep_in_vips(sent: &mut Document, current: &Document, kept: &mut Vec<String>) {
+    for (index, vip) in current.vips.iter().enumerate() {
+        let own = sent.vips.iter_mut().find(|own| own.name == vip.name);
+        let Some(own) = own.filter(|own| newer_keys(own).is_empty()) else { continue };
+        (own.unnumbered, own.vrrp.virtual_mac) = (vip.unnumbered, vip.vrrp.virtual_mac);
+        (own.prefixes, own.routes, own.rules) =
+            (vip.prefixes.clone(), vip.routes.clone(), vip.rules.clone());
+        own.prefixes.retain(|address, _| own.addresses.contains(address));
+        kept.extend(newer_keys(own).iter().map(|(key, _)| format!("vips[{index}].{key}")));
+    }
 }
 
 /// An object that every client of level 3 sees, and that has keys of level 4.

@@ -83,6 +83,7 @@ fn of_check(path: &str, check: &Check, needs: &mut Needs) {
         source,
         fwmark,
         rise,
+        only,
         // Every release has these.
         port: _,
         interval: _,
@@ -129,6 +130,12 @@ fn of_check(path: &str, check: &Check, needs: &mut Needs) {
     }
     if let Some(fwmark) = fwmark {
         needs.add(3, path("fwmark"), fwmark);
+    }
+    if let Some(real_server) = only.first() {
+        needs.add(4, path("only"), real_server);
+    }
+    if let Some(header) = check.host_header() {
+        needs.add(4, path("headers"), &header.name);
     }
     if *rise != 1 {
         needs.add(3, path("rise"), rise);

@@ -104,3 +104,27 @@ fn certificates_and_formats_are_hidden_from_an_older_client_and_survive_its_appl
     assert_eq!(keep_hidden(&mut sent, &current, 3), kept);
     assert_eq!(sent, current);
 }
+
+#[test]
+fn routes_virtual_macs_and_checks_for_some_real_servers_are_kept_from_and_for_older_clients() {
+    use crate::model::{Check, CheckKind, Pool, Vip, VipRoute};
+    let address = "192.0.2.1".parse().unwrap();
+    let mut vip = Vip::new("web", "eth0", 1, vec![address]);
+    vip.prefixes.insert(address, 24);
+    vip.routes.push(VipRoute { blackhole: true, ..VipRoute::new("10.0.0.0/8".parse().unwrap()) });
+    vip.vrrp.virtual_mac = true;
+    let only = Check { only: vec!["192.0.2.3:80".parse().unwrap()], ..Check::new(CheckKind::Tcp) };
+    let pool =
+        Pool { checks: vec![only, Check::new(CheckKind::Ping)], ..Pool::new("web", Vec::new()) };
+    let current = Document { vips: vec![vip], pools: vec![pool], ..Document::default() };
+    assert_eq!(level(&current), 4);
+
+    let mut sent = for_client(&current, 3);
+    assert_eq!((level(&sent), sent.pools[0].checks.len()), (3, 1));
+    let kept = keep_hidden(&mut sent, &current, 3);
+    assert_eq!(
+        kept,
+        ["vips[0].addresses", "vips[0].vrrp.virtual_mac", "vips[0].routes", "pools[0].check[0]"]
+    );
+    assert_eq!(sent, current);
+}

@@ -4,7 +4,7 @@ use super::known::{Needs, as_old_as_its_parent};
 use crate::model::{
     Attach, Auth, Checksum, Coexist, Encapsulation, Engine, Forwarding, Garp, Listen, Marking,
     Peers, Persistence, PortRange, Protocol, Scheduler, SchedulerFlag, Service, TunnelChecksum,
-    Vip, Vrrp, VrrpVersion,
+    Vip, VipRoute, VipRule, Vrrp, VrrpVersion,
 };
 
 pub(super) fn needs(index: usize, service: &Service, needs: &mut Needs) {
@@ -27,15 +27,49 @@ pub(super) fn needs(index: usize, service: &Service, needs: &mut Needs) {
     }
 }
 
+/// The keys of level 4 that a VIP group uses, each with a value.
+pub(super) fn newer_keys(vip: &Vip) -> Vec<(&'static str, String)> {
+    let Vip {
+        prefixes,
+        unnumbered,
+        routes,
+        rules,
+        vrrp,
+        name: _,
+        addresses: _,
+        excluded: _,
+        interface: _,
+        attach: _,
+        preference: _,
+        garp: _,
+        arbiters: _,
+    } = vip;
+    let Vrrp {
+        virtual_mac,
+        vrid: _,
+        version: _,
+        advert_interval: _,
+        priority: _,
+        auth: _,
+        checksum: _,
+        coexist: _,
+        peers: _,
+    } = vrrp;
+    let keys = [
+        ("addresses", prefixes.keys().next().map(|address| vip.written(*address))),
+        ("vrrp.virtual_mac", virtual_mac.then(|| true.to_string())),
+        ("unnumbered", unnumbered.then(|| true.to_string())),
+        ("routes", routes.first().map(ToString::to_string)),
+        ("rules", rules.first().map(ToString::to_string)),
+    ];
+    keys.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+}
+
 as_old_as_its_parent! {
-    Vip => Vip {
-        name: _, addresses: _, excluded: _, interface: _, attach: _, preference: _, garp: _, vrrp: _, arbiters: _,
-    },
+    VipRoute => VipRoute { to: _, via: _, interface: _, source: _, metric: _, table: _, blackhole: _ },
+    VipRule => VipRule { priority: _, from: _, to: _, fwmark: _, interface: _, table: _ },
     Attach => Attach::Address | Attach::Responder,
     Garp => Garp { repeat: _, refresh: _, interval: _ },
-    Vrrp => Vrrp {
-        vrid: _, version: _, advert_interval: _, priority: _, auth: _, checksum: _, coexist: _, peers: _,
-    },
     VrrpVersion => VrrpVersion::V2 | VrrpVersion::V3,
     Auth => Auth::Pass(_),
     Checksum => Checksum::Pseudo | Checksum::Plain,

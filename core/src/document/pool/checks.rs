@@ -1,5 +1,7 @@
 //! `check` of a pool: one, or a list of those that must all pass.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 
 use super::super::check;
@@ -8,6 +10,9 @@ use crate::model::{Check, Pool, PoolSource, RealServer};
 
 /// So many checks may one real server have.
 pub const CHECKS: RangeInclusive<usize> = 0..=16;
+
+/// And so many a pool, with those that are for some of its real servers.
+const ALL_CHECKS: usize = 1024;
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vec<Check> {
     match at.value {
@@ -36,7 +41,15 @@ pub(super) fn write(checks: &[Check]) -> Option<Value> {
 
 pub(super) fn rules(pool_path: &str, pool: &Pool, found: &mut Findings) {
     let checks = &pool.checks;
-    found.count(&format!("{pool_path}.check"), "checks", checks.len(), &CHECKS);
+    let mut own = BTreeMap::<SocketAddr, usize>::new();
+    checks.iter().flat_map(|check| &check.only).for_each(|at| *own.entry(*at).or_default() += 1);
+    let shared = checks.iter().filter(|check| check.only.is_empty()).count();
+    let most = shared + own.values().max().unwrap_or(&0);
+    found.count(&format!("{pool_path}.check"), "checks", most, &CHECKS);
+    if checks.len() > ALL_CHECKS {
+        let limit = 0..=ALL_CHECKS;
+        return found.count(&format!("{pool_path}.check"), "checks", checks.len(), &limit);
+    }
     for (index, check) in checks.iter().enumerate() {
         let path = format!("{pool_path}.{}", name(checks, index));
         check::rules(&path, check, found);
@@ -45,13 +58,16 @@ pub(super) fn rules(pool_path: &str, pool: &Pool, found: &mut Findings) {
             continue;
         }
         if check.dynamic
-            && let Some(other) = checks[..index].iter().position(|other| other.dynamic)
+            && let Some(other) = checks[..index].iter().position(|other| {
+                other.dynamic
+                    && (check.only.is_empty() || check.only.iter().any(|at| other.is_for(*at)))
+            })
         {
             found
                 .add(format!("{path}.dynamic"), format!("check[{other}] gives the weight already"))
                 .hint("leave it out");
         }
-        let portless = |server: &RealServer| server.port == 0;
+        let portless = |server: &RealServer| server.port == 0 && check.is_for(server.socket_addr());
         if let (PoolSource::Listed(listed), None) = (&pool.source, check.port)
             && check.kind.has_port()
             && let Some(server) = listed.iter().position(portless)

@@ -1,10 +1,13 @@
 //! Other programs' files, read as they are: large, old, and not always UTF-8.
 
+use std::fs;
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use lvsmesh_proto::text;
 
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::interchange::keepalived::{Files, Text, without_comment};
 use crate::manifest;
 
@@ -20,10 +23,37 @@ fn named(path: &Path, text: &text::Text) -> Text {
     Text {
         name: path.display().to_string(),
         path: path.to_owned(),
-        identity: std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned()),
+        identity: fs::canonicalize(path).unwrap_or_else(|_| path.to_owned()),
         text: text.as_str().to_owned(),
         replaced: damaged.is_some(),
     }
+}
+
+/// Writes files below a directory, for their owner alone: scripts' arguments may be passwords. Returns their paths, a line each.
+pub(super) fn write_new(directory: &Path, files: &[(PathBuf, String)]) -> Result<String, Failure> {
+    if let Some(path) =
+        files.iter().map(|(name, _)| directory.join(name)).find(|path| path.exists())
+    {
+        return Err(Failure::new(Exit::Failed, format!("{} exists", path.display()))
+            .hint("remove it, or name another directory"));
+    }
+    let write = |(name, text): &(PathBuf, String)| {
+        let path = directory.join(name);
+        let create = || {
+            fs::create_dir_all(path.parent().unwrap_or(directory))?;
+            fs::File::options()
+                .write(true)
+                .create_new(true)
+                .mode(0o600)
+                .open(&path)?
+                .write_all(text.as_bytes())
+        };
+        create().map_err(|error| {
+            Failure::new(Exit::Failed, format!("cannot write {}: {error}", path.display()))
+        })?;
+        Ok(format!("{}\n", path.display()))
+    };
+    files.iter().map(write).collect()
 }
 
 /// Files that a configuration includes.
@@ -94,9 +124,9 @@ mod tests {
     fn a_file_is_found_from_the_one_that_includes_it() {
         let directory = tempfile::tempdir().unwrap();
         let inside = directory.path().join("conf.d");
-        std::fs::create_dir(&inside).unwrap();
+        fs::create_dir(&inside).unwrap();
         for name in ["b.conf", "a.conf", "c.txt"] {
-            std::fs::write(inside.join(name), name).unwrap();
+            fs::write(inside.join(name), name).unwrap();
         }
         let found = Disk.matching(directory.path(), "conf.d/*.conf").unwrap();
         let texts: Vec<_> = found.iter().map(|text| text.text.as_str()).collect();

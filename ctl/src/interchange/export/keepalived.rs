@@ -1,28 +1,49 @@
 //! A document becomes the keepalived.conf of one director, for version 2.2.7 and later.
 
 mod check;
+mod local;
 mod writer;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use lvsmesh_core::model::{
     Auth, Check, Checksum, Document, Encapsulation, Failback, Forwarding, Garp, Listen, Mail,
     MailTls, NewServers, OnFailure, Peers, Pool, PoolSource, Protocol, RealServer, SchedulerFlag,
-    Service, TunnelChecksum, Vip, VrrpVersion,
+    Service, TunnelChecksum, Vip, VipRoute, VrrpVersion,
 };
 
+use lvsmesh_core::placement::Interfaces;
+
 use super::Exported;
+use crate::interchange::agent_file::AgentFile;
 use writer::{Writer, quoted, seconds};
 
+/// What a document does not say.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Known {
+    /// The directors' addresses, by name; empty without a running fleet.
+    pub(crate) directors: BTreeMap<String, Vec<IpAddr>>,
+    /// The director's scripts and tracking.
+    pub(crate) agent: AgentFile,
+}
+
 /// The configuration of that director; `None`: of the one that is preferred most.
-pub(crate) fn export(document: &Document, node: Option<&str>) -> Exported {
+pub(crate) fn export(document: &Document, node: Option<&str>, known: &Known) -> Exported {
     let node = node.or_else(|| {
         document.vips.iter().flat_map(|vip| &vip.preference).next().map(String::as_str)
     });
-    let mut out = Writer::default();
+    let node = node
+        .or(known.agent.name.as_deref())
+        .or_else(|| known.directors.keys().next().map(String::as_str));
+    let others = known.directors.iter().filter(|(name, _)| Some(name.as_str()) != node);
+    let others: Option<Vec<&[IpAddr]>> = (!known.directors.is_empty())
+        .then(|| others.map(|(_, addresses)| addresses.as_slice()).collect());
+    let mut out = Writer::for_agent(known.agent.clone());
     out.globals(document, node);
-    for vip in &document.vips {
-        out.instance(document, vip, node);
+    out.definitions(document);
+    for vip in &Interfaces(known.agent.interfaces.clone()).vips(&document.vips) {
+        out.instance(document, vip, node, others.as_deref());
     }
     for service in &document.services {
         let (Some(vip), Some(pool)) = (document.vip(&service.vip), document.pool(&service.pool))
@@ -55,6 +76,9 @@ pub(crate) fn export(document: &Document, node: Option<&str>) -> Exported {
                 }
             }
         }
+    }
+    for vip in document.vips.iter().filter(|vip| vip.unnumbered) {
+        out.note(format!("VIP group {}: keepalived needs an address on {}, or its VIPs in another instance with `dev`", vip.name, vip.interface));
     }
     for vip in document.vips.iter().filter(|vip| !vip.arbiters.is_empty()) {
         out.note(format!("VIP group {}: keepalived asks no arbiters", vip.name));
@@ -108,6 +132,7 @@ impl Writer {
             if let Some(node) = node {
                 out.line(format_args!("router_id {node}"));
             }
+            out.script_globals();
             let pace = document.vips.iter().map(|vip| vip.garp.interval).max();
             if let Some(pace) = pace.filter(|pace| !pace.is_zero()) {
                 out.line(format_args!("vrrp_garp_interval {}", seconds(pace)));
@@ -134,7 +159,7 @@ impl Writer {
             }
             if let Some(sync) = &ipvs.sync {
                 let lvsmesh_core::model::Sync { interface, id, group, port, ttl, maxlen } = sync;
-                let instance = document.vips.first().map(|vip| vip.name.as_str());
+                let instance = document.vips.first().map(|vip| quoted(out.instance_name(&vip.name)));
                 let inst = instance.map(|name| format!(" inst {name}")).unwrap_or_default();
                 let maxlen = maxlen.map(|length| format!(" maxlen {length}")).unwrap_or_default();
                 out.line(format_args!(
@@ -159,15 +184,23 @@ impl Writer {
         }
     }
 
-    fn instance(&mut self, document: &Document, vip: &Vip, node: Option<&str>) {
+    fn instance(
+        &mut self,
+        document: &Document,
+        vip: &Vip,
+        node: Option<&str>,
+        others: Option<&[&[IpAddr]]>,
+    ) {
         let rank = vip.preference.iter().position(|name| Some(name.as_str()) == node);
         let rank = rank.unwrap_or(vip.preference.len());
         let step = u8::try_from(rank).unwrap_or(u8::MAX);
-        let vrrp = &vip.vrrp;
+        let (vrrp, name) = (&vip.vrrp, quoted(self.instance_name(&vip.name)));
+        let priority =
+            self.agent.track.priority.unwrap_or(vrrp.priority.saturating_sub(step).max(1));
         if vrrp.checksum == Checksum::Plain && vrrp.version == VrrpVersion::V3 {
             self.note(format!("VIP group {}: from 2.2.8 on, add v3_checksum_as_v2", vip.name));
         }
-        self.block(format_args!("vrrp_instance {}", vip.name), |out| {
+        self.block(format_args!("vrrp_instance {name}"), |out| {
             out.line("state BACKUP");
             match document.fleet.failback {
                 Failback::Never => out.line("nopreempt"),
@@ -180,7 +213,7 @@ impl Writer {
             }
             out.line(format_args!("interface {}", vip.interface));
             out.line(format_args!("virtual_router_id {}", vrrp.vrid));
-            out.line(format_args!("priority {}", vrrp.priority.saturating_sub(step).max(1)));
+            out.line(format_args!("priority {priority}"));
             out.line(format_args!("version {}", vrrp.version.number()));
             out.line(format_args!("advert_int {}", seconds(vrrp.advert_interval)));
             if let Some(Auth::Pass(pass)) = &vrrp.auth {
@@ -189,8 +222,32 @@ impl Writer {
                     out.line(format_args!("auth_pass {}", quoted(pass)));
                 });
             }
-            out.announcements(vip);
-            let (named, unnamed) = vip.addresses.split_at(vip.advertised().len());
+            out.announcements(vip, others);
+            if vrrp.virtual_mac {
+                out.line("use_vmac");
+                if vrrp.peers != Peers::Multicast {
+                    out.line("vmac_xmit_base");
+                }
+            }
+            if !vip.routes.is_empty() {
+                // keepalived warns of a route that it cannot track for want of an interface.
+                let untracked =
+                    |route: &VipRoute| if route.interface.is_none() { " no_track" } else { "" };
+                out.block("virtual_routes", |out| {
+                    vip.routes
+                        .iter()
+                        .for_each(|it| out.line(format_args!("{it}{}", untracked(it))));
+                });
+            }
+            if !vip.rules.is_empty() {
+                out.block("virtual_rules", |out| vip.rules.iter().for_each(|it| out.line(it)));
+            }
+            out.instance_scripts(&vip.name, priority);
+            // keepalived's adverts name addresses of one IP version.
+            let (named, unnamed): (Vec<IpAddr>, Vec<IpAddr>) =
+                vip.addresses.iter().partition(|it| {
+                    vip.advertised().contains(it) && it.is_ipv6() == vip.is_ipv6_only()
+                });
             for (word, addresses) in
                 [("virtual_ipaddress", named), ("virtual_ipaddress_excluded", unnamed)]
             {
@@ -199,7 +256,8 @@ impl Writer {
                 }
                 out.block(word, |out| {
                     for address in addresses {
-                        let prefix = if address.is_ipv4() { 32 } else { 128 };
+                        let whole = if address.is_ipv4() { 32 } else { 128 };
+                        let prefix = vip.prefixes.get(&address).unwrap_or(&whole);
                         out.line(format_args!("{address}/{prefix}"));
                     }
                 });
@@ -208,17 +266,21 @@ impl Writer {
     }
 
     /// To whom and how often an instance says where its addresses are.
-    fn announcements(&mut self, vip: &Vip) {
+    fn announcements(&mut self, vip: &Vip, others: Option<&[&[IpAddr]]>) {
         if let Peers::Unicast(listed) = &vip.vrrp.peers {
-            self.note(format!(
-                "VIP group {}: add the addresses of the other directors to unicast_peer",
-                vip.name
-            ));
-            self.block("unicast_peer", |out| {
-                for peer in listed {
-                    out.line(peer);
-                }
-            });
+            if others.is_none() {
+                self.note(format!(
+                    "VIP group {}: add the addresses of the other directors to unicast_peer",
+                    vip.name
+                ));
+            }
+            let nearest =
+                others.into_iter().flatten().filter_map(|addresses| nearest(addresses, vip));
+            let peers: BTreeSet<IpAddr> = nearest.chain(listed.iter().copied()).collect();
+            // keepalived refuses an empty list.
+            if !peers.is_empty() || others.is_none() {
+                self.block("unicast_peer", |out| peers.iter().for_each(|peer| out.line(peer)));
+            }
         }
         let (garp, default) = (vip.garp, Garp::default());
         if (garp.repeat, garp.refresh) != (default.repeat, default.refresh) {
@@ -250,6 +312,13 @@ impl Writer {
         if service.gateway.is_some() {
             self.note(format!("service {}: the way back of answers is not set up", service.name));
         }
+        // As `notify.script` names it.
+        let key = match (head.split(' ').collect::<Vec<_>>().as_slice(), protocol) {
+            ([_, address, port @ ..], Some(protocol)) => {
+                format!("[{address}]:{}:{}", protocol.name(), port.first().unwrap_or(&"0"))
+            }
+            (words, _) => format!("FWM {}", words.last().unwrap_or(&"")),
+        };
         self.block(head, |out| {
             out.line(format_args!("lvs_sched {}", service.scheduler.name()));
             for flag in &service.flags {
@@ -276,8 +345,9 @@ impl Writer {
                 out.line("alpha");
             }
             out.sorry(document, pool, ipv6);
+            out.server_scripts("quorum", &key, None);
             for real_server in listed {
-                out.real_server(real_server, &pool.checks);
+                out.real_server(real_server, &pool.checks, &key);
             }
         });
     }
@@ -325,7 +395,8 @@ impl Writer {
         }
     }
 
-    fn real_server(&mut self, real_server: &RealServer, checks: &[Check]) {
+    fn real_server(&mut self, real_server: &RealServer, checks: &[Check], service: &str) {
+        let at = real_server.socket_addr();
         let RealServer { address, port, weight, upper_threshold, lower_threshold, forwarding } =
             real_server;
         let port = if *port == 0 { String::new() } else { format!(" {port}") };
@@ -342,11 +413,23 @@ impl Writer {
                 }
             }
             let usual = checks.first().map(|check| check.interval).unwrap_or_default();
-            for check in checks {
-                out.check(check, usual);
+            out.server_scripts("notify", service, Some(at));
+            for check in checks.iter().filter(|check| check.is_for(at)) {
+                out.check(check, at, usual);
             }
         });
     }
+}
+
+/// The address of a director that is most likely on the group's link: the one that shares the longest prefix with a VIP.
+fn nearest(addresses: &[IpAddr], vip: &Vip) -> Option<IpAddr> {
+    let distance = |own: IpAddr, vip: IpAddr| match (own, vip) {
+        (IpAddr::V4(own), IpAddr::V4(vip)) => Some(u128::from(own.to_bits() ^ vip.to_bits())),
+        (IpAddr::V6(own), IpAddr::V6(vip)) => Some(own.to_bits() ^ vip.to_bits()),
+        (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => None,
+    };
+    let usable = addresses.iter().filter(|own| own.is_ipv6() == vip.is_ipv6_only());
+    usable.copied().min_by_key(|own| vip.served().filter_map(|it| distance(*own, it)).min())
 }
 
 /// keepalived's word for a method.

@@ -240,7 +240,7 @@ proptest! {
 
     #[test]
     fn a_document_comes_back_from_keepalived(document in documents()) {
-        let text = keepalived::export(&document, None).text;
+        let text = keepalived::export(&document, None, &keepalived::Known::default()).text;
         let back = read_back(&text);
         prop_assert_eq!(meanings(&back), meanings(&document), "{}", text);
         prop_assert_eq!(groups(&back), groups(&document), "{}", text);
@@ -263,7 +263,8 @@ fn two_directors_files_differ_in_name_and_priority() {
     let mut document = Document::default();
     document.fleet.name = "f".into();
     document.vips.push(reference_vip());
-    let of = |node: &str| keepalived::export(&document, Some(node)).text;
+    let of =
+        |node: &str| keepalived::export(&document, Some(node), &keepalived::Known::default()).text;
     insta::assert_snapshot!("keepalived_of_lvs_1", of("lvs-1"));
     let second = of("lvs-2").replace("router_id lvs-2", "router_id lvs-1");
     assert_eq!(second.replace("priority 99", "priority 100"), of("lvs-1"));
@@ -271,6 +272,7 @@ fn two_directors_files_differ_in_name_and_priority() {
 
 fn reference_vip() -> Vip {
     let vrrp = lvsmesh_core::model::Vrrp {
+        virtual_mac: false,
         vrid: 51,
         version: lvsmesh_core::model::VrrpVersion::V2,
         advert_interval: std::time::Duration::from_secs(1),
@@ -281,6 +283,10 @@ fn reference_vip() -> Vip {
         peers: Peers::Multicast,
     };
     Vip {
+        prefixes: std::collections::BTreeMap::new(),
+        unnumbered: false,
+        routes: Vec::new(),
+        rules: Vec::new(),
         name: "web".into(),
         addresses: vec!["192.168.3.100".parse().unwrap()],
         interface: "eth0".into(),
@@ -302,7 +308,7 @@ fn what_keepalived_cannot_say_is_said() {
         ..Pool::new("web", vec![RealServer::new("10.0.0.1".parse().unwrap(), 80, 1)])
     });
     document.services.push(Service::new("web", "web", 80, "web"));
-    let exported = keepalived::export(&document, None);
+    let exported = keepalived::export(&document, None, &keepalived::Known::default());
     assert_eq!(exported.notes, ["pool web: keepalived has no min_healthy"]);
     assert!(exported.text.contains("# pool web: keepalived has no min_healthy"));
     let table = ipvsadm::table(&document);

@@ -84,3 +84,28 @@ fn a_mark_without_a_vip_of_its_ip_version_is_reported_as_lost() {
     let made = import("r", "-A -f 8 -6 -s rr\n-A -u 192.0.2.1:53 -s rr\n", &names());
     assert!(made.report.has_loss() && made.report.text().contains("none has an IPv6 address"));
 }
+
+#[test]
+fn plain_variables_and_loops_are_filled_in_and_the_rest_gets_advice() {
+    let names = Names { fleet: "a".into(), interface: Some("eth0".into()), vrid: None };
+    let script = |list: &str| {
+        let text = format!(
+            "#!/bin/sh\nLB=/sbin/ipvsadm\nVIP=192.0.2.100 # front\nRIPS=\"192.0.2.11 192.0.2.12\"\ncase $1 in\nstart)\n$LB -A -t $VIP:80 -s rr\n\
+             for RIP in {list}\ndo\n$LB -a -t ${{VIP}}:80 -r \"$RIP\":80 -g\ndone\n;;\nesac"
+        );
+        import("lvsdr", &text, &names)
+    };
+    let made = script("$RIPS");
+    assert!(!made.report.has_loss(), "{}", made.report.text());
+    assert_eq!(
+        ipvsadm::export(&made.document).text.matches("-a -t 192.0.2.100:80 -r 192.0.2.1").count(),
+        2
+    );
+    let report = script("`echo $RIPS | sed -e 's/,/ /g'`").report.text();
+    assert!(
+        report.contains(
+            "write its words out, or run the script, and import what `ipvsadm -Sn` prints"
+        ),
+        "{report}"
+    );
+}

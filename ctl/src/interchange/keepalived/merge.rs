@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Duration;
 
 use lvsmesh_core::document::changes;
 use lvsmesh_core::document::limits;
-use lvsmesh_core::model::{Document, Fleet, Garp, Listen, NoQuorum, Peers, text};
+use lvsmesh_core::model::{
+    Document, Failback, Fleet, Garp, Listen, NoQuorum, Peers, VipRoute, Vrrp, text,
+};
 
 use super::places::Places;
 use super::take::{Director, Instance};
@@ -27,8 +30,12 @@ pub(super) fn merge(
     let mut entries = Entries::default();
     for (index, director) in directors.iter().enumerate() {
         for instance in &director.instances {
-            let holder =
-                Holder { index, priority: instance.vrrp.priority, name: director.name.clone() };
+            let holder = Holder {
+                index,
+                priority: instance.vrrp.priority,
+                preempt: instance.preempt,
+                name: director.name.clone(),
+            };
             gather(instance, holder, &mut groups, places, fates);
         }
         for virtual_server in &director.virtuals {
@@ -41,16 +48,48 @@ pub(super) fn merge(
         missing(directors, &groups, report);
     }
     let mut fleet = translate::fleet(directors, places, fates);
+    fleet.failback = failback(&groups, fates);
     let mut groups: Vec<Group> = groups.into_iter().flat_map(Gathered::finish).collect();
-    if directors.len() == 2 {
-        // Either of a pair goes on without the other.
-        fleet.no_quorum = NoQuorum::Auto;
+    if several {
+        // As under keepalived, each goes on without the others.
+        fleet.no_quorum =
+            if directors.len() == 2 { NoQuorum::Auto } else { NoQuorum::VrrpFallback };
         for group in groups.iter_mut().filter(|group| group.vrrp.priority < 2) {
             // The one below is a holder's without a majority.
             group.vrrp.priority = 2;
         }
     }
     Draft { fleet, groups, entries: entries.all }
+}
+
+/// What preemption becomes. It matters on directors that have others below them.
+fn failback(groups: &[Gathered], fates: &mut Fates) -> Failback {
+    let mut all = groups.iter().flat_map(|group| {
+        let lowest = group.directors.iter().map(|holder| holder.priority).min();
+        let above = group
+            .directors
+            .iter()
+            .filter(move |it| group.directors.len() == 1 || Some(it.priority) > lowest);
+        above.map(move |holder| (holder, group))
+    });
+    let Some((first, group)) = all.next() else { return Failback::Never };
+    if let Some((_, other)) = all.find(|(other, _)| other.preempt != first.preempt) {
+        fates.differs(
+            other.instance.origin,
+            "instances differ in preemption; `fleet.failback` follows the first",
+        );
+    }
+    if first.preempt.is_some()
+        && group.directors.len() > 1
+        && group.directors.iter().any(|it| it.name.is_none())
+    {
+        fates.differs(group.instance.origin, "the VIPs return to the director with the lowest id, not the highest priority: name the directors with --node NAME=FILE");
+    }
+    match first.preempt {
+        None => Failback::Never,
+        Some(Duration::ZERO) => Failback::Immediate,
+        Some(delay) => Failback::Delayed(Duration::from_secs(delay.as_secs().clamp(1, 1000))),
+    }
 }
 
 /// Gives several directors the names that their `router_id`s make, if those are different. One alone is not told from others by it: there it is
@@ -98,6 +137,7 @@ struct Gathered {
 struct Holder {
     index: usize,
     priority: u8,
+    preempt: Option<Duration>,
     name: Option<String>,
 }
 
@@ -132,7 +172,6 @@ fn gather(
                 .push(format!("{what} is {here} here and {there} at {first}, which is taken"));
         }
     };
-    note("the interface", instance.interface.clone(), known.interface.clone());
     let number = |instance: &Instance| instance.vrrp.version.number().to_string();
     note("the version", number(instance), number(known));
     let interval = |instance: &Instance| text::duration(instance.vrrp.advert_interval);
@@ -145,6 +184,20 @@ fn gather(
         format!("{repeat} times, again after {refresh}, {interval} apart")
     };
     note("gratuitous ARP", garp(instance), garp(known));
+    let routing = |of: &Instance| {
+        let own = |name: Option<String>| name.filter(|name| *name != of.interface);
+        let routes = of
+            .routes
+            .iter()
+            .map(|it| VipRoute { interface: own(it.interface.clone()), ..it.clone() });
+        (routes.collect::<BTreeSet<_>>(), of.rules.clone(), of.vrrp.virtual_mac)
+    };
+    if routing(instance) != routing(known) {
+        fates.differs(
+            instance.origin,
+            format!("routes, rules or use_vmac differ from those at {first}, which are taken"),
+        );
+    }
     if instance.vrrp.auth != known.vrrp.auth {
         differences.push(format!("the authentication is another at {first}, which is taken"));
     }
@@ -180,7 +233,9 @@ impl Gathered {
         vrrp.priority = self.directors.first().map_or(vrrp.priority, |holder| holder.priority);
         let preference: Vec<String> =
             self.directors.into_iter().filter_map(|holder| holder.name).collect();
-        let Instance { name, interface, addresses, garp, origin, .. } = self.instance;
+        let Instance { name, interface, addresses, garp, origin, routes, rules, .. } =
+            self.instance;
+        let prefixes = addresses.iter().filter_map(|it| Some((it.address, it.prefix?))).collect();
         if let Peers::Unicast(listed) = &mut vrrp.peers {
             // Directors are known without that.
             listed.retain(|peer| !self.sources.contains(peer));
@@ -197,8 +252,12 @@ impl Gathered {
                 }
                 None => groups.push(Group {
                     name: if on == interface { name.clone() } else { format!("{name}-{on}") },
+                    unnumbered: on != interface,
+                    vrrp: Vrrp { virtual_mac: vrrp.virtual_mac && on == interface, ..vrrp.clone() },
                     interface: on,
-                    vrrp: vrrp.clone(),
+                    prefixes: BTreeMap::clone(&prefixes),
+                    routes: Vec::new(),
+                    rules: Vec::new(),
                     addresses: vec![member],
                     excluded: address.excluded.then_some(address.address).into_iter().collect(),
                     garp,
@@ -206,6 +265,9 @@ impl Gathered {
                     origin,
                 }),
             }
+        }
+        if let Some(main) = groups.iter_mut().min_by_key(|group| group.unnumbered) {
+            (main.routes, main.rules) = (routes, rules);
         }
         groups
     }
@@ -244,7 +306,7 @@ impl Entries {
             let first = places.name(known.origin);
             let text = differences.join("; ");
             let why = format!("{first} is taken instead; here it differs: {text}");
-            fates.changed(entry.origin, why);
+            fates.differs(entry.origin, why);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lvsmesh_core::model::{Document, NoQuorum};
+use lvsmesh_core::model::{Attach, CheckKind, Document, NoQuorum};
 
 use super::take::Director;
 use crate::interchange::review::some;
@@ -19,14 +19,38 @@ pub(super) fn directors(directors: &[Director], document: &Document) -> Vec<Stri
                 .to_owned(),
         );
     }
+    if directors.len() == 1 {
+        lines.push(
+            "one file does not show the other directors: import all with --node NAME=FILE, or set `vips[].preference` and, for a pair, `fleet.no_quorum: auto`".to_owned(),
+        );
+    }
     lines.extend(links(directors));
-    let tracked: BTreeSet<&String> = directors.iter().flat_map(|it| &it.tracked).collect();
+    if document.fleet.no_quorum == NoQuorum::VrrpFallback {
+        lines.push("`fleet.no_quorum: vrrp-fallback` lets the last director hold the VIPs, as keepalived does; `strict` rules out a split brain, and needs a majority".to_owned());
+    }
+    let tracked: BTreeSet<&String> = directors.iter().flat_map(|it| it.track.names()).collect();
     if !tracked.is_empty() {
-        let names: Vec<&String> = tracked.into_iter().collect();
         lines.push(format!(
-            "a director's own checks move the VIPs only once they are below `[track]` in its `agent.toml`: {}",
-            some(&names)
+            "tracked: {}. What fails on every director leaves the VIPs where they are; keepalived gives them up. A script must report by its exit status: stopping keepalived moves nothing",
+            some(&Vec::from_iter(tracked))
         ));
+    }
+    let on_lo = document.vips.iter().filter(|vip| vip.attach == Attach::Responder);
+    let on_lo: Vec<&String> = on_lo.map(|vip| &vip.name).collect();
+    let scripts = directors.iter().any(|it| !it.notifies.is_empty() || !it.track.script.is_empty());
+    if !on_lo.is_empty() && (scripts || document.vips.iter().any(|vip| vip.vrrp.virtual_mac)) {
+        lines.push(format!(
+            "the VIPs of {} are on `lo` of every director: `ip address` shows them on a standby too, and programs there reach their own machine",
+            some(&on_lo)
+        ));
+    }
+    if document
+        .pools
+        .iter()
+        .flat_map(|pool| &pool.checks)
+        .any(|check| check.kind == CheckKind::Https)
+    {
+        lines.push("HTTPS checks need TLS 1.3, or 1.2 with ECDHE and AES-GCM or ChaCha20; for a server with only CBC, RSA or DHE suites use a check of kind `tcp` or `command`".to_owned());
     }
     let guessed: Vec<&String> =
         directors.iter().filter(|it| it.guessed).filter_map(|it| it.name.as_ref()).collect();

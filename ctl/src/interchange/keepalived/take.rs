@@ -5,26 +5,33 @@ mod forwarding;
 mod garp;
 mod listen;
 mod mail;
+mod notify;
 mod page;
 mod real;
+mod routing;
 mod script;
 mod server;
+mod track;
 mod value;
 mod vrrp;
 mod wish;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub(crate) use check::Check;
 pub(crate) use listen::Listen;
 pub(crate) use mail::Letters;
+pub(crate) use notify::Notify;
 pub(crate) use real::Real;
+pub(crate) use script::generalise;
 pub(crate) use server::{Netmask, Virtual};
+pub(crate) use track::span;
 pub(crate) use vrrp::Instance;
 pub(crate) use wish::Wish;
 
 use super::tree::Node;
+use crate::interchange::agent_file::Section;
 use crate::interchange::fates::Fates;
 
 /// What one director's configuration asks for.
@@ -36,8 +43,11 @@ pub(crate) struct Director {
     pub(crate) label: String,
     /// Whether the name is made from its `router_id`.
     pub(crate) guessed: bool,
-    /// Scripts, processes and files whose failure moved a VIP away.
-    pub(crate) tracked: BTreeSet<String>,
+    /// What its instances track.
+    pub(crate) track: Section,
+    pub(crate) notifies: Vec<Notify>,
+    /// The first of its notify FIFOs.
+    pub(crate) fifo: Option<String>,
     /// `router_id`, with its statement.
     pub(crate) router_id: Option<(String, usize)>,
     pub(crate) instances: Vec<Instance>,
@@ -89,9 +99,7 @@ pub(crate) fn director(
                     old_sync(node, instance.vrrp.vrid, &mut director, fates);
                 }
                 director.instances.extend(instance);
-                tracked(node, &mut director.tracked);
             }
-            "vrrp_sync_group" => tracked(node, &mut director.tracked),
             "virtual_server" => {
                 director.virtuals.extend(server::virtual_server(node, &mut groups, fates));
             }
@@ -99,9 +107,7 @@ pub(crate) fn director(
             _ => {}
         }
     }
-    for node in nodes.iter().filter(|node| node.keyword() == "vrrp_script") {
-        script::script(node, &director.tracked, fates);
-    }
+    scripts(nodes, &mut director, fates);
     unused_groups(nodes, fates);
     director
 }
@@ -122,6 +128,7 @@ fn globals(
             word if word.starts_with("vrrp_garp_") || word == "vrrp_gna_interval" => {
                 defaults.garp.take(node, fates);
             }
+            "notify_fifo" | "vrrp_notify_fifo" | "lvs_notify_fifo" => fifo(node, director, fates),
             "vrrp_version" => defaults.version = value::version(node, fates),
             "default_interface" => defaults.interface = value::interface(node, fates),
             "lvs_timeouts" => director.timeouts = timeouts(node, fates),
@@ -131,12 +138,39 @@ fn globals(
     }
 }
 
-/// What an instance or a sync group tracks beside links.
-fn tracked(block: &Node, found: &mut BTreeSet<String>) {
-    let tracks =
-        |node: &&Node| matches!(node.keyword(), "track_script" | "track_process" | "track_file");
-    let lines = block.children.iter().filter(tracks).flat_map(|node| &node.children);
-    found.extend(lines.map(|line| line.keyword().to_owned()));
+/// What belongs into the director's `agent.toml`.
+fn scripts(nodes: &[Node], director: &mut Director, fates: &mut Fates) {
+    let globals = nodes.iter().filter(|node| node.keyword() == "global_defs");
+    let script_user = globals.filter_map(|block| block.child("script_user")).next_back();
+    let blocks =
+        track::Blocks { nodes, script_user: script_user.map_or(&[], |node| &node.words[1..]) };
+    let by_id: BTreeMap<usize, &Node> = nodes.iter().map(|node| (node.id, node)).collect();
+    let instances = director.instances.iter().filter_map(|it| Some((it, *by_id.get(&it.origin)?)));
+    let instances: Vec<(&Instance, &Node)> = instances.collect();
+    director.track = track::section(&blocks, &instances, fates);
+    director.notifies = notify::of_instances(&blocks, &instances, fates);
+    for server in &mut director.virtuals {
+        for real in &mut server.reals {
+            real.checks.retain_mut(|check| check.complete(&blocks, fates));
+        }
+        if let Some(block) = by_id.get(&server.origin) {
+            director.notifies.extend(notify::of_virtual(&blocks, server, block, fates));
+        }
+    }
+}
+
+fn fifo(node: &Node, director: &mut Director, fates: &mut Fates) {
+    let path = node.value(1).filter(|path| path.starts_with('/') && director.fifo.is_none());
+    let Some(path) = path.filter(|path| !path.starts_with("/tmp/")) else {
+        return fates.unsupported(node.id, "`notify.fifo` is one absolute path, outside /tmp");
+    };
+    if node.keyword() != "notify_fifo" || node.value(2).is_some() {
+        fates.differs(
+            node.id,
+            "the FIFO gets the lines of instances and of servers, and only root can read it",
+        );
+    }
+    director.fifo = Some(path.to_owned());
 }
 
 /// `lvs_sync_daemon_interface` of an instance, from before `lvs_sync_daemon`, which wins. keepalived still starts the daemon for it, with the

@@ -1,6 +1,7 @@
 mod groups;
 mod mail;
 mod review;
+mod scripts;
 
 use std::path::Path;
 

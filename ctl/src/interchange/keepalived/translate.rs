@@ -1,13 +1,13 @@
 //! Virtual servers become services and pools.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
 use lvsmesh_core::document::{faults, limits};
 use lvsmesh_core::model::{
-    self, Document, Engine, Fleet, Forwarding, NewServers, OnFailure, Persistence, Pool, Protocol,
-    RealServer, Scheduler, SchedulerFlag, Service, Sorry, text,
+    self, Document, Engine, Fleet, Forwarding, Header, HeaderValue, NewServers, OnFailure,
+    Persistence, Pool, Protocol, RealServer, Scheduler, SchedulerFlag, Service, Sorry, text,
 };
 
 use super::places::Places;
@@ -235,17 +235,21 @@ fn wanted(wish: &Wish, pool: &Pool, fates: &mut Fates) -> bool {
         if pool.checks.is_empty() {
             fates.set(*origin, Fate::Idle, "no real server has a check that it is for");
         } else if !wish.everywhere {
-            fates.changed(*origin, "for every real server of the pool");
+            fates.differs(
+                *origin,
+                "`alpha` and `inhibit_on_failure` apply to every real server of a pool",
+            );
         }
     }
     !wish.origins.is_empty() && !pool.checks.is_empty()
 }
 
-/// The checks of a pool, which all its real servers have.
+/// The checks of a pool. One that not all its real servers have names those that do.
 fn checks(server: &Virtual, real_servers: &[RealServer], fates: &mut Fates) -> Vec<model::Check> {
     let mut chosen: Vec<model::Check> = Vec::new();
-    let portless = real_servers.iter().any(|real| real.port == 0);
+    let mut places: BTreeMap<model::Check, usize> = BTreeMap::new();
     for (real, made) in server.reals.iter().zip(real_servers) {
+        let portless = made.port == 0;
         let mut own: Vec<model::Check> = Vec::new();
         for check in &real.checks {
             let Some(made) = translate_check(check, real, made, fates) else { continue };
@@ -260,21 +264,16 @@ fn checks(server: &Virtual, real_servers: &[RealServer], fates: &mut Fates) -> V
                 own.push(made);
             }
         }
-        let same = own.len() == chosen.len() && own.iter().all(|check| chosen.contains(check));
-        if chosen.is_empty() {
-            chosen = own;
-        } else if !own.is_empty() && !same {
-            for check in &real.checks {
-                let why =
-                    "real servers of a pool have the same checks: those of the first are taken";
-                fates.changed(check.origin, why);
+        for check in own {
+            let place = *places.entry(check.clone()).or_insert(chosen.len());
+            if place == chosen.len() {
+                chosen.push(check);
             }
+            chosen[place].only.push(made.socket_addr());
         }
     }
-    if !chosen.is_empty() {
-        for real in server.reals.iter().filter(|real| real.checks.is_empty()) {
-            fates.changed(real.origin, "probed as the others of its pool are");
-        }
+    for check in chosen.iter_mut().filter(|check| check.only.len() == real_servers.len()) {
+        check.only.clear();
     }
     chosen
 }
@@ -307,6 +306,14 @@ fn translate_check(
     // A port that is not said is the real server's as keepalived knows it, which need not be where packets reach it.
     let port = settings.port.or(real.port).filter(|port| *port != made.port);
     settings.port = port.filter(|_| settings.kind.has_port());
+    // keepalived adds no port to `virtualhost`.
+    let usual = if settings.kind.is_encrypted() { 443 } else { 80 };
+    if let (Some(host), Some(page)) = (&settings.host, &mut settings.page)
+        && settings.port.unwrap_or(made.port) != usual
+    {
+        page.headers
+            .push(Header { name: "Host".to_owned(), value: HeaderValue::Text(host.clone()) });
+    }
     let pool = Pool { checks: vec![settings.clone()], ..Pool::new("", vec![]) };
     let faults = faults(&Document { pools: vec![pool], ..Document::default() });
     let own = faults.iter().find_map(|it| Some((it.path.strip_prefix("pools[0].check.")?, it)));

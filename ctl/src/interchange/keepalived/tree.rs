@@ -20,6 +20,11 @@ pub(crate) struct Node {
 }
 
 impl Node {
+    /// The first statement of its block with that keyword.
+    pub(crate) fn child(&self, keyword: &str) -> Option<&Self> {
+        self.children.iter().find(|node| node.keyword() == keyword)
+    }
+
     /// The keyword.
     pub(crate) fn keyword(&self) -> &str {
         self.words.first().map_or("", String::as_str)

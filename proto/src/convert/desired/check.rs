@@ -12,6 +12,7 @@ pub(super) fn tree(wire: &v1::Check) -> Value {
     map([
         ("kind", word(wire.kind, "CHECK_KIND_", v1::CheckKind::as_str_name)),
         ("port", number(wire.port)),
+        ("only", (!wire.only.is_empty()).then(|| texts(&wire.only))),
         ("through", word(wire.through, "CHECK_THROUGH_", v1::CheckThrough::as_str_name)),
         ("by", word(wire.by, "CHECK_BY_", v1::CheckBy::as_str_name)),
         ("source", filled(&wire.source)),
@@ -96,6 +97,7 @@ impl From<&Check> for v1::Check {
             kind: kind.into(),
             port: check.port.map_or(0, u32::from),
             // Earlier versions know no such field, and the real server's address is what they probe.
+            only: check.only.iter().map(ToString::to_string).collect(),
             through: match check.through {
                 Through::Address => v1::CheckThrough::Unspecified,
                 Through::Vip => v1::CheckThrough::Vip,

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use lvsmesh_core::document::Value;
-use lvsmesh_core::model::{Attach, Auth, Checksum, Coexist, Garp, Peers, Vip, Vrrp, text};
+use lvsmesh_core::model::{
+    Attach, Auth, Checksum, Coexist, Garp, Peers, Vip, VipRoute, VipRule, Vrrp, text,
+};
 
-use super::fields::{filled, map, millis, number, span, texts, word};
+use super::fields::{filled, map, millis, number, span, texts, values, word};
 use crate::v1;
 
 pub(super) fn tree(wire: &v1::Vip) -> Value {
@@ -19,7 +21,64 @@ pub(super) fn tree(wire: &v1::Vip) -> Value {
         ("garp", wire.garp.as_ref().map(garp)),
         ("vrrp", wire.vrrp.as_ref().map(vrrp)),
         ("arbiters", (!wire.arbiters.is_empty()).then(|| texts(&wire.arbiters))),
+        ("unnumbered", wire.unnumbered.then_some(Value::Bool(true))),
+        ("routes", (!wire.routes.is_empty()).then(|| values(&wire.routes, route))),
+        ("rules", (!wire.rules.is_empty()).then(|| values(&wire.rules, rule))),
     ])
+}
+
+fn route(wire: &v1::VipRoute) -> Value {
+    map([
+        ("to", filled(&wire.to)),
+        ("via", filled(&wire.via)),
+        ("interface", filled(&wire.interface)),
+        ("source", filled(&wire.source)),
+        ("metric", number(wire.metric)),
+        ("table", number(wire.table)),
+        ("blackhole", wire.blackhole.then_some(Value::Bool(true))),
+    ])
+}
+
+fn rule(wire: &v1::VipRule) -> Value {
+    map([
+        ("priority", number(wire.priority)),
+        ("from", filled(&wire.from)),
+        ("to", filled(&wire.to)),
+        ("fwmark", number(wire.fwmark)),
+        ("interface", filled(&wire.interface)),
+        ("table", number(wire.table)),
+    ])
+}
+
+fn or_empty(value: Option<impl ToString>) -> String {
+    value.map(|value| value.to_string()).unwrap_or_default()
+}
+
+impl From<&VipRoute> for v1::VipRoute {
+    fn from(route: &VipRoute) -> Self {
+        Self {
+            to: route.to.to_string(),
+            via: or_empty(route.via),
+            interface: or_empty(route.interface.as_ref()),
+            source: or_empty(route.source),
+            metric: route.metric,
+            table: route.table,
+            blackhole: route.blackhole,
+        }
+    }
+}
+
+impl From<&VipRule> for v1::VipRule {
+    fn from(rule: &VipRule) -> Self {
+        Self {
+            priority: rule.priority,
+            from: rule.from.to_string(),
+            to: or_empty(rule.to),
+            fwmark: rule.fwmark.unwrap_or_default(),
+            interface: or_empty(rule.interface.as_ref()),
+            table: rule.table,
+        }
+    }
 }
 
 fn garp(wire: &v1::Garp) -> Value {
@@ -43,6 +102,7 @@ fn vrrp(wire: &v1::Vrrp) -> Value {
         ("coexist", word(wire.coexist, "COEXIST_", v1::Coexist::as_str_name)),
         ("peers", word(wire.peers, "PEERS_", v1::Peers::as_str_name)),
         ("unicast_peers", (!wire.unicast_peers.is_empty()).then(|| texts(&wire.unicast_peers))),
+        ("virtual_mac", wire.virtual_mac.then_some(Value::Bool(true))),
     ])
 }
 
@@ -54,10 +114,10 @@ impl From<&Vip> for v1::Vip {
         };
         Self {
             name: vip.name.clone(),
-            addresses: vip.advertised().iter().map(ToString::to_string).collect(),
+            addresses: vip.advertised().iter().map(|it| vip.written(*it)).collect(),
             excluded: vip.addresses[vip.advertised().len()..]
                 .iter()
-                .map(ToString::to_string)
+                .map(|it| vip.written(*it))
                 .collect(),
             interface: vip.interface.clone(),
             attach: attach.into(),
@@ -69,6 +129,9 @@ impl From<&Vip> for v1::Vip {
             }),
             vrrp: Some((&vip.vrrp).into()),
             arbiters: vip.arbiters.iter().map(ToString::to_string).collect(),
+            unnumbered: vip.unnumbered,
+            routes: vip.routes.iter().map(Into::into).collect(),
+            rules: vip.rules.iter().map(Into::into).collect(),
         }
     }
 }
@@ -96,6 +159,7 @@ impl From<&Vrrp> for v1::Vrrp {
             checksum: checksum.into(),
             coexist: coexist.into(),
             peers: peers.into(),
+            virtual_mac: vrrp.virtual_mac,
             unicast_peers: vrrp.peers.listed().iter().map(ToString::to_string).collect(),
         }
     }

@@ -6,27 +6,32 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::duties::health::connect::{Found, reason};
+use crate::node::hidden;
 
 /// No number has more bytes.
 const MOST: u64 = 32;
 
-/// Reads the file where a slow disk holds up nothing else.
 pub(super) async fn ask(file: &Arc<Path>) -> Found {
+    match number(file).await {
+        Ok(0) => Found::Well,
+        Ok(number) => Found::Failed(format!("{} says {number}", file.display())),
+        Err(why) => Found::Unasked(why),
+    }
+}
+
+/// The number in the file; 0 if it is empty or absent. Reads where a slow disk holds up nothing else.
+pub(in crate::duties::health) async fn number(file: &Arc<Path>) -> Result<i64, String> {
     let path = Arc::clone(file);
     let read = tokio::task::spawn_blocking(move || read(&path)).await;
     let shown = file.display();
     match read.unwrap_or_else(|error| Err(io::Error::other(error))) {
-        Ok(text) => match text.trim() {
-            "" => Found::Well,
-            // What else is in it is nobody's business: the agent may read files that the document's author may not.
-            text => match text.parse::<i64>() {
-                Ok(0) => Found::Well,
-                Ok(number) => Found::Failed(format!("{shown} says {number}")),
-                Err(_) => Found::Unasked(format!("{shown} has no number")),
-            },
-        },
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Found::Well,
-        Err(error) => Found::Unasked(format!("{shown}: {}", reason(&error))),
+        Ok(text) if text.trim().is_empty() => Ok(0),
+        // What else is in it is nobody's business: the agent may read files that the document's author may not.
+        Ok(text) => text.trim().parse().map_err(|_| format!("{shown} has no number")),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            hidden::why(file).map_or(Ok(0), |why| Err(format!("{shown}: {why}")))
+        }
+        Err(error) => Err(format!("{shown}: {}", reason(&error))),
     }
 }
 

@@ -11,8 +11,8 @@ use tonic_health::ServingStatus;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::duties::health::command::first_line;
 use crate::duties::health::connect::{Connection, Found, Target, authority, open};
+use crate::scripts::program::first_line;
 use crate::wire::public::Encryption;
 use crate::wire::tasks::Tasks;
 

@@ -6,8 +6,8 @@ use tokio::io::{
     AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader, split,
 };
 
-use crate::duties::health::command::first_line;
 use crate::duties::health::connect::{Found, Target, connect};
+use crate::scripts::program::first_line;
 
 /// Of all that the server says. RFC 5321 §4.5.3.1.5 allows 512 bytes a line, and some greet with many.
 const MOST: u64 = 16 << 10;

@@ -1,14 +1,15 @@
 //! How real servers are checked.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use lvsmesh_core::model::{By, Check, CheckKind, Method, Page, Pattern, Through};
+use lvsmesh_core::model::{By, Check, CheckKind, HeaderValue, Method, Page, Pattern, Through};
 
 use super::writer::{Writer, quoted, seconds};
 
 impl Writer {
     /// The block inside a real server. `usual`: the interval that the virtual server says.
-    pub(super) fn check(&mut self, check: &Check, usual: Duration) {
+    pub(super) fn check(&mut self, check: &Check, at: SocketAddr, usual: Duration) {
         let page = check.page.clone().unwrap_or_default();
         match check.kind {
             CheckKind::Tcp | CheckKind::Tls | CheckKind::Grpc | CheckKind::Grpcs => {
@@ -17,7 +18,8 @@ impl Writer {
             CheckKind::Ping => self.block("PING_CHECK", |out| out.timing(check, usual)),
             CheckKind::Http => self.block("HTTP_GET", |out| out.page_check(check, &page, usual)),
             CheckKind::Https => self.block("SSL_GET", |out| out.page_check(check, &page, usual)),
-            CheckKind::Command | CheckKind::File => {}
+            CheckKind::Command => self.misc_check(check, at, usual),
+            CheckKind::File => self.file_check(check),
             CheckKind::Smtp => self.block("SMTP_CHECK", |out| {
                 if let Some(helo) = &check.helo {
                     out.line(format_args!("helo_name {helo}"));
@@ -48,6 +50,7 @@ impl Writer {
 
     /// What keepalived does differently.
     pub(super) fn check_notes(&mut self, pool: &str, check: &Check) {
+        let unknown = check.command.as_ref().filter(|name| self.check_script(name).is_none());
         let mut note = |applies: bool, what: &str| {
             if applies {
                 self.note(format!("pool {pool}: {what}"));
@@ -55,21 +58,22 @@ impl Writer {
         };
         note(check.kind == CheckKind::Tls, "keepalived makes no TLS handshake alone");
         note(check.kind.asks_for_health(), "keepalived only connects to gRPC servers");
-        if let Some(command) = &check.command {
-            let what =
-                format!("write a MISC_CHECK with the program that `agent.toml` has as `{command}`");
+        if let Some(command) = unknown {
+            let what = format!(
+                "write a MISC_CHECK with the program that `agent.toml` has as `{command}`, or export with --agent-config"
+            );
             note(true, &what);
         }
-        note(check.dynamic, "give that MISC_CHECK `misc_dynamic`");
-        if let Some(file) = &check.file {
-            note(true, &format!("write a FILE_CHECK with weight 0 for {file}"));
-        }
+        note(check.dynamic && unknown.is_some(), "give that MISC_CHECK `misc_dynamic`");
         note(check.source.is_some(), "write `bindto` with the director's own address");
         note(check.kind == CheckKind::Https && check.verify, "keepalived looks at no certificate");
         let head = check.page.as_ref().is_some_and(|page| page.method == Method::Head);
         note(head, "keepalived asks with GET");
         note(check.page.as_ref().is_some_and(|page| page.http2), "keepalived speaks no HTTP/2");
-        let headers = check.page.as_ref().is_some_and(|page| !page.headers.is_empty());
+        let headers = check
+            .page
+            .as_ref()
+            .is_some_and(|page| page.headers.len() > check.host_header().iter().len());
         note(headers, "keepalived sends no headers of one's own");
         note(check.through == Through::Vip, "keepalived probes no VIP of a real server");
         note(check.by != By::Director, "keepalived asks nobody on a real server");
@@ -81,8 +85,11 @@ impl Writer {
             out.line(format_args!("path {}", quoted(&page.path)));
             let status: Vec<String> = page.status.iter().map(ToString::to_string).collect();
             out.line(format_args!("status_code {}", status.join(" ")));
-            if let Some(host) = &check.host {
-                out.line(format_args!("virtualhost {host}"));
+            let header = check.host_header().and_then(|it| {
+                if let HeaderValue::Text(text) = &it.value { Some(text) } else { None }
+            });
+            if let Some(host) = header.or(check.host.as_ref()) {
+                out.line(format_args!("virtualhost {}", quoted(host)));
             }
             if let Some(digest) = &page.digest {
                 out.line(format_args!("digest {digest}"));

@@ -2,15 +2,25 @@
 
 use std::fmt::Write as _;
 
+use crate::interchange::agent_file::AgentFile;
+
 /// Lines at their depth, and what they cannot say.
 #[derive(Debug, Default)]
 pub(super) struct Writer {
     pub(super) text: String,
     depth: usize,
     pub(super) notes: Vec<String>,
+    /// The director's scripts and tracking.
+    pub(super) agent: AgentFile,
+    /// The files of checks. Their `track_file` blocks are numbered in this order.
+    pub(super) files: Vec<String>,
 }
 
 impl Writer {
+    pub(super) fn for_agent(agent: AgentFile) -> Self {
+        Self { agent, ..Self::default() }
+    }
+
     pub(super) fn line(&mut self, line: impl std::fmt::Display) {
         let depth = self.depth * 4;
         // Writing to a string cannot fail.

@@ -2,16 +2,20 @@
 
 use std::time::Duration;
 
+use lvsmesh_core::document::limits;
 use lvsmesh_core::model::{self, CheckKind, Exchange, Lookup, RecordType};
 
 use super::page::page_checks;
-use super::value;
+use super::track::{self, Blocks};
+use super::{script, value};
+use crate::interchange::agent_file::Entry;
 use crate::interchange::fates::Fates;
 use crate::interchange::keepalived::tree::Node;
 use crate::interchange::report::Fate;
 
 /// Checks that a document can have.
-const CHECKS: [&str; 8] = [
+const CHECKS: [&str; 9] = [
+    "FILE_CHECK",
     "HTTP_GET",
     "SSL_GET",
     "SMTP_CHECK",
@@ -27,6 +31,10 @@ const CHECKS: [&str; 8] = [
 pub(crate) struct Check {
     /// As keepalived takes it: a document may not allow such spans.
     pub(crate) settings: model::Check,
+    /// Of a `MISC_CHECK`, with the real server's own arguments. The settings get its name when all files are read.
+    pub(crate) script: Option<Entry>,
+    /// Of a `FILE_CHECK`: the name of its `track_file`, and its own weight.
+    pub(super) file: Option<(String, Option<i32>)>,
     /// The statement that it comes from.
     pub(crate) origin: usize,
 }
@@ -88,9 +96,13 @@ impl Timing {
         } else {
             (1, Duration::from_secs(1))
         };
+        let usual_timeout = match check.kind == CheckKind::Command {
+            true => interval.min(*limits::TIMEOUT.end()),
+            false => Duration::from_secs(5),
+        };
         model::Check {
             interval,
-            timeout: self.timeout.unwrap_or(Duration::from_secs(5)),
+            timeout: self.timeout.unwrap_or(usual_timeout),
             retries: self.retries.unwrap_or(retries),
             delay_before_retry: self.delay_before_retry.unwrap_or(delay_before_retry),
             ..check
@@ -107,6 +119,10 @@ pub(super) fn checks(
 ) -> Vec<Check> {
     let mut found = Vec::new();
     for block in real_server.children.iter().filter(|node| CHECKS.contains(&node.keyword())) {
+        if block.keyword() == "FILE_CHECK" {
+            found.push(file(block, fates));
+            continue;
+        }
         let mut timing = Timing::default();
         let (mut port, mut fwmark) = (None, None);
         for node in &block.children {
@@ -123,12 +139,17 @@ pub(super) fn checks(
             }
         }
         let timing = timing.over(above);
+        let script = (block.keyword() == "MISC_CHECK")
+            .then(|| script::of_block(block, "misc_path", fates))
+            .flatten();
         let settled = |(settings, origin): (model::Check, usize)| Check {
+            script: script.clone(),
+            file: None,
             settings: model::Check { port, fwmark, ..timing.on(settings) },
             origin,
         };
         let asked = match block.keyword() {
-            "MISC_CHECK" => command(block, real_server, &found, fates).into_iter().collect(),
+            "MISC_CHECK" => script.iter().map(|_| command(block, &found, fates)).collect(),
             _ => asked(block, host, fates),
         };
         found.extend(asked.into_iter().map(settled));
@@ -159,32 +180,34 @@ fn asked(block: &Node, host: Option<&str>, fates: &mut Fates) -> Vec<(model::Che
     vec![(settings, block.id)]
 }
 
-/// A program. What it is told of the real server comes last, as with lvsmesh, or it is another one for each.
-fn command(
-    block: &Node,
-    real_server: &Node,
-    earlier: &[Check],
-    fates: &mut Fates,
-) -> Option<(model::Check, usize)> {
-    let named = block.children.iter().find(|node| node.keyword() == "misc_path");
-    let Some(named) = named else {
-        fates.wrong(block.id, "no misc_path");
-        return None;
+/// keepalived gets an event when the file changes.
+fn file(block: &Node, fates: &mut Fates) -> Check {
+    let name = block.child("track_file").and_then(|node| node.value(1)).unwrap_or_default();
+    let weight = block.child("weight").and_then(|node| track::weight(node, fates));
+    let settings = model::Check {
+        interval: Duration::from_secs(1),
+        retries: 0,
+        ..model::Check::new(CheckKind::File)
     };
-    let mut words: Vec<&str> =
-        named.words.iter().skip(1).flat_map(|word| word.split_whitespace()).collect();
-    for told in [real_server.value(2), real_server.value(1)].into_iter().flatten() {
-        words.pop_if(|last| *last == told);
+    Check { settings, script: None, file: Some((name.to_owned(), weight)), origin: block.id }
+}
+
+impl Check {
+    /// Fills in what other blocks say. Returns whether the check can be had.
+    pub(super) fn complete(&mut self, blocks: &Blocks<'_>, fates: &mut Fates) -> bool {
+        self.script =
+            self.script.take().map(|it| script::with_default_user(it, blocks.script_user));
+        let Some((name, weight)) = &self.file else { return true };
+        match blocks.file(name, *weight, fates) {
+            Some((path, 0)) => self.settings.file = Some(path),
+            Some(_) => fates.unsupported(self.origin, "only with `weight 0`: a file cannot change a weight, but a `command` check with `dynamic` can"),
+            None => fates.wrong(self.origin, format!("no valid track_file `{name}`")),
+        }
+        self.settings.file.is_some()
     }
-    let program = words.first()?.rsplit('/').next().unwrap_or_default();
-    let stem = program.split('.').next().unwrap_or_default();
-    let plain = |c: char| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '-' };
-    let name = [&[stem], words.get(1..).unwrap_or_default()].concat().join("-");
-    let name: String = name.chars().map(plain).collect();
-    fates.changed(
-        named.id,
-        format!("each director's `agent.toml` has to have `checks.commands.{name} = {words:?}`, which gets the real server's address and port as well"),
-    );
+}
+
+fn command(block: &Node, earlier: &[Check], fates: &mut Fates) -> (model::Check, usize) {
     let mut dynamic = block.children.iter().find(|node| node.keyword() == "misc_dynamic");
     if let Some(second) = dynamic.take_if(|_| earlier.iter().any(|check| check.settings.dynamic)) {
         fates.unsupported(
@@ -192,12 +215,9 @@ fn command(
             "only one check gives the weight: this one fails with any exit status but 0",
         );
     }
-    let check = model::Check {
-        command: Some(name),
-        dynamic: dynamic.is_some(),
-        ..model::Check::new(CheckKind::Command)
-    };
-    Some((check, block.id))
+    let check =
+        model::Check { dynamic: dynamic.is_some(), ..model::Check::new(CheckKind::Command) };
+    (check, block.id)
 }
 
 fn lookup(block: &Node, fates: &mut Fates) -> Lookup {

@@ -4,9 +4,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use lvsmesh_core::document::limits;
-use lvsmesh_core::model::{Auth, Checksum, Coexist, Garp, Peers, Vrrp, VrrpVersion};
+use lvsmesh_core::model::{
+    Auth, Checksum, Coexist, Garp, Peers, VipRoute, VipRule, Vrrp, VrrpVersion,
+};
 
-use super::{garp, value};
+use super::{garp, routing, value};
 use crate::interchange::fates::Fates;
 use crate::interchange::keepalived::tree::Node;
 use crate::interchange::report::Fate;
@@ -30,14 +32,27 @@ pub(crate) struct Instance {
     pub(crate) garp: Garp,
     /// Where its adverts come from, if it says so.
     pub(crate) source: Option<IpAddr>,
+    /// After how long it takes over from a master of lower priority; `None`: never.
+    pub(crate) preempt: Option<Duration>,
+    pub(crate) routes: Vec<VipRoute>,
+    pub(crate) rules: Vec<VipRule>,
     /// The statement that it comes from.
     pub(crate) origin: usize,
+}
+
+impl Instance {
+    /// The first address on its own interface, or else its first.
+    pub(crate) fn main_address(&self) -> Option<IpAddr> {
+        self.addresses.iter().min_by_key(|it| it.interface.is_some()).map(|it| it.address)
+    }
 }
 
 /// One address of an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
     pub(crate) address: IpAddr,
+    /// Its prefix length, unless that is the whole address.
+    pub(crate) prefix: Option<u8>,
     /// Another interface than the instance's.
     pub(crate) interface: Option<String>,
     /// Adverts do not name it.
@@ -62,7 +77,6 @@ pub(super) fn instance(block: &Node, defaults: &Defaults, fates: &mut Fates) -> 
     let (mut vrid, mut priority, mut interval, mut auth) = (None, None, None, None);
     let mut checksum = Checksum::default();
     let mut addresses = Vec::new();
-    let mut preempts = true;
     let mut garp = defaults.garp;
     let (mut source, mut peers) = (None, Peers::Multicast);
     for node in &block.children {
@@ -72,7 +86,6 @@ pub(super) fn instance(block: &Node, defaults: &Defaults, fates: &mut Fates) -> 
             "advert_int" => interval = value::timer(node, fates).map(|span| (span, node.id)),
             "version" => version = value::version(node, fates),
             "v3_checksum_as_v2" => checksum = Checksum::Plain,
-            "nopreempt" => preempts = false,
             word if word.starts_with("garp_") => garp.take(node, fates),
             "unicast_src_ip" => source = value::address(node, fates),
             "unicast_peer" => peers = unicast(node, fates),
@@ -121,13 +134,13 @@ pub(super) fn instance(block: &Node, defaults: &Defaults, fates: &mut Fates) -> 
         }
         fits
     });
-    if preempts {
-        fates.set(
-            block.id,
-            Fate::Changed,
-            "a VIP group in `vips`; keepalived moves the VIPs back by itself, lvsmesh if `fleet.failback` is not `never`",
-        );
-    }
+    // keepalived ignores both words in an instance that starts as master.
+    let backup = block.child("state").and_then(|node| node.value(1)) != Some("MASTER");
+    let delay =
+        block.child("preempt_delay").filter(|_| backup).and_then(|node| value::timer(node, fates));
+    let preempt =
+        (!backup || block.child("nopreempt").is_none()).then(|| delay.unwrap_or_default());
+    let (routes, rules) = routing::routing(block, fates);
     if version == VrrpVersion::V3 && auth.is_some() {
         auth = None;
         fates.set(block.id, Fate::Changed, "version 3 has no authentication: it is left out");
@@ -141,7 +154,13 @@ pub(super) fn instance(block: &Node, defaults: &Defaults, fates: &mut Fates) -> 
         checksum,
         coexist: Coexist::default(),
         peers,
+        virtual_mac: block.child("use_vmac").is_some(),
     };
+    if let Some(node) =
+        block.child("use_vmac").filter(|node| node.words.iter().any(|word| word.contains(':')))
+    {
+        fates.differs(node.id, "the virtual MAC is always that of RFC 9568");
+    }
     // Peers of the other family are none that adverts could reach.
     if let Peers::Unicast(listed) = &mut vrrp.peers {
         listed.retain(|peer| peer.is_ipv6() == v6);
@@ -153,6 +172,9 @@ pub(super) fn instance(block: &Node, defaults: &Defaults, fates: &mut Fates) -> 
         addresses,
         garp: garp.finish(),
         source,
+        preempt,
+        routes,
+        rules,
         origin: block.id,
     })
 }
@@ -233,10 +255,14 @@ fn address(
         return None;
     };
     let mut notes = Vec::new();
-    let whole = if address.is_ipv4() { "32" } else { "128" };
-    if let Some(prefix) = prefix.filter(|prefix| *prefix != whole) {
-        notes.push(format!("added as /{whole}, not /{prefix}"));
-    }
+    let whole = if address.is_ipv4() { 32 } else { 128 };
+    let Some(prefix) =
+        prefix.map_or(Some(whole), |it| it.parse::<u8>().ok()).filter(|it| *it <= whole)
+    else {
+        fates.wrong(line.id, format!("invalid prefix length: expected 0 to {whole}"));
+        return None;
+    };
+    let prefix = Some(prefix).filter(|prefix| (1..whole).contains(prefix));
     let mut elsewhere = None;
     let mut words = line.words.iter().skip(1);
     while let Some(word) = words.next() {
@@ -265,5 +291,5 @@ fn address(
     if !notes.is_empty() {
         fates.changed(line.id, notes.join("; "));
     }
-    Some(Address { address, interface: elsewhere, excluded, origin: line.id })
+    Some(Address { address, prefix, interface: elsewhere, excluded, origin: line.id })
 }

@@ -43,11 +43,10 @@ fn either_of_two_directors_goes_on_alone_as_before() {
     assert!(pair.report.text().starts_with("note: two directors"), "{}", pair.report.text());
     assert_eq!(faults(&pair.document), []);
     assert_eq!(pair.document.vips.len(), 1);
-    for count in [1, 3] {
-        let made = directors(&[text.as_str(); 3][..count]);
-        assert_eq!(made.document.fleet.no_quorum, NoQuorum::Strict);
-        assert_eq!(remarks(&made), "");
-    }
+    assert_eq!(directors(&[text.as_str(); 3]).document.fleet.no_quorum, NoQuorum::VrrpFallback);
+    let alone = directors(&[&text]);
+    assert_eq!(alone.document.fleet.no_quorum, NoQuorum::Strict);
+    assert!(remarks(&alone).starts_with("one file does not show the other directors"));
 }
 
 #[test]
@@ -55,7 +54,11 @@ fn groups_that_were_on_two_directors_are_named() {
     let [east, west] =
         [(200, 150), (150, 200)].map(|(a, b)| instance("a", 9, a, "") + &instance("b", 10, b, ""));
     let said = remarks(&directors(&[&east, &west]));
-    assert!(said.ends_with("`east` is preferred by a, `west` by b"), "{said}");
+    assert!(
+        said.starts_with("behaves differently")
+            && said.contains("`east` is preferred by a, `west` by b"),
+        "{said}"
+    );
 }
 
 #[test]
@@ -84,10 +87,7 @@ fn a_router_id_names_no_director_where_there_is_one_file() {
 fn what_moved_a_vip_and_no_longer_does_is_named() {
     let text = instance("a", 9, 100, " track_script {\n  disk_free weight -20\n }\n");
     let said = remarks(&one(&text));
-    assert_eq!(
-        said,
-        "a director's own checks move the VIPs only once they are below `[track]` in its `agent.toml`: disk_free"
-    );
+    assert!(said.starts_with("not imported, see below: `disk_free`"), "{said}");
 }
 
 #[test]
@@ -98,16 +98,28 @@ fn a_tracked_script_becomes_lines_for_the_agents_configuration() {
             + "vrrp_script disk {\n script \"/etc/k/free.sh /var\"\n}\nvrrp_script idle {\n script /bin/true\n}\n";
     let made =
         one(&(scripts + &instance("a", 9, 100, " track_script {\n  chk_proxy\n  disk\n }\n")));
-    let report = made.report.text();
-    for line in [
-        r#"`commands.chk-proxy = ["/bin/sh", "-c", "killall -0 haproxy"]`"#,
-        r#"`commands.disk = ["/etc/k/free.sh", "/var"]`"#,
-        r#"`interval = "2s"`"#,
-        "`fall = 3`",
-        "no instance tracks this script",
-    ] {
-        assert!(report.contains(line), "no {line} in {report}");
-    }
+    assert!(made.report.text().contains("vrrp_script idle  # no instance tracks it"));
+    insta::assert_snapshot!(made.agents[0].1.text().unwrap(), @r#"
+    # Written by lvsctl import keepalived. Install it as /etc/lvsmesh/agent.toml; `lvs-agent init` or `join` adds what is missing.
+
+    roles = ["director"]
+
+    [track.script.chk-proxy]
+    command = ["killall", "-0", "haproxy"]
+    user = ["keepalived_script", "root"]
+    interval = "2s"
+    timeout = "2s"
+    fall = 3
+    rise = 1
+
+    [track.script.disk]
+    command = ["/etc/k/free.sh", "/var"]
+    user = ["keepalived_script", "root"]
+    interval = "1s"
+    timeout = "1s"
+    fall = 1
+    rise = 1
+    "#);
 }
 
 #[test]
@@ -136,23 +148,20 @@ fn a_program_that_checks_becomes_a_name_that_machines_have_to_know() {
         let made =
             one(&(instance("a", 9, 100, "") + &checked(&format!("  MISC_CHECK {{\n{text}  }}\n"))));
         let check = made.document.pools[0].checks.first().cloned();
-        (check, made.report.text())
+        (check, made.agents[0].1.clone())
     };
-    let address = "198.51.100.20";
-    #[rustfmt::skip]
-    let cases = [
-        ("   misc_path /bin/up\n".to_owned(),                                          "up",          r#"checks.commands.up = ["/bin/up"]"#),
-        (format!("   misc_path \"/etc/k/my_db.sh -H {address}\"\n   misc_timeout 4\n"), "my-db--h",    r#"checks.commands.my-db--h = ["/etc/k/my_db.sh", "-H"]"#),
-        (format!("   misc_path \"/etc/k/db {address} 8443\"\n   misc_dynamic\n"),       "db",          r#"checks.commands.db = ["/etc/k/db"]"#),
-    ];
-    for (text, name, said) in cases {
-        let (check, report) = imported(&text);
+    for (text, name) in [
+        ("   misc_path /bin/up\n", "up"),
+        ("   misc_path \"/etc/k/my_db.sh -H 198.51.100.20\"\n   misc_timeout 4\n", "my-db"),
+        ("   misc_path \"/etc/k/db 198.51.100.20 8443\"\n   misc_dynamic\n", "db"),
+    ] {
+        let (check, file) = imported(text);
         let check = check.expect("it is carried");
         assert_eq!((check.kind, check.command.as_deref()), (CheckKind::Command, Some(name)));
         assert_eq!(check.dynamic, text.contains("misc_dynamic"));
-        let timeout = if text.contains("misc_timeout") { 4 } else { 5 };
+        let timeout = if text.contains("misc_timeout") { 4 } else { 7 };
         assert_eq!((check.timeout, check.retries), (Duration::from_secs(timeout), 0), "{text}");
-        assert!(report.contains(said), "{report}");
+        assert!(file.checks.script.contains_key(name));
     }
     assert_eq!(imported("   misc_timeout 4\n").0, None);
 }
@@ -195,7 +204,7 @@ fn a_service_without_a_group_is_one_line_and_a_reason() {
     let made = one(&checked("  TCP_CHECK {\n  }\n"));
     assert_eq!((made.document.vips.len(), made.document.services.len()), (0, 0));
     let text = made.report.text();
-    assert_eq!(text.lines().count(), 2, "{text}");
+    assert_eq!(text.lines().count(), 3, "{text}");
     assert!(text.contains("not supported") && text.contains("(with 5 lines inside)"), "{text}");
     assert!(made.report.reason().unwrap().contains("--vip-interface"), "{text}");
 }

@@ -4,7 +4,7 @@ use super::word::{Context, Word, changed, idle, not, taken};
 
 const OWN: &str = "belongs to a check that lvsmesh does not have";
 const TLS: &str = "a connection that ends early is a failure";
-const PROGRAM: &str = "`pools[].check.command`, a name: a document brings no programs, so each director's `agent.toml` has to have this one in `checks.commands`";
+const PROGRAM: &str = "`checks.script` in `agent.toml`; the document has only its name";
 const SOURCE: &str = "probes go out as the system routes them";
 const ADDRESS: &str =
     "each director has another address: name their network in `pools[].check.source`";
@@ -92,10 +92,10 @@ pub(super) const DNS: &[Word] =
     &[taken("type", "`pools[].check.record`"), taken("name", "`pools[].check.name`")];
 
 pub(super) const MISC: &[Word] = &[
-    changed("misc_path", PROGRAM),
+    taken("misc_path", PROGRAM),
     taken("misc_timeout", "`pools[].check.timeout`"),
     taken("misc_dynamic", "`pools[].check.dynamic`"),
-    changed("user", "`checks.user` in `agent.toml` is whom all such programs run as"),
+    taken("user", "`checks.script.NAME.user`"),
 ];
 
 pub(super) const BFD: &[Word] = &[not("name", OWN), not("alpha", OWN)];
@@ -107,7 +107,11 @@ pub(super) const UDP: &[Word] = &[
     changed("max_reply_length", "an answer may be longer"),
 ];
 
-pub(super) const FILE: &[Word] = &[not("track_file", OWN), not("weight", OWN), not("dynamic", OWN)];
+pub(super) const FILE: &[Word] = &[
+    taken("track_file", "`pools[].check.file`"),
+    taken("weight", "only 0"),
+    not("dynamic", "a file cannot change a weight"),
+];
 
 pub(super) const SSL: &[Word] =
     &[not("password", OWN), not("ca", OWN), not("certificate", OWN), not("key", OWN)];

@@ -3,14 +3,13 @@
 use super::word::{Context, Word, changed, idle, not, taken};
 
 const ALERTS: &str = "whoever gets mail is told everything, once for the whole fleet";
-const SCRIPTS: &str = "only `agent.toml` names programs: see `notify`, `checks` and `track` there";
+const SCRIPTS: &str =
+    "no script is run at these times: use a systemd unit, or `notify.script` in `agent.toml`";
 const SNMP: &str = "no SNMP: metrics are on the agent's Prometheus page and go out over OTLP";
-const FIFO: &str = "the document names no FIFO: `notify.fifo` in `agent.toml` gets the same lines on that director, of VIPs, virtual servers and real servers alike";
+const FIFO: &str = "`notify.fifo` in `agent.toml`";
 const FIFO_SCRIPT: &str =
     "`notify.fifo` in `agent.toml` starts no reader: run it as a service of its own";
-const TRACKING: &str = "only the lease decides who holds; a node that fails loses it";
-const ROUTES: &str =
-    "lvsmesh sets no routes or rules: keep them in the system's network configuration";
+const ROUTES: &str = "routes and rules that do not move stay in the system's network configuration";
 const PROCESS_NOTE: &str = "how keepalived's own processes run";
 const RELOAD: &str =
     "`lvsctl apply` changes the whole fleet at once and is refused whole if it is wrong";
@@ -27,11 +26,13 @@ pub(super) const TOP: &[Word] = &[
     taken("virtual_server_group", "the service is on all of its addresses").listing(),
     changed("vrrp_sync_group", "all VIP groups of a fleet move together anyway")
         .holding(Context::SyncGroup),
-    changed("vrrp_script", "`[track]` in each director's `agent.toml`; programs run as `nobody` unless `track.user` names another").holding(Context::VrrpScript),
-    not("vrrp_track_process", TRACKING).holding(Context::TrackProcess),
-    not("track_process", TRACKING).holding(Context::TrackProcess).newer(),
-    not("track_file", TRACKING).holding(Context::TrackFile),
-    not("vrrp_track_file", TRACKING).holding(Context::TrackFile),
+    taken("vrrp_script", "`track.script` in `agent.toml`").holding(Context::VrrpScript),
+    taken("vrrp_track_process", "`track.process` in `agent.toml`").holding(Context::TrackProcess),
+    taken("track_process", "`track.process` in `agent.toml`")
+        .holding(Context::TrackProcess)
+        .newer(),
+    taken("track_file", "`track.file` in `agent.toml`").holding(Context::TrackFile),
+    taken("vrrp_track_file", "`track.file` in `agent.toml`").holding(Context::TrackFile),
     not("track_group", ROUTES).holding(Context::StaticTrackGroup),
     not("bfd_instance", BFD_NOTE).holding(Context::Bfd),
     idle("garp_group", GARP).holding(Context::GarpGroup),
@@ -89,13 +90,13 @@ pub(super) const GLOBAL: &[Word] = &[
     not("startup_script_timeout", SCRIPTS),
     not("shutdown_script", SCRIPTS),
     not("shutdown_script_timeout", SCRIPTS),
-    idle("script_user", SCRIPTS),
-    idle("enable_script_security", SCRIPTS),
-    not("notify_fifo", FIFO),
+    taken("script_user", "`user` of each script in `agent.toml`"),
+    idle("enable_script_security", "scripts that other users can change are always refused"),
+    taken("notify_fifo", FIFO),
     not("notify_fifo_script", FIFO_SCRIPT),
-    not("vrrp_notify_fifo", FIFO),
+    taken("vrrp_notify_fifo", FIFO),
     not("vrrp_notify_fifo_script", FIFO_SCRIPT),
-    not("lvs_notify_fifo", FIFO),
+    taken("lvs_notify_fifo", FIFO),
     not("lvs_notify_fifo_script", FIFO_SCRIPT),
     idle("fifo_write_vrrp_states_on_reload", FIFO),
     idle("vrrp_notify_priority_changes", FIFO),
@@ -145,9 +146,9 @@ pub(super) const GLOBAL: &[Word] = &[
     ),
     idle("nftables_ipvs_priority", FIREWALL),
     idle("nftables_ipvs_start_fwmark", FIREWALL),
-    idle("disable_local_igmp", "no macvlan interfaces are made"),
-    idle("vmac_prefix", "no macvlan interfaces are made"),
-    idle("vmac_addr_prefix", "no macvlan interfaces are made"),
+    idle("disable_local_igmp", "lvsmesh names its macvlan devices itself"),
+    idle("vmac_prefix", "lvsmesh names its macvlan devices itself"),
+    idle("vmac_addr_prefix", "lvsmesh names its macvlan devices itself"),
     idle("dynamic_interfaces", "an agent waits for its interfaces"),
     idle("allow_if_changes", "an agent waits for its interfaces").old(),
     idle("vrrp_startup_delay", "an agent that starts holds nothing until it has won the lease"),
@@ -222,8 +223,11 @@ pub(super) const PROCESS: &[Word] = &[
 
 pub(super) const TRACK_GROUP: &[Word] = &[not("group", ROUTES).listing()];
 
-pub(super) const TRACK_FILE: &[Word] =
-    &[not("file", TRACKING), not("weight", TRACKING), not("init_file", TRACKING)];
+pub(super) const TRACK_FILE: &[Word] = &[
+    taken("file", "`track.file.NAME.path`, or `pools[].check.file`"),
+    taken("weight", "`track.file.NAME.weight`"),
+    changed("init_file", "the file is not created; while it is absent, its value is 0"),
+];
 
 pub(super) const BFD: &[Word] = &[
     not("neighbor_ip", BFD_NOTE),

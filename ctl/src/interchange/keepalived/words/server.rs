@@ -2,8 +2,7 @@
 
 use super::word::{Context, Word, changed, idle, not, taken};
 
-const SCRIPTS: &str = "the document names no scripts: with `notify.real_servers` in `agent.toml`, `notify.command` hears `RS [ADDRESS]:tcp:PORT [VIP]:tcp:PORT UP` or `DOWN` on that director";
-const QUORUM: &str = "the document names no scripts: with `notify.pools` in `agent.toml`, `notify.command` hears `VS [ADDRESS]:tcp:PORT UP` or `DOWN` on that director";
+const SCRIPTS: &str = "`notify.script` in `agent.toml`";
 const ALERTS: &str = "whoever gets mail is told everything, once for the whole fleet";
 const SNMP: &str = "no SNMP: metrics name services and pools";
 
@@ -31,8 +30,8 @@ pub(super) const VIRTUAL: &[Word] = &[
     idle("omega", "an agent that stops runs nothing down"),
     taken("quorum", "`pools[].quorum`"),
     taken("hysteresis", "`pools[].hysteresis`"),
-    not("quorum_up", QUORUM),
-    not("quorum_down", QUORUM),
+    taken("quorum_up", SCRIPTS),
+    taken("quorum_down", SCRIPTS),
     taken("sorry_server", "`pools[].sorry`, a pool of its own"),
     not("sorry_server_inhibit", "a sorry server leaves the table when the pool is back"),
     taken("sorry_server_lvs_method", "`forwarding` of the sorry server"),
@@ -49,22 +48,25 @@ pub(super) const REAL: &[Word] = &[
     taken("lb_kind", "`forwarding`").newer(),
     taken("uthreshold", "`upper_threshold`"),
     taken("lthreshold", "`lower_threshold`"),
-    not("notify_up", SCRIPTS),
-    not("notify_down", SCRIPTS),
+    taken("notify_up", SCRIPTS),
+    taken("notify_down", SCRIPTS),
     taken("virtualhost", "`pools[].check.host`"),
     changed("smtp_alert", ALERTS),
     idle("snmp_name", SNMP),
     taken("TCP_CHECK", "`pools[].check`").holding(Context::Tcp),
     taken("HTTP_GET", "`pools[].check` of kind `http`").holding(Context::Http),
-    taken("SSL_GET", "`pools[].check` of kind `https`, with `verify: false`")
-        .holding(Context::Http),
+    taken(
+        "SSL_GET",
+        "`pools[].check` of kind `https`, with `verify: false`; no CBC, RSA or DHE cipher suites",
+    )
+    .holding(Context::Http),
     taken("SMTP_CHECK", "`pools[].check` of kind `smtp`").holding(Context::Smtp),
     taken("DNS_CHECK", "`pools[].check` of kind `dns`").holding(Context::Dns),
     taken("MISC_CHECK", "`pools[].check` of kind `command`").holding(Context::Misc),
     not("BFD_CHECK", "no BFD check: the real server is kept without it").holding(Context::BfdCheck),
     taken("PING_CHECK", "`pools[].check` of kind `ping`").holding(Context::Ping),
     taken("UDP_CHECK", "`pools[].check` of kind `udp`").holding(Context::Udp),
-    not("FILE_CHECK", "one check is for all real servers of a pool, so this one is kept without it: let it have the file on its own machine, with `check: { kind: file, file: FILE, by: agent }`")
+    taken("FILE_CHECK", "`pools[].check` of kind `file`, if its weight is 0")
         .holding(Context::FileCheck),
 ];
 

@@ -2,16 +2,14 @@
 
 use super::word::{Context, Word, changed, idle, not, taken};
 
-const SCRIPTS: &str = "the document names no scripts: `notify.command` in `agent.toml` runs one on that director, with the arguments of `notify`";
+const SCRIPTS: &str = "`notify.script` in `agent.toml`";
 const ALERTS: &str = "whoever gets mail is told everything, once for the whole fleet";
 const TRACKING: &str = "only the lease decides who holds; a node that fails loses it";
-const FAILING: &str = "let a program in `track.commands` of `agent.toml` look at it";
-const ROUTES: &str =
-    "lvsmesh sets no routes or rules: keep them in the system's network configuration";
+const PROCESS: &str = "`track.process` in `agent.toml`";
 const GARP: &str = "the holder's gratuitous ARP has a schedule of its own";
 const PACE: &str = "say `vips[].garp.interval` for each VIP group of the interface";
 const ADVERTS: &str = "lvsmesh announces itself by VRRP but is not governed by it";
-const MAC: &str = "a VIP is an address on the interface, with the interface's own MAC";
+const MAC: &str = "the virtual MAC is that of the instance's own interface and addresses";
 const HMAC: &str = "no HMAC authentication: the lease's own messages are authenticated";
 const SOURCE: &str = "adverts come from the interface's first address";
 
@@ -30,8 +28,8 @@ pub(super) const INSTANCE: &[Word] = &[
     not("auth_hmac", HMAC).holding(Context::AuthHmac).newer(),
     idle("state", "nobody holds before it has the lease; the order is `vips[].preference`"),
     taken("nopreempt", "`fleet.failback: never`"),
-    changed("preempt", "`fleet.failback` is left at `never`; `immediate` has the VIPs move back"),
-    changed("preempt_delay", "`fleet.failback` is left at `never`; `delayed` has the VIPs move back"),
+    taken("preempt", "`fleet.failback: immediate`, also without this word"),
+    taken("preempt_delay", "`fleet.failback`, delayed"),
     changed(
         "old_unicast_checksum",
         "`vips[].vrrp.checksum` chooses between the two checksums of version 3",
@@ -52,18 +50,18 @@ pub(super) const INSTANCE: &[Word] = &[
     idle("unicast_ttl", "adverts go out with TTL 255"),
     idle("unicast_fault_no_peer", "`lvsctl status` says when there is no peer"),
     idle("check_unicast_src", "whoever is no member is a foreign router, listed or not"),
-    not("use_vmac", MAC),
-    idle("use_vmac_addr", MAC),
-    idle("vmac_xmit_base", MAC),
+    taken("use_vmac", "`vips[].vrrp.virtual_mac`; the device has a name of lvsmesh's, and the VIP is on `lo`"),
+    not("use_vmac_addr", MAC),
+    idle("vmac_xmit_base", "adverts always leave by the parent interface"),
     idle("netlink_notify_msg", MAC).newer(),
-    not("use_ipvlan", MAC),
+    not("use_ipvlan", "no ipvlan device: the VIP is on the interface itself"),
     not("vrf", "no VRF: the interface is named"),
     idle("native_ipv6", "the addresses say which family it is"),
     idle("accept", "the holder answers at the address"),
     not("no_accept", "the holder answers at the address: a virtual service needs it to"),
     not("no_virtual_ipaddress", "a VIP group has addresses").newer(),
-    not("virtual_routes", ROUTES).listing(),
-    not("virtual_rules", ROUTES).listing(),
+    taken("virtual_routes", "`vips[].routes`").listing(),
+    taken("virtual_rules", "`vips[].rules`").listing(),
     idle("promote_secondaries", "VIPs are /32 addresses: none is another's primary"),
     idle("dont_track_primary", TRACKING),
     idle("linkbeat_use_polling", "how keepalived watches links"),
@@ -101,13 +99,16 @@ pub(super) const AUTH_HMAC: &[Word] = &[
 
 /// In instances and in sync groups.
 pub(super) const NOTIFY: &[Word] = &[
-    not("notify_master", SCRIPTS),
-    not("notify_backup", SCRIPTS),
-    not("notify_fault", SCRIPTS),
-    not("notify_stop", SCRIPTS),
-    not("notify_deleted", SCRIPTS),
-    not("notify", SCRIPTS),
-    not("notify_master_rx_lower_pri", SCRIPTS),
+    taken("notify_master", SCRIPTS),
+    taken("notify_backup", SCRIPTS),
+    taken("notify_fault", SCRIPTS),
+    taken("notify_stop", SCRIPTS),
+    taken("notify_deleted", SCRIPTS),
+    taken("notify", SCRIPTS),
+    not(
+        "notify_master_rx_lower_pri",
+        "no script is run for adverts; `lvsctl events` shows a foreign master",
+    ),
     idle(
         "notify_priority_changes",
         "the priority is the same for the whole fleet, and never changes by itself",
@@ -117,10 +118,10 @@ pub(super) const NOTIFY: &[Word] = &[
 
 /// In instances and in sync groups.
 pub(super) const TRACK: &[Word] = &[
-    not("track_interface", TRACKING).listing(),
-    changed("track_script", "`track.commands` in `agent.toml`: a failure moves all VIP groups, whatever its weight, unless it fails on every director").listing(),
-    not("track_file", FAILING).listing(),
-    not("track_process", FAILING).listing(),
+    taken("track_interface", "`track.interface` in `agent.toml`").listing(),
+    taken("track_script", "`track.script` in `agent.toml`").listing(),
+    taken("track_file", "`track.file` in `agent.toml`").listing(),
+    taken("track_process", PROCESS).listing(),
     not("track_bfd", TRACKING).listing(),
 ];
 
@@ -138,24 +139,24 @@ pub(super) const GARP_GROUP: &[Word] = &[
 ];
 
 pub(super) const SCRIPT: &[Word] = &[
-    changed("script", "`track.commands` in `agent.toml`"),
-    changed("interval", "`track.interval`, for all programs"),
-    changed("timeout", "`track.timeout`, for all programs"),
-    changed("weight", "a failure moves the VIPs, whatever its weight"),
-    changed("rise", "`track.rise`, for all programs"),
-    changed("fall", "`track.fall`, for all programs"),
-    changed("user", "`track.user`, for all programs"),
+    taken("script", "`track.script.NAME.command`"),
+    taken("interval", "`track.script.NAME.interval`"),
+    taken("timeout", "`track.script.NAME.timeout`"),
+    taken("weight", "`track.script.NAME.weight`"),
+    taken("rise", "`track.script.NAME.rise`"),
+    taken("fall", "`track.script.NAME.fall`"),
+    taken("user", "`track.script.NAME.user`"),
     idle("init_fail", "nobody hands the VIPs to a director before its programs have passed"),
 ];
 
 pub(super) const TRACK_PROCESS: &[Word] = &[
-    not("process", TRACKING),
-    not("param_match", TRACKING),
-    not("weight", TRACKING),
-    not("quorum", TRACKING),
-    not("quorum_max", TRACKING),
-    not("fork_delay", TRACKING),
-    not("terminate_delay", TRACKING),
-    not("delay", TRACKING),
-    not("full_command", TRACKING),
+    taken("process", PROCESS),
+    taken("param_match", PROCESS),
+    taken("weight", PROCESS),
+    taken("quorum", PROCESS),
+    taken("quorum_max", PROCESS),
+    taken("fork_delay", PROCESS),
+    taken("terminate_delay", PROCESS),
+    taken("delay", PROCESS),
+    taken("full_command", PROCESS),
 ];

@@ -1,0 +1,98 @@
+//! `notify.script` and `notify.instances`.
+
+use std::collections::BTreeMap;
+
+use super::script::{self, Script};
+use super::section::{Section, text};
+use super::value::{list, name};
+
+/// The states of a VIP group, as scripts are told them.
+const VIP_STATES: &[&str] = &["MASTER", "BACKUP", "FAULT", "STOP", "DELETED"];
+
+/// Those of a service or a real server.
+const SERVER_STATES: &[&str] = &["UP", "DOWN"];
+
+/// A script that runs when something enters one of some states.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NotifyScript {
+    /// What is run.
+    pub script: Script,
+    /// How the arguments of `notify.command` begin for what it is about: `INSTANCE web`, `VS SERVICE`, or `RS REAL_SERVER SERVICE`.
+    pub subject: Vec<String>,
+    /// The states, in upper case.
+    pub on: Vec<String>,
+}
+
+impl NotifyScript {
+    /// The VIP group that it is about.
+    #[must_use]
+    pub fn vip(&self) -> Option<&str> {
+        let [kind, name] = self.subject.as_slice() else { return None };
+        (kind == "INSTANCE").then_some(name)
+    }
+}
+
+pub(super) fn read_script(section: &mut Section<'_>) -> Option<NotifyScript> {
+    let vip = section.optional("vip", name);
+    let (service, real_server) =
+        (section.optional("service", endpoint), section.optional("real_server", endpoint));
+    let script =
+        script::read(section, if vip.is_some() { script::OF_NOTIFY } else { &["{state}"] });
+    let states = if vip.is_some() { VIP_STATES } else { SERVER_STATES };
+    let state = |word: String| {
+        let known = Some(word.to_uppercase()).filter(|it| states.contains(&it.as_str()));
+        known.ok_or_else(|| {
+            format!("invalid state `{word}`: expected {}", states.join(", ").to_lowercase())
+        })
+    };
+    let on = section.optional("on", |value| list(value)?.into_iter().map(state).collect());
+    let subject = match (vip, service, real_server) {
+        (Some(vip), None, None) => vec!["INSTANCE".to_owned(), vip],
+        (None, Some(service), None) => vec!["VS".to_owned(), service],
+        (None, Some(service), Some(real_server)) => vec!["RS".to_owned(), real_server, service],
+        _ => {
+            section.fault(
+                "vip",
+                "expected either `vip`, or `service` with an optional `real_server`".to_owned(),
+            );
+            return None;
+        }
+    };
+    let on = on.unwrap_or_else(|| states.iter().map(|&state| state.to_owned()).collect());
+    Some(NotifyScript { script: script?, subject, on })
+}
+
+/// keepalived's notation.
+fn endpoint(value: toml::Value) -> Result<String, String> {
+    let text = text(value)?;
+    let address = || {
+        let (address, rest) = text.strip_prefix('[')?.split_once("]:")?;
+        let (protocol, port) = rest.split_once(':')?;
+        let (address, port) =
+            (address.parse::<std::net::IpAddr>().ok()?, port.parse::<u16>().ok()?);
+        ["tcp", "udp", "sctp", "none"]
+            .contains(&protocol)
+            .then(|| format!("[{address}]:{protocol}:{port}"))
+    };
+    let mark = text.strip_prefix("FWM ").and_then(|mark| mark.parse::<u32>().ok());
+    mark.map(|mark| format!("FWM {mark}"))
+        .or_else(address)
+        .ok_or_else(|| format!("invalid `{text}`: expected `[192.0.2.1]:tcp:80` or `FWM 7`"))
+}
+
+/// By VIP group, the name that scripts know it by.
+pub(super) fn instances(value: toml::Value) -> Result<BTreeMap<String, String>, String> {
+    let toml::Value::Table(table) = value else {
+        return Err(format!("expected VIP groups with their names, found {}", value.type_str()));
+    };
+    let read = |(group, value): (String, toml::Value)| {
+        let instance = text(value)?;
+        if instance.is_empty() || instance.chars().any(|c| c.is_control() || c == '"') {
+            return Err(format!(
+                "invalid name {instance:?}: expected text without control characters and quotes"
+            ));
+        }
+        Ok((name(group.into())?, instance))
+    };
+    table.into_iter().map(read).collect()
+}

@@ -1,0 +1,83 @@
+//! Finds tracked processes in `/proc`. Blocks.
+
+use std::fs;
+
+use crate::config::Process;
+
+/// The kernel keeps so many bytes of a process's name.
+const NAME: usize = 15;
+
+/// The matching processes. While enough of those `known` still run, and there is no upper limit, no others are looked at.
+pub(super) fn running(wanted: &Process, mut known: Vec<u32>) -> Vec<u32> {
+    known.retain(|pid| is(wanted, *pid));
+    if *wanted.quorum.end() == u32::MAX
+        && u32::try_from(known.len()).is_ok_and(|count| wanted.quorum.contains(&count))
+    {
+        return known;
+    }
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        .filter(|pid| is(wanted, *pid))
+        .collect()
+}
+
+fn is(wanted: &Process, pid: u32) -> bool {
+    let read = |file: &str| fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
+    let name = wanted.name.as_bytes();
+    if !wanted.full_command && read("comm").trim_ascii_end() != &name[..name.len().min(NAME)] {
+        return false;
+    }
+    // A zombie has no command line.
+    let line = String::from_utf8_lossy(&read("cmdline")).into_owned();
+    let words: Vec<&str> = line.split_terminator('\0').collect();
+    words.split_first().is_some_and(|(program, arguments)| {
+        (!wanted.full_command || *program == wanted.name) && has_arguments(wanted, arguments)
+    })
+}
+
+fn has_arguments(wanted: &Process, given: &[&str]) -> bool {
+    let Some(arguments) = &wanted.arguments else { return true };
+    let (given, arguments) = (given.join("\0"), arguments.join("\0"));
+    match (given.strip_prefix(&arguments), wanted.matching.as_str()) {
+        (None, _) => false,
+        (Some(rest), "exact") => rest.is_empty(),
+        (Some(rest), "initial") => rest.is_empty() || rest.starts_with('\0'),
+        (Some(_), _) => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_is_found_by_name_and_arguments_until_it_is_a_zombie() {
+        let mut child =
+            std::process::Command::new("sleep").args(["600.731", "12"]).spawn().unwrap();
+        let finds = |pid: u32, arguments: &[&str], matching: &str| {
+            let arguments = Some(arguments.iter().map(|&it| it.to_owned()).collect());
+            let wanted = Process {
+                name: "sleep".into(),
+                full_command: false,
+                arguments,
+                matching: matching.into(),
+                quorum: 1..=9,
+            };
+            running(&wanted, Vec::new()).contains(&pid)
+        };
+        let pid = child.id();
+        let soon = |found: bool| {
+            (0..500).any(|_| {
+                std::thread::sleep(std::time::Duration::from_millis(10));
+                finds(pid, &["600.731", "12"], "exact") == found
+            })
+        };
+        assert!(soon(true));
+        assert!(!finds(pid, &["600.731"], "exact") && finds(pid, &["600.731"], "initial"));
+        assert!(!finds(pid, &["600.7"], "initial") && finds(pid, &["600.7"], "partial"));
+        child.kill().unwrap();
+        assert!(soon(false));
+        child.wait().unwrap();
+    }
+}

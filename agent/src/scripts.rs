@@ -1,0 +1,17 @@
+//! Runs the administrator's programs: in the agent's sandbox ([`program`]), or outside it through the script runner.
+//!
+//! The runner is a process of its own, `lvs-agent scripts`. It reads `agent.toml` itself, so the agent can only name a script there and give typed
+//! values for its placeholders.
+
+mod client;
+pub(crate) mod program;
+mod protocol;
+mod runner;
+#[cfg(test)]
+mod tests;
+mod trust;
+
+pub use client::Runner;
+pub use program::Ended;
+pub use protocol::Request;
+pub use runner::{RunnerError, serve};

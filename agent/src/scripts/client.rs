@@ -1,0 +1,61 @@
+//! The agent's side of the script runner.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use tokio::net::UnixStream;
+use tokio::time::{Instant, sleep};
+
+use super::program::Ended;
+use super::protocol::{self, Request, Response};
+
+/// How long a runner may take to restart.
+const RESTART: Duration = Duration::from_secs(3);
+
+/// The way to this machine's script runner.
+#[derive(Clone, Debug)]
+pub struct Runner(PathBuf);
+
+impl Runner {
+    #[must_use]
+    pub fn below(run_dir: &Path) -> Self {
+        Self(protocol::socket(run_dir))
+    }
+
+    /// Has a script run. If the future is dropped, a check or a tracked script is killed; a notify script goes on.
+    ///
+    /// # Errors
+    ///
+    /// Why the script was not started.
+    pub async fn run(&self, request: &Request) -> Result<Ended, String> {
+        // A check must learn of a missing runner before its own timeout, which would count against the real server.
+        let patience =
+            if matches!(request, Request::Check { .. }) { Duration::ZERO } else { RESTART };
+        self.ask(request, patience)
+            .await?
+            .ok_or_else(|| "the script runner started nothing".to_owned())
+    }
+
+    /// Why some script could not be started.
+    pub async fn fault(&self) -> Option<String> {
+        self.ask(&Request::Verify, RESTART).await.err()
+    }
+
+    async fn ask(&self, request: &Request, patience: Duration) -> Response {
+        let until = Instant::now() + patience;
+        let exchange = async {
+            let mut stream = loop {
+                match UnixStream::connect(&self.0).await {
+                    Err(_) if Instant::now() < until => sleep(Duration::from_millis(50)).await,
+                    connected => break connected?,
+                }
+            };
+            protocol::send(&mut stream, request).await?;
+            protocol::receive::<Response>(&mut stream).await
+        };
+        exchange.await.map_err(|error: io::Error| {
+            format!("the script runner does not answer at {}: {error}; see `systemctl status lvs-scripts`", self.0.display())
+        })?
+    }
+}

@@ -1,0 +1,108 @@
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use super::*;
+use crate::config::Config;
+
+/// A runner for that configuration, in which `DIR` is its directory. `DIR/say` prints its arguments to standard error and fails.
+async fn runner(config: &str) -> (TempDir, Runner) {
+    let directory = tempfile::tempdir().unwrap();
+    let (path, say) = (directory.path().join("agent.toml"), directory.path().join("say"));
+    fs::write(&say, "#!/bin/sh\nprintf '<%s>' \"$@\" >&2; exit 3\n").unwrap();
+    let config =
+        format!("run_dir = 'DIR'\n{config}").replace("DIR", &directory.path().to_string_lossy());
+    fs::write(&path, config).unwrap();
+    for file in [directory.path(), &path, &say] {
+        fs::set_permissions(file, Permissions::from_mode(0o755)).unwrap();
+    }
+    tokio::spawn(async move { serve(&path).await.unwrap() });
+    let runner = Runner::below(directory.path());
+    assert_eq!(runner.fault().await, None);
+    (directory, runner)
+}
+
+fn notify(name: &str, state: &str) -> Request {
+    Request::Notify { name: name.into(), state: state.into(), priority: 90 }
+}
+
+const SCRIPTS: &str = "
+checks.script.db.command = ['DIR/say', '-h{address}', 'a b', '{port}']
+notify.instances.web = 'VI 1;x'
+notify.script.up = { vip = 'web', on = ['master'], command = ['DIR/say', '{instance}', '{state}', '{priority}'] }";
+
+#[tokio::test]
+async fn placeholders_are_filled_and_a_failure_shows_standard_error() {
+    let (_directory, runner) = runner(SCRIPTS).await;
+    let check = Request::Check { name: "db".into(), real_server: "[::1]:3306".parse().unwrap() };
+    assert_eq!(runner.run(&check).await.unwrap().report, "exit status: 3: <-h::1><a b><3306>");
+    let told = runner.run(&notify("up", "MASTER")).await.unwrap();
+    assert_eq!(told.report, "exit status: 3: <VI 1;x><MASTER><90>");
+}
+
+#[tokio::test]
+async fn only_listed_scripts_run_and_only_in_their_role() {
+    let (directory, runner) = runner(SCRIPTS).await;
+    let socket = fs::metadata(directory.path().join("scripts.sock")).unwrap();
+    assert_eq!(socket.permissions().mode() & 0o777, 0o600);
+    for (request, why) in [
+        (Request::Track { name: "up".into() }, "agent.toml has no track.script.up"),
+        (notify("db", "MASTER"), "agent.toml has no notify.script.db"),
+        (notify("up", "BACKUP; id"), "notify.script.up is not for the state \"BACKUP; id\""),
+    ] {
+        assert_eq!(runner.run(&request).await.unwrap_err(), why);
+    }
+}
+
+#[tokio::test]
+async fn what_others_can_write_is_refused() {
+    let (directory, runner) = runner(SCRIPTS).await;
+    for file in [directory.path().join("say"), directory.path().to_owned()] {
+        fs::set_permissions(&file, Permissions::from_mode(0o757)).unwrap();
+        let why = format!("other users can write {};", file.display());
+        assert!(runner.run(&notify("up", "MASTER")).await.unwrap_err().contains(&why));
+        assert!(runner.fault().await.unwrap().contains(&why));
+        fs::set_permissions(&file, Permissions::from_mode(0o755)).unwrap();
+    }
+    let config = directory.path().join("agent.toml");
+    fs::set_permissions(&config, Permissions::from_mode(0o646)).unwrap();
+    assert!(serve(&config).await.unwrap_err().to_string().starts_with("other users can write"));
+}
+
+#[tokio::test]
+async fn a_daemon_outlives_its_script_and_a_check_that_hangs_is_killed() {
+    let (directory, runner) = runner(
+        "track.script.daemon = { user = 'root', command = ['sh', '-c', '(sleep 1; echo late; touch DIR/lives) &'] }
+         track.script.hangs = { user = 'root', command = ['sh', '-c', 'sleep 0.9; touch DIR/hung'] }",
+    )
+    .await;
+    let hangs = Request::Track { name: "hangs".into() };
+    assert!(tokio::time::timeout(Duration::from_millis(100), runner.run(&hangs)).await.is_err());
+    assert_eq!(runner.run(&Request::Track { name: "daemon".into() }).await.unwrap().code, Some(0));
+    let lives = async {
+        while !directory.path().join("lives").exists() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), lives).await.unwrap();
+    assert!(!directory.path().join("hung").exists());
+}
+
+#[test]
+fn placeholders_stay_out_of_shell_text() {
+    let fault = |command: &str| {
+        let text = format!(
+            "name = 'a'\nroles = ['director']\naddresses = ['10.0.0.1']\nchecks.script.a.command = {command}"
+        );
+        Config::read(&text).err().map(|faults| faults[0].message.clone())
+    };
+    assert!(
+        fault("['timeout', '1', '/bin/sh', '-ec', 'nc {address}']").unwrap().contains("shell text")
+    );
+    assert!(fault("['/opt/{port}']").unwrap().contains("program's path"));
+    assert!(fault("['nc', '{state}']").unwrap().contains("no value"));
+    assert_eq!(fault("['sh', '-c', 'nc $1', 'sh', '{address}']"), None);
+    assert_eq!(fault("['ping', '-c', '1', '{address}']"), None);
+}

@@ -1,0 +1,147 @@
+//! `routes` and `rules` of a VIP group.
+
+use std::ops::RangeInclusive;
+
+use ipnet::IpNet;
+
+use super::grammar::limits::MARK;
+use super::grammar::{
+    At, Faults, Findings, Map, Object, Value, address, boolean, interface, network, number, object,
+    string,
+};
+use crate::model::{MAIN_TABLE, Vip, VipRoute, VipRule};
+
+pub(super) const OBJECTS: &[&Object] = &[&ROUTE, &RULE];
+
+const ROUTE: Object = Object {
+    name: "VipRoute",
+    keys: &["to", "via", "interface", "source", "metric", "table", "blackhole"],
+    planned: &[],
+};
+
+const RULE: Object = Object {
+    name: "VipRule",
+    keys: &["priority", "from", "to", "fwmark", "interface", "table"],
+    planned: &[],
+};
+
+/// Routes, and rules, of one group.
+const COUNT: RangeInclusive<usize> = 0..=1000;
+
+const METRIC: RangeInclusive<u64> = 0..=u32::MAX as u64;
+
+const TABLE: RangeInclusive<u64> = 1..=u32::MAX as u64;
+
+/// Between the kernel's rules for `local` and `main`.
+const PRIORITY: RangeInclusive<u64> = 1..=32765;
+
+/// The tables of the real servers' return routes. The first number is also the priority of their rules.
+const RESERVED: RangeInclusive<u32> = 7400..=8399;
+
+pub(super) fn read_route(at: At<'_>, faults: &mut Faults) -> VipRoute {
+    let mut map = Map::open(at, &ROUTE, faults);
+    VipRoute {
+        to: map.required("to", network).flatten().unwrap_or_default(),
+        via: map.optional("via", address),
+        interface: map.optional("interface", string),
+        source: map.optional("source", address),
+        metric: map.optional("metric", number(&METRIC)).unwrap_or_default(),
+        table: map.optional("table", number(&TABLE)).unwrap_or(MAIN_TABLE),
+        blackhole: map.optional("blackhole", boolean).unwrap_or_default(),
+    }
+}
+
+pub(super) fn read_rule(at: At<'_>, faults: &mut Faults) -> VipRule {
+    let mut map = Map::open(at, &RULE, faults);
+    let to = map.optional("to", network).flatten();
+    VipRule {
+        priority: map.required("priority", number(&PRIORITY)).unwrap_or_default(),
+        from: map.optional("from", network).flatten().unwrap_or_else(|| VipRule::any_source(to)),
+        to,
+        fwmark: map.optional("fwmark", number(&MARK)),
+        interface: map.optional("interface", string),
+        table: map.required("table", number(&TABLE)).unwrap_or_default(),
+    }
+}
+
+fn text(value: impl ToString) -> Value {
+    value.to_string().into()
+}
+
+pub(super) fn write_route(route: &VipRoute) -> Value {
+    object(
+        &ROUTE,
+        [
+            Some(text(route.to)),
+            route.via.map(text),
+            route.interface.as_ref().map(text),
+            route.source.map(text),
+            (route.metric > 0).then(|| route.metric.into()),
+            (route.table != MAIN_TABLE).then(|| route.table.into()),
+            route.blackhole.then_some(Value::Bool(true)),
+        ],
+    )
+}
+
+pub(super) fn write_rule(rule: &VipRule) -> Value {
+    object(
+        &RULE,
+        [
+            Some(rule.priority.into()),
+            Some(text(rule.from)),
+            rule.to.map(text),
+            rule.fwmark.map(Into::into),
+            rule.interface.as_ref().map(text),
+            Some(rule.table.into()),
+        ],
+    )
+}
+
+pub(super) fn rules(path: &str, vip: &Vip, found: &mut Findings) {
+    found.count(&format!("{path}.routes"), "routes", vip.routes.len(), &COUNT);
+    found.count(&format!("{path}.rules"), "rules", vip.rules.len(), &COUNT);
+    for (index, route) in vip.routes.iter().enumerate() {
+        let path = format!("{path}.routes[{index}]");
+        shared(&path, route.table, route.interface.as_deref(), found);
+        for (key, address) in [("via", route.via), ("source", route.source)] {
+            same_version(&path, (key, address.map(IpNet::from)), ("to", route.to), found);
+        }
+        match (route.blackhole, route.via.is_some() || route.interface.is_some()) {
+            (true, true) => drop(found.add(path, "a blackhole has no `via` or `interface`")),
+            (false, false) => drop(found.add(path, "needs `via`, `interface` or `blackhole`")),
+            (true, false) | (false, true) => {}
+        }
+    }
+    for (index, rule) in vip.rules.iter().enumerate() {
+        let path = format!("{path}.rules[{index}]");
+        shared(&path, rule.table, rule.interface.as_deref(), found);
+        same_version(&path, ("to", rule.to), ("from", rule.from), found);
+        found.within(&format!("{path}.priority"), rule.priority.into(), &PRIORITY);
+        if rule.priority == *RESERVED.start() {
+            found.add(format!("{path}.priority"), "7400 is reserved for lvsmesh's return routes");
+        }
+    }
+}
+
+fn shared(path: &str, table: u32, name: Option<&str>, found: &mut Findings) {
+    found.within(&format!("{path}.table"), table.into(), &TABLE);
+    if RESERVED.contains(&table) {
+        found.add(format!("{path}.table"), "7400 to 8399 are reserved for lvsmesh's return routes");
+    }
+    if let Some(name) = name {
+        interface(&format!("{path}.interface"), name, found);
+    }
+}
+
+fn same_version(
+    path: &str,
+    (key, value): (&str, Option<IpNet>),
+    (other, like): (&str, IpNet),
+    found: &mut Findings,
+) {
+    if value.is_some_and(|value| value.addr().is_ipv6() != like.addr().is_ipv6()) {
+        found
+            .add(format!("{path}.{key}"), format!("is of another IP version than `{other}`"))
+            .about([format!("{path}.{other}")]);
+    }
+}

@@ -1,0 +1,53 @@
+# Run by deploy/package, which defines `version_` and `files_`: the version, and a directory with the files of the Debian package.
+%global __os_install_post %{nil}
+%global _build_id_links none
+
+Name: lvsmesh
+Version: %{version_}
+Release: 1
+Summary: Highly available Linux Virtual Server clusters
+License: Apache-2.0
+Recommends: kmod, nftables
+Suggests: ipvsadm
+
+%description
+lvs-agent runs on each director and real server, and sets up IPVS and the virtual addresses there. lvsctl changes and shows the whole fleet.
+
+%install
+cp -a %{files_}/. %{buildroot}
+
+%post
+# Not a %%config file: `lvs-agent init` and `join` write into it.
+if [ ! -e /etc/lvsmesh/agent.toml ]; then
+  install -D -m 644 /usr/share/lvsmesh/agent.toml /etc/lvsmesh/agent.toml
+fi
+if [ -d /run/systemd/system ]; then
+  systemctl daemon-reload || :
+  # An upgrade restarts the agent where it runs: it hands over before it stops.
+  [ "$1" = 1 ] || systemctl try-restart lvs-scripts.service lvs-agent.service || :
+fi
+
+%preun
+if [ "$1" = 0 ]; then
+  if [ -d /run/systemd/system ]; then
+    systemctl disable lvs-drain.service lvs-agent.service || :
+    systemctl stop lvs-drain.service lvs-agent.service lvs-scripts.service || :
+  fi
+  # The machine stays in its fleet: it serves again if the package comes back.
+  if lvs-agent in-fleet 2>/dev/null && ! lvs-agent withdraw; then
+    echo "lvsmesh has left something in this machine's kernel, which is gone after a reboot" >&2
+  fi
+fi
+
+%postun
+[ ! -d /run/systemd/system ] || systemctl daemon-reload || :
+
+%files
+/usr/bin/*
+/usr/lib/systemd/system/*
+/usr/share/lvsmesh
+/usr/share/bash-completion/completions/*
+/usr/share/fish/vendor_completions.d/*
+/usr/share/zsh/site-functions/*
+%doc /usr/share/man/man*/*
+%doc /usr/share/doc/lvsmesh

@@ -1,0 +1,160 @@
+//! Setups with IPVS behave under lvsmesh as under keepalived. They share two machines, which take minutes to boot where they are emulated.
+
+use std::net::UdpSocket;
+
+use lvsmesh_tests::Lab;
+use lvsmesh_tests::differential::Event::{Dies, On, Returns};
+use lvsmesh_tests::differential::{Bench, RS_2, Setup};
+use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
+use lvsmesh_tests::pages::Pages;
+use lvsmesh_tests::peers::awkward_servers;
+
+const A: &str = LVS_1.0;
+const B: &str = LVS_2.0;
+
+const DNS: Setup = Setup {
+    config: r"
+vrrp_instance DNS {
+    interface eth0
+    virtual_router_id 51
+    priority PRIORITY
+    virtual_ipaddress {
+        192.168.3.100/24
+    }
+}
+virtual_server 192.168.3.100 53 {
+    delay_loop 2
+    lb_algo wrr
+    lb_kind DR
+    protocol UDP
+    ops
+    real_server 192.168.3.3 53 {
+        weight 3
+        DNS_CHECK {
+            retry 1
+        }
+    }
+    real_server 192.168.3.4 53 {
+        DNS_CHECK {
+            name example.org
+            retry 1
+        }
+    }
+}",
+    priorities: &[101, 100],
+    prepare: "",
+    real_servers: 2,
+    events: &[(Dies(RS_2.0), A, 1), (Returns(RS_2.0), A, 2), (Dies(A), B, 2), (Returns(A), A, 2)],
+    difference: None,
+};
+
+const MISC_CHECK: Setup = Setup {
+    config: r#"
+track_file off {
+    file /run/off
+}
+vrrp_instance WEB {
+    interface eth0
+    virtual_router_id 51
+    priority PRIORITY
+    virtual_ipaddress {
+        192.168.3.100
+    }
+}
+virtual_server 192.168.3.100 80 {
+    delay_loop 5
+    lb_algo wlc
+    lb_kind DR
+    protocol TCP
+    persistence_timeout 50
+    real_server 192.168.3.3 80 {
+        MISC_CHECK {
+            misc_path "/usr/local/bin/alive -h192.168.3.3 -p 80"
+        }
+        FILE_CHECK {
+            track_file off
+            weight 0
+        }
+    }
+    real_server 192.168.3.4 80 {
+        notify_down "/usr/local/bin/record rs-2 down"
+        MISC_CHECK {
+            misc_path "/usr/local/bin/alive -h192.168.3.4 -p 80"
+        }
+    }
+}"#,
+    prepare: r#"echo 0 >/run/off; printf '#!/bin/bash\n[ $# = 3 ] && exec 3</dev/tcp/${1#-h}/$3\n' >/usr/local/bin/alive; chmod 755 /usr/local/bin/alive"#,
+    events: &[
+        (Dies(RS_2.0), A, 1),
+        (Returns(RS_2.0), A, 2),
+        (On(A, "echo 1 >/run/off"), A, 1),
+        (On(A, "echo 0 >/run/off"), A, 2),
+    ],
+    ..DNS
+};
+
+const HTTPS: Setup = Setup {
+    config: include_str!("../data/keepalived-awkward.conf"),
+    real_servers: 11,
+    events: &[(Dies(RS_1.0), A, 0), (Returns(RS_1.0), A, 11)],
+    ..DNS
+};
+
+const MYSQL: Setup = Setup {
+    config: r#"
+vrrp_instance DB {
+    state BACKUP
+    nopreempt
+    interface eth0
+    virtual_router_id 51
+    priority PRIORITY
+    virtual_ipaddress {
+        192.168.3.100
+    }
+}
+virtual_server 192.168.3.100 3306 {
+    delay_loop 2
+    lb_algo rr
+    lb_kind DR
+    protocol TCP
+    real_server OWN 3306 {
+        notify_down "/usr/bin/systemctl stop --no-block keepalived"
+        TCP_CHECK {
+            connect_timeout 3
+        }
+    }
+}"#,
+    prepare: "printf 'listen db\n bind :3306\n' >/run/db.cfg; killall -0 haproxy || haproxy -D -f /run/db.cfg >/dev/null 2>&1",
+    real_servers: 0,
+    events: &[
+        (On(A, "killall -w haproxy"), B, 0),
+        (On(A, "haproxy -D -f /run/db.cfg >/dev/null 2>&1; systemctl start DAEMON"), B, 0),
+        (Dies(B), A, 0),
+        (Returns(B), A, 0),
+    ],
+    difference: Some("taken to be the director itself"),
+    ..DNS
+};
+
+#[test]
+fn udp_dns_direct_routing_with_misc_check_https_checks_and_a_mysql_pair() {
+    Lab::require_ipvs();
+    let bench = Bench::boot(2);
+    let _pages = [RS_1.0, RS_2.0].map(|name| {
+        let node = bench.lab.node(name);
+        let names = node.namespace.inside(|| UdpSocket::bind((node.address, 53))).unwrap();
+        // A question with its answer bit set is an empty answer.
+        std::thread::spawn(move || {
+            let mut message = [0; 512];
+            while let Ok((length, from)) = names.recv_from(&mut message) {
+                message[2] |= 0x80;
+                drop(names.send_to(&message[..length], from));
+            }
+        });
+        Pages::serve(node, 80)
+    });
+    let _servers = awkward_servers(&bench.lab, bench.lab.node(RS_1.0));
+    for setup in [DNS, MISC_CHECK, HTTPS, MYSQL] {
+        bench.compare(&setup);
+    }
+}

@@ -1,0 +1,274 @@
+//! Setups without IPVS behave under lvsmesh as under keepalived. Those with it are in `lab/ipvs_differential.rs`.
+
+use std::time::Duration;
+
+use lvsmesh_tests::differential::Event::{Dies, On, Returns, Switch};
+use lvsmesh_tests::differential::{Bench, Setup};
+use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, VIP};
+use lvsmesh_tests::eventually;
+use lvsmesh_tests::machine::Machine;
+
+const A: &str = LVS_1.0;
+const B: &str = LVS_2.0;
+
+const HAPROXY: Setup = Setup {
+    config: r#"
+global_defs {
+    script_user root
+}
+vrrp_script chk_haproxy {
+    script "killall -0 haproxy"
+    interval 1
+}
+vrrp_instance VI_1 {
+    state BACKUP
+    interface eth0
+    virtual_router_id 51
+    priority PRIORITY
+    virtual_ipaddress {
+        192.168.3.100/24
+    }
+    track_script {
+        chk_haproxy
+    }
+    notify_master "/usr/local/bin/record role 'is master'"
+    notify_backup "/usr/local/bin/record role backup"
+    notify_fault "/usr/local/bin/record role fault"
+    notify_stop "/usr/local/bin/record role stop"
+    notify /usr/local/bin/record nobody
+}"#,
+    priorities: &[101, 100],
+    prepare: "printf 'listen web\n bind :80\n' >/run/haproxy.cfg; killall -0 haproxy || haproxy -D -f /run/haproxy.cfg >/dev/null 2>&1",
+    real_servers: 0,
+    events: &[
+        (On(A, "killall -w haproxy"), B, 0),
+        (On(A, "haproxy -D -f /run/haproxy.cfg >/dev/null 2>&1"), A, 0),
+        (On(A, "systemctl stop DAEMON"), B, 0),
+        (Returns(A), A, 0),
+        (Dies(A), B, 0),
+        (Returns(A), A, 0),
+    ],
+    difference: None,
+};
+
+const GATEWAY: Setup = Setup {
+    config: r#"
+vrrp_sync_group GATE {
+    group {
+        OUTSIDE
+        INSIDE
+    }
+    notify /usr/local/bin/record
+}
+vrrp_instance OUTSIDE {
+    interface eth0
+    virtual_router_id 51
+    priority PRIORITY
+    virtual_ipaddress {
+        192.168.3.100/24
+        203.0.113.1/24 dev eth2
+    }
+    virtual_routes {
+        default via 203.0.113.50 dev eth2 table 10
+        src 192.168.3.100 to 172.16.0.0/16 via 192.168.3.3 dev eth0 metric 20
+        blackhole 198.18.0.0/15
+    }
+    virtual_rules {
+        from 10.0.0.0/24 table 10 priority 100
+        fwmark 7 table 10 priority 101
+    }
+}
+vrrp_instance INSIDE {
+    interface eth1
+    virtual_router_id 52
+    priority PRIORITY
+    virtual_ipaddress {
+        10.0.0.1/24
+    }
+}"#,
+    priorities: &[150, 100],
+    prepare: "ip -4 address flush dev eth2",
+    real_servers: 0,
+    events: &[
+        (On(A, "ping -c1 -w10 -I 203.0.113.1 203.0.113.3"), A, 0),
+        (Switch("ip link set eth1-lvs-1 down"), B, 0),
+        (On(B, "ping -c1 -w10 -I 203.0.113.1 203.0.113.3"), B, 0),
+        (Switch("ip link set eth1-lvs-1 up"), A, 0),
+        (Dies(A), B, 0),
+        (Returns(A), A, 0),
+    ],
+    difference: None,
+};
+
+const KUBERNETES: Setup = Setup {
+    config: r#"
+vrrp_script check_apiserver {
+    script "/usr/bin/test -e /run/apiserver"
+    weight -2
+    fall 2
+    rise 2
+}
+track_file maintenance {
+    file /run/maintenance
+}
+vrrp_instance VI_1 {
+    state BACKUP
+    interface eth0
+    virtual_router_id 51
+    priority PRIORITY
+    authentication {
+        auth_type PASS
+        auth_pass 42
+    }
+    virtual_ipaddress {
+        192.168.3.100
+    }
+    track_script {
+        check_apiserver
+    }
+    track_file {
+        maintenance weight 0
+    }
+    track_interface {
+        eth1 weight -50
+    }
+}"#,
+    priorities: &[101, 100, 90],
+    prepare: "touch /run/apiserver; echo 0 >/run/maintenance",
+    real_servers: 0,
+    events: &[
+        (On(A, "rm /run/apiserver"), B, 0),
+        // Too light for the third director's priority.
+        (On(B, "rm /run/apiserver"), A, 0),
+        (Switch("ip link set eth1-lvs-1 down"), B, 0),
+        (On(B, "echo 1 >/run/maintenance"), "lvs-3", 0),
+        (Switch("ip link set eth1-lvs-1 up"), A, 0),
+        (Dies(A), "lvs-3", 0),
+        (Returns(A), A, 0),
+    ],
+    difference: None,
+};
+
+const VIRTUAL_MAC: Setup = Setup {
+    config: r"
+vrrp_instance VI_1 {
+    interface eth0
+    use_vmac
+    virtual_router_id 51
+    priority PRIORITY
+    virtual_ipaddress {
+        192.168.3.100
+    }
+}",
+    priorities: &[101, 100],
+    prepare: "",
+    real_servers: 0,
+    events: &[
+        (Dies(A), B, 0),
+        (Returns(A), A, 0),
+        (On(A, "systemctl stop DAEMON"), B, 0),
+        (Returns(A), A, 0),
+    ],
+    difference: None,
+};
+
+#[test]
+fn a_haproxy_pair() {
+    Bench::boot(2).compare(&HAPROXY);
+}
+
+#[test]
+fn a_nat_gateway_with_routes() {
+    Bench::boot(2).compare(&GATEWAY);
+}
+
+#[test]
+fn three_kubernetes_api_nodes() {
+    Bench::boot(3).compare(&KUBERNETES);
+}
+
+/// The client ignores ARP: its entry for the VIP is permanent.
+#[test]
+fn a_virtual_mac_also_through_a_takeover_from_keepalived() {
+    let bench = Bench::boot(2);
+    bench.lab.on(
+        CLIENT.0,
+        &format!("ip neighbour replace {VIP} lladdr 00:00:5e:00:01:33 dev eth0 nud permanent"),
+    );
+    bench.compare(&VIRTUAL_MAC);
+
+    bench.start_keepalived(&VIRTUAL_MAC);
+    bench.start_lvsmesh(&VIRTUAL_MAC);
+    for name in [B, A] {
+        bench.held_by(A);
+        bench.machines[name].succeed("systemctl stop keepalived");
+    }
+    bench.held_by(A);
+    bench.machines[A].succeed("ip -o link show up | grep -q lvsvr");
+}
+
+fn until(machine: &Machine, lines: &str) {
+    eventually(lines, Duration::from_secs(30), || {
+        machine.run(lines).status.success().then_some(())
+    });
+}
+
+/// What a sandbox would forbid or change.
+const SCRIPT: &str = r#"#!/bin/sh -e
+ping -c1 -w10 192.168.3.3
+echo master | tee /run/state /tmp/state /etc/state
+chown nobody /etc/state
+mount -t tmpfs tmpfs /mnt
+# As sendmail's helper is.
+install -m 2755 -g mail /usr/bin/id /usr/local/bin/postdrop
+test "$(setpriv --reuid nobody postdrop -gn)" = mail
+echo 'events {} http { server { listen 81; return 200 up; } }' >/run/nginx.conf
+nginx -c /run/nginx.conf
+touch /run/done
+"#;
+
+const SCRIPTS: Setup = Setup {
+    config: r#"
+vrrp_script uplink {
+    script "ip link show eth0"
+    user nobody
+}
+vrrp_instance VI_1 {
+    interface eth0
+    virtual_router_id 51
+    virtual_ipaddress {
+        192.168.3.100
+    }
+    track_script {
+        uplink
+    }
+    notify_master /usr/local/bin/promote
+}"#,
+    prepare: "chmod 755 /usr/local/bin/promote",
+    events: &[],
+    ..HAPROXY
+};
+
+#[test]
+fn scripts_run_as_in_a_root_shell_and_the_agent_keeps_its_sandbox() {
+    let bench = Bench::boot(1);
+    let machine = &bench.machines[A];
+    std::fs::write(machine.file("/usr/local/bin/promote"), SCRIPT).unwrap();
+    bench.start_lvsmesh(&SCRIPTS);
+    until(machine, "test -e /run/done; lvsctl status");
+    assert_eq!(machine.succeed("cat /tmp/state; stat -c %a /run/state"), "master\n644\n");
+
+    machine.succeed(
+        r#"printf '[track.commands]\nping = ["/usr/bin/ping", "-c1", "192.168.3.3"]\netc = ["/usr/bin/touch", "/etc/x"]\n' >>/etc/lvsmesh/agent.toml
+        sed -i '0,/^\[track\]/s//[track]\nuser = "root"/' /etc/lvsmesh/agent.toml
+        chmod 777 /usr/local/bin/promote; systemctl restart lvs-scripts lvs-agent"#,
+    );
+    until(machine, "lvsctl status | grep -q 'other users can write /usr/local/bin/promote'");
+    until(machine, "lvsctl status | grep -q '`etc`: exit status: 1: .*Read-only file system'");
+    machine.succeed("! lvsctl status | grep '`ping`'");
+    assert_eq!(
+        machine.succeed("curl -s --noproxy '*' 127.0.0.1:81"),
+        "up",
+        "the daemon outlives both units"
+    );
+}

@@ -1,0 +1,103 @@
+//! Errors and warnings name their cause, and nothing raises a false alarm.
+
+use std::process::Command;
+use std::time::Duration;
+
+use lvsmesh_tests::cluster::{Cluster, RS_2};
+use lvsmesh_tests::document::{Document, LVS_1, RS_1};
+use lvsmesh_tests::pace;
+use lvsmesh_tests::process::program;
+
+const HASHED: &str = "
+pools: [{ name: web, real_servers: [{ address: 192.168.3.7, port: 80 }, { address: 192.168.3.8, port: 80 }] }]
+services: [{ name: web, vip: web, port: 80, scheduler: dh, pool: web }]";
+
+const FOUND: &str = "
+pools: [{ name: web, discovery: { consul: { service: web } } }]
+services: [{ name: web, vip: web, port: 80, pool: web }]";
+
+#[test]
+fn errors_and_warnings_name_their_cause() {
+    let cluster = Cluster::fleet("strict", true);
+    let (ctl, home) = (cluster.ctl(LVS_1.0), cluster.lab.directory("home"));
+    let write = |name: &str, bytes: &[u8]| {
+        std::fs::write(home.join(name), bytes).unwrap();
+        home.join(name).display().to_string()
+    };
+    let says = |arguments: &[&str], what: &str| {
+        let run = ctl.run(arguments);
+        assert!(format!("{}{}", run.out, run.err).contains(what), "{arguments:?}: {run:?}");
+    };
+    let document = |rest: &str| Document { rest: rest.into(), ..cluster.document() };
+
+    says(&["operator", "create", "ann", "--role", "admin", "--for", "367d"], "--for");
+    let hashed = write("hashed.yaml", document(HASHED).yaml().as_bytes());
+    says(&["apply", "-f", &hashed, "--confirm-within", "169h"], "--confirm-within");
+    let found = Document { fleet: ", publish: [{ consul: {} }]".into(), ..document(FOUND) };
+    says(&["lint", "-f", &write("found.yaml", found.yaml().as_bytes())], "bypass the director");
+    let header = format!("{{ name: a, value: {} }},", "x".repeat(1000)).repeat(16);
+    let pool = |n| {
+        format!(
+            "  - {{ name: p{n}, real_servers: [{{ address: 192.168.3.7, port: 80 }}], check: {{ kind: http, headers: {} }} }}\n",
+            if n == 0 { format!("&h [{header}]") } else { "*h".into() }
+        )
+    };
+    let large = document(&format!("pools:\n{}", (0..530).map(pool).collect::<String>()));
+    says(&["lint", "-f", &write("large.yaml", large.yaml().as_bytes())], "agents take up to 8 MiB");
+
+    let run = |name: &str, arguments: &[&str]| {
+        let mut command = Command::new(program(name));
+        command.args(arguments).env("HOME", &home);
+        let output = cluster.lab.node(LVS_1.0).namespace.inside(|| command.output()).unwrap();
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    };
+    let empty = write("empty.pem", b"");
+    let said = run(
+        "lvsctl",
+        &[
+            "status",
+            "--endpoint",
+            "10.0.0.101:7400",
+            "--ca",
+            &empty,
+            "--cert",
+            &empty,
+            "--key",
+            &empty,
+        ],
+    );
+    assert!(said.contains("empty.pem"), "{said}");
+
+    // A real server passes no change on.
+    let login = home.join("ann").display().to_string();
+    let _made =
+        ctl.run(&["operator", "create", "ann", "--role", "admin", "-f", &login]).succeeded();
+    run("lvsctl", &["login", &login]);
+    for (agent, answer) in [("10.0.0.101:7400", "yes"), ("10.0.0.3:7400", "no")] {
+        let said = run("lvsctl", &["auth", "can-i", "apply", "--endpoint", agent]);
+        assert!(said.starts_with(answer), "{agent} of {}: {said}", RS_1.0);
+    }
+
+    let latin = write(
+        "agent.toml",
+        &[b"# M\xfcnchen\n", format!("data_dir = '{}/data'\n", home.display()).as_bytes()].concat(),
+    );
+    let said = run(
+        "lvs-agent",
+        &["init", "--fleet", "other", "--name", "a", "--address", "10.0.0.101", "--config", &latin],
+    );
+    assert!(said.contains("fleet started"), "{said}");
+
+    let _applied = ctl.run(&["apply", "-f", &hashed]);
+    says(&["drain", "192.168.3.7"], "dh refuses new clients");
+}
+
+#[test]
+fn a_node_that_has_not_started_yet_is_no_alarm() {
+    let mut cluster = Cluster::fleet("strict", true);
+    cluster.admit(RS_2.0);
+    pace::throughout("no event", Duration::from_secs(6), || {
+        Some(cluster.ctl(LVS_1.0).run(&["events"]).out)
+            .filter(|all| all.contains("rs-2 does not answer"))
+    });
+}

@@ -1,0 +1,26 @@
+//! The real servers of `awkward.py`.
+
+use std::net::TcpStream;
+use std::process::Command;
+use std::time::Duration;
+
+use crate::lab::{Lab, Node};
+use crate::pace::eventually;
+use crate::process::Process;
+
+/// Starts them on that machine.
+///
+/// # Panics
+///
+/// If they do not come up.
+#[must_use]
+pub fn awkward_servers(lab: &Lab, node: &Node) -> Process {
+    let (directory, mut command) = (lab.directory(&node.name), Command::new("/usr/bin/python3"));
+    command.args(["-c", include_str!("awkward.py")]).arg(&directory).arg(node.address.to_string());
+    let process =
+        Process::start(&node.namespace, "awkward", &mut command, &directory.join("awkward.log"));
+    eventually("the servers listen", Duration::from_secs(60), || {
+        node.namespace.inside(|| TcpStream::connect((node.address, 8022))).ok()
+    });
+    process.expect("python3 is installed")
+}
