@@ -129,6 +129,8 @@ impl Thread {
         let silent = self.silence().unwrap_or_default();
         tracing::info!(?silent, "the lease had run out and is renewed; holding on");
         self.shown.counters.lapses.add();
+        // A backup may have taken over meanwhile. Its adverts must count as earlier than this claim.
+        self.listen();
         let alone = self.is_alone();
         self.with_groups(|group, tools| group.acquired(alone, tools));
         self.publish();
