@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use lvsmesh_core::verdict::Reason as Why;
 use lvsmesh_proto::v1::{RealServerStatus, StatusRequest, StatusResponse};
 
 use crate::client::{Client, Repeat};
@@ -103,9 +104,11 @@ impl Progress {
                         service.pending_checks
                     ));
                 }
-                // A service that has no real server by intention is not waited for.
+                // Two states are intended: no real server, and a VIP left to another VRRP router.
                 let verdict = verdict::Verdict::of(service, &status.vips);
-                if verdict.is_alarm() && service.real_servers.iter().any(gets_traffic) {
+                let yields =
+                    service.reasons.first().is_some_and(|it| it.kind == Why::Silent.kind());
+                if verdict.is_alarm() && !yields && service.real_servers.iter().any(gets_traffic) {
                     missing.push(format!("service {name} is {verdict}"));
                 }
             }
@@ -127,9 +130,29 @@ const fn gets_traffic(real: &RealServerStatus) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use lvsmesh_proto::v1::{NodeStatus, ServiceStatus};
+    use lvsmesh_proto::v1::{NodeStatus, Reason, ServiceStatus};
 
     use super::*;
+
+    #[test]
+    fn a_fleet_that_yields_its_vip_is_ready() {
+        let missing = |why: Why| {
+            let service = ServiceStatus {
+                name: "web".into(),
+                verdict: why.level().name().into(),
+                reasons: vec![Reason { kind: why.kind().into(), message: why.to_string() }],
+                real_servers: vec![RealServerStatus {
+                    weight: 1,
+                    serving: true,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            let status = StatusResponse { services: vec![service], ..Default::default() };
+            Progress::of(&status, 1, Until::Ready).missing.len()
+        };
+        assert_eq!([missing(Why::Silent), missing(Why::Disconnected)], [0, 1]);
+    }
 
     #[test]
     fn what_is_awaited_is_named() {
