@@ -118,6 +118,8 @@ mod tests {
         let provider = SdkTracerProvider::builder().build();
         let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test"));
         let subscriber = tracing_subscriber::registry().with(layer);
+        // With a single dispatcher, tracing caches a span as disabled if another test's thread reaches it first.
+        let _second = tracing::Dispatch::new(tracing_subscriber::registry());
         tracing::subscriber::with_default(subscriber, || {
             let proposer = info_span!("raft.propose").in_scope(propagate::current_traceparent);
             let mut machine = Machine::default();
