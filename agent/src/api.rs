@@ -12,6 +12,7 @@ mod events;
 mod explain;
 mod failover;
 mod foresee;
+mod handles;
 mod interfaces;
 mod ipvs;
 mod on_trial;
@@ -49,14 +50,16 @@ use tonic_health::pb::health_server::HealthServer;
 
 use authority::Authority;
 use control::ControlService;
+pub use handles::Handles;
+pub(crate) use on_trial::Changes;
 use peer::PeerService;
 use serving::HealthService;
+pub(crate) use sync_pool::PoolSync;
+pub(crate) use trace::Traces;
 
-use crate::fleet::context::Context;
 use crate::raft::transport::MAX_BATCH_BYTES;
 use crate::wire::incoming;
 use crate::wire::local::LocalSocket;
-use crate::wire::tls::Credentials;
 
 /// A request longer than this is refused. A Raft message may carry a snapshot with 200 documents.
 const LONGEST_RAFT_BATCH: usize = MAX_BATCH_BYTES + (1 << 20);
@@ -118,30 +121,27 @@ impl Api {
         Self { local, ..self }
     }
 
-    /// Serves until the context's `shutdown` turns true, and then until the calls under way are answered. `pages`: those for Prometheus.
+    /// Serves until shutdown, and then until the calls under way are answered. `pages`: those for Prometheus.
     ///
     /// # Errors
     ///
     /// If the certificates cannot be used, or the listener breaks.
-    pub async fn serve(
-        self,
-        context: Context,
-        credentials: Option<&Credentials>,
-        pages: axum::Router,
-    ) -> Result<(), ServerError> {
+    pub async fn serve(self, handles: Handles, pages: axum::Router) -> Result<(), ServerError> {
+        let Handles { fleet, pki, shutdown, .. } = &handles;
+        let credentials = pki.credentials.as_ref();
         let authority = match credentials {
             Some(_) => Authority::Certificates {
-                fleet: context.identity.fleet.clone(),
-                state: context.raft.state.clone(),
+                fleet: fleet.identity.fleet.clone(),
+                state: fleet.raft.state.clone(),
             },
             None => Authority::Anybody,
         };
-        let control = ControlServer::new(ControlService::new(context.clone()))
+        let control = ControlServer::new(ControlService::new(handles.clone()))
             .max_decoding_message_size(LONGEST_REQUEST);
-        let peer = PeerServer::new(PeerService::new(context.clone()))
+        let peer = PeerServer::new(PeerService::new(handles.clone()))
             .max_decoding_message_size(LONGEST_RAFT_BATCH);
-        let health = HealthServer::new(HealthService::new(context.clone()));
-        let (current, older) = (reflection::current(&context)?, reflection::older(&context)?);
+        let health = HealthServer::new(HealthService::new(fleet.clone(), shutdown.clone()));
+        let (current, older) = (reflection::current(shutdown)?, reflection::older(shutdown)?);
         let server = |authority| {
             Server::builder()
                 .max_concurrent_streams(STREAMS)
@@ -156,18 +156,18 @@ impl Api {
         };
         let local = async {
             let Some(socket) = self.local else { return Ok(()) };
-            let identity = &context.identity;
+            let identity = &fleet.identity;
             let authority = Authority::Local {
                 id: identity.id,
                 name: identity.name.clone(),
-                state: context.raft.state.clone(),
+                state: fleet.raft.state.clone(),
             };
-            let stopping = context.stopping();
+            let stopping = shutdown.cancelled();
             server(authority).serve_with_incoming_shutdown(socket.connections(), stopping).await
         };
         let everywhere = async {
             let server = server(authority).add_service(peer);
-            let stopping = context.stopping();
+            let stopping = shutdown.cancelled();
             match credentials {
                 Some(credentials) => {
                     let incoming = incoming::certified(self.listener, credentials.clone());

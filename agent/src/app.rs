@@ -9,6 +9,7 @@ mod host;
 mod renewal;
 mod spawner;
 mod systemd;
+mod wiring;
 
 use std::io;
 use std::path::Path;
@@ -19,50 +20,46 @@ use std::time::Duration;
 use lvsmesh_core::model::{Member, Role};
 use lvsmesh_kernel::Linux;
 use sd_notify::NotifyState;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
 
 pub use error::AppError;
 use error::system;
-use host::{make_run_dir, open_files, warn_without_ipvs};
+use host::{make_run_dir, warn_without_ipvs};
 use renewal::Renewal;
 use spawner::{Ended, Spawner, why_ended};
 use systemd::{Signals, notify, watchdog};
+use wiring::Wiring;
 
 use crate::api::{self, Api};
 use crate::config::Config;
-use crate::duties::{
-    certificate, discovery, failback, handover, health, lease_key, lookout, membership, merge,
-    notices, notifications, order, overrides, publishing, ranking, report, rotation, slow_start,
-    standing, takeover, trial, uplinks,
-};
-use crate::fleet::belonging::{self, Belonging, Inquiry};
-use crate::fleet::context::{Context, FailbackHandle};
+use crate::duties::handover;
+use crate::duties::handover::Handover;
+use crate::fleet::belonging::{self, Belonging};
+use crate::fleet::failback::FailbackHandle;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Leader;
+use crate::fleet::local::LocalNode;
 use crate::fleet::observer::Observer;
 use crate::fleet::pace::Pace;
-use crate::fleet::portrait::Portrait;
-use crate::fleet::pushed::Pushed;
 use crate::fleet::remarks::Remarks;
 use crate::fleet::roster::Roster;
 use crate::fleet::serving::Serving;
-use crate::fleet::tries::Tries;
 use crate::fleet::undelivered::Undelivered;
 use crate::guard::{self, Guard};
 use crate::lease::{self, Demotion, LeaseThreadConfig, Order};
 use crate::metrics::page::Page;
-use crate::metrics::{self, Sources, Traffic};
 use crate::node::identity::Identity;
 use crate::node::keys::Keys;
 use crate::node::lease_ring::LeaseRing;
 use crate::node::listeners::Listeners;
-use crate::node::owned::OwnerRecord;
 use crate::node::tracked::Tracked;
-use crate::raft::transport::{Origin, Transport};
-use crate::raft::{self, Applied, RaftConfig, RaftError};
-use crate::reconcile::seen::{self, Seen};
-use crate::reconcile::{self, NodeReport, Reconciler};
+use crate::raft::transport::Origin;
+use crate::raft::{self, RaftConfig, RaftError};
+use crate::reconcile::NodeReport;
+use crate::reconcile::seen::Seen;
 use crate::setup::bootstrap::{self, BootstrapError};
 use crate::setup::rejoin;
 use crate::telemetry::Telemetry;
@@ -97,18 +94,18 @@ pub async fn run(
     let (hangups, mut stop) = Signals::register()?.split();
     let mut parts =
         Parts::start(&config, Arc::new(identity), credentials.clone(), keys, telemetry).await?;
-    let context = parts.context.clone();
+    let fleet = &parts.handover.fleet;
     tracing::info!(
         node = config.name,
-        fleet = context.identity.fleet,
-        id = %context.identity.id,
+        fleet = fleet.identity.fleet,
+        id = %fleet.identity.id,
         grpc = %config.listen.grpc,
-        revision = context.raft.state.borrow().state.revision(),
+        revision = fleet.raft.state.borrow().state.revision(),
         "ready"
     );
     let log = telemetry.log();
     let renewal = Renewal { path: path.to_owned(), config, credentials, log, said: None };
-    let renewal = renewal.run(hangups, parts.shutdown.subscribe());
+    let renewal = renewal.run(hangups, parts.shutdown.clone());
     Spawner(&mut parts.tasks).part("the renewal of certificates", renewal);
     notify(&[NotifyState::Ready]);
     parts.run_until(stop.asked()).await
@@ -116,11 +113,11 @@ pub async fn run(
 
 /// Everything that runs.
 struct Parts {
-    context: Context,
+    handover: Handover,
     /// Set before the handover, and `shutdown` after it.
     stopping: watch::Sender<bool>,
-    shutdown: watch::Sender<bool>,
-    /// Tasks that end when `shutdown` turns true; none of them ends before.
+    shutdown: CancellationToken,
+    /// Tasks that end when `shutdown` is cancelled; none of them ends before.
     tasks: JoinSet<Ended>,
     raft: JoinHandle<Result<(), RaftError>>,
     lease: JoinHandle<()>,
@@ -202,241 +199,73 @@ impl Parts {
         let demotion = Demotion::register().map_err(system("listen for signals"))?;
         let (lease, lease_thread) = lease::spawn(lease_config, receiver, raft.clone())?;
 
-        let (shutdown, stop) = watch::channel(false);
-        let (report, report_seen) = watch::channel(NodeReport::default());
         let serving = Serving::new(raft.clone(), lease.tenure.clone());
-        let sources = Sources {
-            served: serving.subscribe(),
-            observer: Observer::new(&lease, report_seen.clone()),
-            survival: watch::Sender::default(),
-            raft: raft.clone(),
-            lease: lease.clone(),
-            report: report_seen.clone(),
-            belonging: belonging.clone(),
-            credentials: credentials.clone(),
-            traffic: Traffic::new(config.telemetry.real_servers),
-            exemplars: telemetry.exemplars(),
-            undelivered: Undelivered::default(),
-            unpublished: Undelivered::default(),
-            node: config.name.clone(),
-        };
-        let told = sources.clone();
-        let portrait = Portrait::new(telemetry.recent(), move || {
-            let sources = told.clone();
-            async move { metrics::page::text(&sources).await }
-        });
-        let context = Context {
-            admission: Arc::default(),
-            serving,
-            resignations: watch::Sender::default(),
-            leader: Leader::new(raft.clone(), channels.clone(), pace, belonging.clone()),
+        let (report, report_seen) = watch::channel(NodeReport::default());
+        let local = Arc::new(LocalNode {
+            identity: Arc::clone(&identity),
             incarnation,
-            roster: Roster::default(),
-            belonging,
-            failback: FailbackHandle::default(),
-            remarks: Remarks::default(),
-            opinion: Arc::default(),
-            tracked: watch::Sender::new(Tracked::new(config.track.items.keys())),
-            observer: sources.observer.clone(),
-            survival: sources.survival.clone(),
-            listeners: Listeners::default(),
-            pushed: Pushed::default(),
-            pace,
-            identity,
-            raft,
-            lease,
-            report: report_seen,
-            channels,
-            owned: OwnerRecord::below(&config.data_dir).or_below(&config.run_dir),
             config: Arc::new(config.clone()),
             differences: differences(config, member.as_ref()),
-            credentials: credentials.clone(),
+            raft: raft.clone(),
+            serving: serving.clone(),
+            lease: lease.clone(),
+            observer: Observer::new(&lease, report_seen.clone()),
+            report: report_seen,
+            roster: Roster::default(),
+            listeners: Listeners::default(),
+            failback: FailbackHandle::default(),
+            survival: watch::Sender::default(),
+            tracked: watch::Sender::new(Tracked::new(config.track.items.keys())),
+            opinion: Arc::default(),
+            remarks: Remarks::default(),
+            undelivered: Undelivered::default(),
+            unpublished: Undelivered::default(),
+            credentials,
             keys,
             lease_ring,
-            certificate_lifetime: config.certificate_lifetime,
-            tries: Tries::default(),
-            undelivered: sources.undelivered.clone(),
-            memory: telemetry.memory(),
-            unpublished: sources.unpublished.clone(),
-            door,
-            portrait,
-            shutdown: stop,
+            ui_origin: door.as_ref().map(|door| door.origin.clone()).unwrap_or_default(),
+        });
+        let fleet = FleetHandle {
+            leader: Leader::new(raft.clone(), channels.clone(), pace, belonging.clone()),
+            identity,
+            incarnation,
+            raft,
+            serving,
+            lease,
+            channels,
+            pace,
+            belonging,
+            admission: Arc::default(),
+            local: local.clone(),
         };
-        let mut tasks = JoinSet::new();
-        let priority = demotion.run(
-            context.lease.favoured.clone(),
-            Arc::clone(&context.lease.counters),
-            shutdown.subscribe(),
-        );
-        Spawner(&mut tasks).part("the lease thread's priority", priority);
-        if let Some(meter) = telemetry.meter() {
-            metrics::export(&meter, &sources);
-            let counting = sources.clone().keep_counting(shutdown.subscribe());
-            Spawner(&mut tasks).part("IPVS's counters", counting);
-        }
+
+        let wiring = Wiring::new(fleet, local, door, telemetry);
         let mut parts = Self {
-            context,
+            handover: wiring.handles.handover.clone(),
             stopping: watch::Sender::new(false),
-            shutdown,
-            tasks,
+            shutdown: wiring.handles.shutdown.clone(),
+            tasks: JoinSet::new(),
             raft: raft_thread,
             lease: lease_thread,
             guard,
         };
-        if let Some(front) = front {
-            let shown = parts.context.door.as_ref().and_then(|door| door.shown.clone());
-            let serving = front.serve(parts.context.clone(), shown);
-            Spawner(&mut parts.tasks).part("the page", serving);
+        let spawn = &mut Spawner(&mut parts.tasks);
+        let (fleet, stop) = (&wiring.handles.fleet, || parts.shutdown.clone());
+        let counters = Arc::clone(&fleet.lease.counters);
+        let priority = demotion.run(fleet.lease.favoured.clone(), Arc::clone(&counters), stop());
+        spawn.part("lease thread priority", priority);
+        spawn.part("systemd watchdog", watchdog(move || counters.turns.get(), stop()));
+        spawn.part("Raft transport", transport.run(fleet.raft.clone(), stop()));
+        if let Some(guard) = parts.guard.clone() {
+            spawn.part("guard supervisor", tend(guard, stop()));
         }
-        parts.start_tasks(api, page, sources, credentials, transport, kernel, report, seen);
-        let stop = || parts.shutdown.subscribe();
-        let serving = parts.context.serving.clone();
-        let slow_starts = slow_start::run(serving.clone(), stop());
-        let means = health::Means {
-            own: parts.context.identity.id,
-            files: open_files(),
-            programs: Arc::new(health::Allowed::with_scripts(config)),
-            channels: parts.context.channels.clone(),
-        };
-        let shown = parts.context.opinion.clone();
-        let opinions = health::opinion::run(serving.clone(), means.clone(), shown, stop());
-        let probes = health::run(serving, means, parts.context.observer.checks.clone(), stop());
-        let script = notices::Ear {
-            way: notices::Way::Command(config.notify.clone()),
-            pools: config.notify_pools,
-            real_servers: config.notify_real_servers,
-        };
-        let notices = notices::run(script, parts.context.clone(), stop());
-        let fifo = config.notify_fifo.clone().map(|path| {
-            let way = notices::Way::Fifo(path);
-            let ear = notices::Ear { way, pools: true, real_servers: true };
-            notices::run(ear, parts.context.clone(), stop())
-        });
-        let scripts = notices::Ear::of_scripts(&config.notify_scripts, &parts.stopping.subscribe())
-            .map(|ear| notices::run(ear, parts.context.clone(), stop()));
-        let takeovers = takeover::run(parts.context.clone(), telemetry.tracer(), stop());
-        let mut spawn = Spawner(&mut parts.tasks);
-        if let Some(fifo) = fifo {
-            spawn.part("the notify FIFO", fifo);
-        }
-        spawn.apart("the probes", async { ((), ()) = tokio::join!(probes, opinions) });
-        spawn.part("the slow starts", slow_starts);
-        spawn.part("the notices", notices);
-        for scripts in scripts {
-            spawn.part("the notify scripts", scripts);
-        }
-        spawn.part("the traces of failovers", takeovers);
+        let links = wiring.reconciler(spawn, kernel, report, seen, parts.guard.clone());
+        wiring.health_checks(spawn, links);
+        wiring.integrations(spawn, &parts.stopping.subscribe());
+        wiring.pki(spawn);
+        wiring.controllers(spawn, telemetry);
+        wiring.servers(spawn, api, page, front, telemetry);
         Ok(parts)
-    }
-
-    #[expect(
-        clippy::too_many_arguments,
-        reason = "each is one part, made by the caller, that becomes a task"
-    )]
-    fn start_tasks(
-        &mut self,
-        api: Api,
-        page: Page,
-        sources: Sources,
-        credentials: Option<Credentials>,
-        transport: Transport,
-        kernel: Linux,
-        report: watch::Sender<NodeReport>,
-        seen: Seen,
-    ) {
-        let context = self.context.clone();
-        let stop = || self.shutdown.subscribe();
-        let (links, links_seen) = watch::channel(reconcile::Links::default());
-        let (news, news_seen) = mpsc::channel(reconcile::NEWS);
-        let (unordered, out_of_order) = mpsc::channel(1);
-        let (onward, handed_on) = watch::channel(Applied::default());
-        let (faults, routing_faults) = watch::channel(reconcile::routing::Faults::default());
-        let routing = reconcile::routing::Routing {
-            interfaces: context.config.interfaces.clone(),
-            applied: handed_on.clone(),
-            outlook: context.lease.outlook.clone(),
-            links: links_seen.clone(),
-            guard: self.guard.clone(),
-            faults,
-        };
-        let tracking = health::track::run(context.clone(), links_seen.clone(), stop());
-        let reconciler = Reconciler {
-            routing: routing_faults,
-            own: context.identity.id,
-            interfaces: context.config.interfaces.clone(),
-            kernel,
-            record: context.owned.clone(),
-            applied: handed_on,
-            links: links_seen,
-            news: news_seen,
-            out_of_order,
-            lease: context.lease.clone(),
-            guard: self.guard.clone(),
-            report,
-        };
-        let raft = context.raft.clone();
-        let mut spawn = Spawner(&mut self.tasks);
-        spawn.part("the transport", transport.run(raft.clone(), stop()));
-        let older = seen::run(seen, context.serving.subscribe(), onward, stop());
-        spawn.part("the merge of local changes", merge::run(context.clone(), stop()));
-        spawn.part("the record of applied entries", older);
-        spawn.part("the kernel monitor", reconcile::monitor(links, news, stop()));
-        spawn.fallible("the reconciler", reconcile::run(reconciler, stop()));
-        let standing = standing::run(
-            context.identity.id,
-            context.config.interfaces.clone(),
-            raft.clone(),
-            context.report.clone(),
-            context.lease.clone(),
-            stop(),
-        );
-        spawn.part("the standing", standing);
-        spawn.part("the discovery", discovery::run(context.clone(), stop()));
-        spawn.part("the voter changes", membership::run(context.clone(), stop()));
-        let inquiry = Inquiry {
-            identity: Arc::clone(&context.identity),
-            incarnation: context.incarnation,
-            raft: context.raft.clone(),
-            channels: context.channels.clone(),
-            patience: context.pace.answer,
-            belonging: context.belonging.clone(),
-        };
-        spawn.part("the membership check", belonging::run(inquiry, stop()));
-        let node = context.identity.name.clone();
-        spawn.part("the overrides", overrides::run(context.serving.clone(), node.clone(), stop()));
-        spawn.part(
-            "the trial",
-            trial::run(context.raft.clone(), context.observer.clone(), node, stop()),
-        );
-        spawn.part("the report", report::run(context.clone(), stop()));
-        spawn.part("the lookout", lookout::run(context.clone(), stop()));
-        spawn.part("the notifications", notifications::run(context.clone(), stop()));
-        spawn.part("the publishing", publishing::run(context.clone(), stop()));
-        spawn.part("the failback", failback::run(context.clone(), stop()));
-        spawn.part(
-            "the readiness for a failure",
-            crate::duties::survival::run(context.clone(), stop()),
-        );
-        spawn.part("the ranking", ranking::run(context.clone(), stop()));
-        if context.config.roles.contains(&Role::Director) {
-            spawn.part("the routes of VIP groups", routing.run(stop()));
-            // Listing routes and addresses blocks.
-            spawn.apart("the uplinks", uplinks::run(context.clone(), stop()));
-        }
-        spawn.part("the tracked programs", tracking);
-        spawn.part("the order of real servers", order::run(context.clone(), unordered, stop()));
-        spawn.part("the certificate", certificate::run(context.clone(), stop()));
-        spawn.part("the lease keys", lease_key::run(context.clone(), stop()));
-        spawn.part("the replacement of keys", rotation::run(context.clone(), stop()));
-        let pages = metrics::page::router(sources.clone()).merge(metrics::targets::router(raft));
-        spawn.part("the metrics page", page.serve(sources, stop()));
-        let turns = Arc::clone(&context.lease.counters);
-        spawn.part("the watchdog", watchdog(move || turns.turns.get(), stop()));
-        if let Some(guard) = self.guard.clone() {
-            spawn.part("the guard's supervisor", tend(guard, stop()));
-        }
-        let api = async move { api.serve(context, credentials.as_ref(), pages).await };
-        spawn.fallible("the gRPC server", api);
     }
 
     /// Waits for `asked`, or for a part to fail, and takes everything down in reverse.
@@ -474,17 +303,18 @@ impl Parts {
     /// Hands the lease over while the successor can still be reached, then stops the lease thread, the tasks, the raft thread and the guard.
     async fn stop(mut self) -> Result<(), AppError> {
         self.stopping.send_replace(true);
-        handover::before_stop(&self.context, Instant::now() + HANDOVER).await;
-        self.context.resign(Instant::now() + HANDOVER).await;
-        self.context.lease.inputs.order(Order::Stop);
+        let fleet = &self.handover.fleet;
+        handover::before_stop(&self.handover, Instant::now() + HANDOVER).await;
+        fleet.resign(Instant::now() + HANDOVER).await;
+        fleet.lease.inputs.order(Order::Stop);
         let let_go = join("the lease thread", self.lease).await.is_some();
-        self.shutdown.send_replace(true);
+        self.shutdown.cancel();
         let drained = async { while self.tasks.join_next().await.is_some() {} };
         if timeout(STOP, drained).await.is_err() {
             tracing::warn!("not every task ended in time");
             self.tasks.shutdown().await;
         }
-        self.context.raft.shutdown();
+        fleet.raft.shutdown();
         let outcome = join("the raft thread", self.raft).await;
         // Only after a clean end of the lease thread: otherwise the guard has to remove what that thread may have left.
         if let Some(guard) = self.guard.filter(|_| let_go) {
@@ -528,12 +358,12 @@ async fn start_guard(config: &Config) -> Result<Option<Guard>, AppError> {
 }
 
 /// Replaces a guard that died.
-async fn tend(guard: Guard, mut shutdown: watch::Receiver<bool>) {
+async fn tend(guard: Guard, shutdown: CancellationToken) {
     let mut interval = tokio::time::interval(Duration::from_secs(1));
     loop {
         tokio::select! {
             biased;
-            _ = shutdown.wait_for(|stop| *stop) => return,
+            () = shutdown.cancelled() => return,
             _ = interval.tick() => {
                 if let Err(error) = guard.tend() {
                     tracing::error!(%error, "there is no guard: nothing cleans up if this agent dies");

@@ -10,6 +10,8 @@ pub(crate) mod replicas;
 mod rights;
 mod settings;
 
+pub use own::Doctor;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::doctor::Machine;

@@ -16,6 +16,7 @@ use opentelemetry::KeyValue;
 use opentelemetry::metrics::{AsyncInstrument, Meter};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
 
 use crate::fleet::belonging::Belonging;
 use crate::fleet::observer::Observer;
@@ -71,8 +72,8 @@ impl Sources {
         self.traffic.count(&state, node).await;
     }
 
-    /// Keeps them up to date until `shutdown` turns true.
-    pub async fn keep_counting(self, mut shutdown: watch::Receiver<bool>) {
+    /// Keeps them up to date until `shutdown` is cancelled.
+    pub async fn keep_counting(self, shutdown: CancellationToken) {
         let mut rounds = interval(PAUSE);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let counting = async {
@@ -81,11 +82,7 @@ impl Sources {
                 self.count().await;
             }
         };
-        tokio::select! {
-            biased;
-            _ = shutdown.wait_for(|stop| *stop) => {}
-            () = counting => {}
-        }
+        shutdown.run_until_cancelled(counting).await;
     }
 }
 

@@ -30,6 +30,7 @@ use round::Rounds;
 pub use teardown::{TeardownError, teardown};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 use crate::guard::Guard;
@@ -70,7 +71,7 @@ pub struct Reconciler<K> {
     pub report: watch::Sender<NodeReport>,
 }
 
-/// Reconciles until `shutdown` turns true. The lease thread must have ended by then: what a dual-role node programmed for a VIP that it held is
+/// Reconciles until `shutdown` is cancelled. The lease thread must have ended by then: what a dual-role node programmed for a VIP that it held is
 /// removed in a last round.
 ///
 /// # Errors
@@ -78,7 +79,7 @@ pub struct Reconciler<K> {
 /// If the owner record cannot be read: without it nothing may be touched.
 pub async fn run<K: Kernel>(
     reconciler: Reconciler<K>,
-    mut shutdown: watch::Receiver<bool>,
+    shutdown: CancellationToken,
 ) -> Result<(), OwnedError> {
     let Reconciler {
         own,
@@ -105,7 +106,7 @@ pub async fn run<K: Kernel>(
         let mut put_back = None;
         tokio::select! {
             biased;
-            _ = shutdown.wait_for(|stop| *stop) => stopping = true,
+            () = shutdown.cancelled() => stopping = true,
             Ok(()) = lease.tenure.changed() => {}
             Ok(()) = applied.changed() => {
                 cause = applied.borrow().traceparent.clone();

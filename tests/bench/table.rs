@@ -43,6 +43,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::runtime::Builder;
 use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
 
 /// Between two looks at the kernel.
 const POLL: Duration = Duration::from_millis(2);
@@ -394,7 +395,8 @@ fn run_lvsmesh(options: &Options, times: &mut Times) -> BTreeSet<u64> {
         WEIGHTS.map(|weight| (weight, applied(&mut state, document(options, weight)))).collect();
     let (applied_to, applied_seen) = watch::channel(first);
     let (report_to, report) = watch::channel(NodeReport::default());
-    let (shutdown, shutdown_seen) = watch::channel(false);
+    let shutdown = CancellationToken::new();
+    let shutdown_seen = shutdown.clone();
     let record = OwnerRecord::below(directory.path());
     let wanted = wanted(options, 1);
     let started = Instant::now();
@@ -451,7 +453,7 @@ fn run_lvsmesh(options: &Options, times: &mut Times) -> BTreeSet<u64> {
         before = after;
         std::thread::sleep(SETTLE + DRIFT * weight);
     }
-    shutdown.send_replace(true);
+    shutdown.cancel();
     agent.join().unwrap();
     operations
 }

@@ -14,8 +14,9 @@ use tonic::{Request, Response};
 
 use super::status::on_voters;
 use super::{interfaces, on_trial};
+use crate::api::on_trial::Changes;
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
 use crate::fleet::versions;
 
@@ -23,21 +24,22 @@ use crate::fleet::versions;
 const LONGEST_MESSAGE: usize = 1000;
 
 pub(super) async fn apply(
-    context: &Context,
+    changes: &Changes,
     request: Request<v1::ApplyRequest>,
 ) -> Result<v1::ApplyResponse, CallError> {
     let unverified = request.get_ref().unverified_author.clone();
-    let repeatable = is_repeatable(context, request.get_ref());
+    let repeatable = is_repeatable(&changes.fleet, request.get_ref());
     let errand = Errand::from_call(&request, &unverified, repeatable);
     let message = request.into_inner();
     let document = checked(&message)?;
     // Here too, because an older leader would drop what it does not know.
-    context.check_members(&need(&document, false)).await?;
-    context
+    changes.fleet.check_members(&need(&document, false)).await?;
+    changes
+        .fleet
         .leader
         .call(
             &errand,
-            || apply_here(context, document.clone(), &message, &errand, None),
+            || apply_here(changes, document.clone(), &message, &errand, None),
             async |channels, address| {
                 channels
                     .control(address)
@@ -51,8 +53,8 @@ pub(super) async fn apply(
 
 /// With an expected revision a repeated change does no harm: it is recognised or refused. With a name it is not made again. Without either it could undo a change
 /// that came in between.
-pub(super) fn is_repeatable(context: &Context, request: &v1::ApplyRequest) -> bool {
-    request.expected_revision.is_some() || !request.request_id.is_empty() && context.remembers()
+pub(super) fn is_repeatable(fleet: &FleetHandle, request: &v1::ApplyRequest) -> bool {
+    request.expected_revision.is_some() || !request.request_id.is_empty() && fleet.remembers()
 }
 
 /// Refuses a name that is none.
@@ -110,18 +112,18 @@ pub(super) fn complete(
 
 /// `within_ms`: the change is taken back unless somebody confirms it in that time.
 pub(super) async fn apply_here(
-    context: &Context,
+    changes: &Changes,
     document: Document,
     request: &v1::ApplyRequest,
     errand: &Errand,
     within_ms: Option<u64>,
 ) -> Result<v1::ApplyResponse, CallError> {
-    if request.expected_revision > Some(context.applied().revision()) {
+    if request.expected_revision > Some(changes.fleet.applied().revision()) {
         // This node may have just become the leader, and not have applied that revision yet.
-        context.leader.confirm().await?;
+        changes.fleet.leader.confirm().await?;
     }
     loop {
-        let (state, mut document) = (context.applied(), document.clone());
+        let (state, mut document) = (changes.fleet.applied(), document.clone());
         let kept = complete(&mut document, &state, errand)?;
         // What an older client cannot see is taken from one revision, so its change is valid for that revision alone.
         let pinned = request.expected_revision.is_none() && errand.level < state.cluster_version();
@@ -132,7 +134,7 @@ pub(super) async fn apply_here(
             message: request.message.clone(),
             unix_ms: unix_ms(),
         };
-        match commit(context, apply, request, errand, within_ms, kept).await {
+        match commit(changes, apply, request, errand, within_ms, kept).await {
             // Another change came first. The call's deadline ends this loop.
             Err(CallError::Rejected(Rejection::Stale { .. })) if pinned => {}
             answer => return answer,
@@ -141,7 +143,7 @@ pub(super) async fn apply_here(
 }
 
 async fn commit(
-    context: &Context,
+    changes: &Changes,
     apply: Apply,
     request: &v1::ApplyRequest,
     errand: &Errand,
@@ -150,8 +152,8 @@ async fn commit(
 ) -> Result<v1::ApplyResponse, CallError> {
     let author = errand.author.as_str();
     let need = need(&apply.document, within_ms.is_some());
-    warnings.extend(remarks(context, &apply.document).await);
-    let state = context.applied();
+    warnings.extend(remarks(&changes.fleet, &apply.document).await);
+    let state = changes.fleet.applied();
     let confirms = state.trial().filter(|_| within_ms.is_none()).map_or(0, |_| state.revision());
     if confirms > 0 && errand.level <= UNDECLARED {
         // The `lvsctl` of level 3 matches the beginning of this sentence.
@@ -166,17 +168,17 @@ async fn commit(
             warnings.extend(versions::would_raise(&need, &state).filter(|_| !rehearsed.unchanged));
             return Ok(v1::ApplyResponse { warnings, confirms, ..rehearsed });
         }
-        warnings.extend(context.require(errand, &need).await?);
+        warnings.extend(changes.fleet.require(errand, &need).await?);
     }
     let outcome = match within_ms {
-        None => propose(context, errand, &request.request_id, apply).await?,
+        None => propose(&changes.fleet, errand, &request.request_id, apply).await?,
         Some(within_ms) => {
-            on_trial::propose(context, errand, &request.request_id, apply, within_ms).await?
+            on_trial::propose(changes, errand, &request.request_id, apply, within_ms).await?
         }
     };
     match outcome {
         Outcome::Applied { revision } => {
-            let mut state = context.raft.state.clone();
+            let mut state = changes.fleet.raft.state.clone();
             let applied = state
                 .wait_for(|applied| applied.state.revision() >= revision)
                 .await
@@ -209,14 +211,14 @@ async fn commit(
 
 /// Proposes what is new alone, if the cluster version allows that: the log then grows with the change and not with the document.
 async fn propose(
-    context: &Context,
+    fleet: &FleetHandle,
     errand: &Errand,
     request: &str,
     apply: Apply,
 ) -> Result<Outcome, CallError> {
     // The history has what changed.
-    let propose = |command| context.propose_once(errand, request, String::new(), command);
-    let state = context.applied();
+    let propose = |command| fleet.propose_once(errand, request, String::new(), command);
+    let state = fleet.applied();
     let base = state.revision();
     let current = apply.expected_revision.is_none_or(|expected| expected == base);
     if !current || !state.allows(Feature::Deltas) {
@@ -239,14 +241,14 @@ async fn propose(
 }
 
 /// What a document will not do, though its author may expect it.
-pub(super) async fn remarks(context: &Context, document: &Document) -> Vec<String> {
-    let mut warnings = interfaces::missing(context, document).await;
+pub(super) async fn remarks(fleet: &FleetHandle, document: &Document) -> Vec<String> {
+    let mut warnings = interfaces::missing(fleet, document).await;
     warnings.extend(document::advice(document));
-    let before = implied_sysctls(context.applied().document());
+    let before = implied_sysctls(fleet.applied().document());
     for (name, why) in implied_sysctls(document).into_iter().filter(|it| !before.contains(it)) {
         warnings.push(format!("fleet.ipvs.sysctls: {name} is set to 1 {why}. It applies to every IPVS service on the directors; write 0 under `values` to keep it off"));
     }
-    warnings.extend(on_voters(document, &context.applied(), &context.raft.status.borrow()));
+    warnings.extend(on_voters(document, &fleet.applied(), &fleet.raft.status.borrow()));
     warnings
 }
 

@@ -10,7 +10,7 @@ use lvsmesh_proto::v1::{SaveSnapshotRequest, SaveSnapshotResponse};
 use tonic::Status;
 
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
 
 /// Bytes of one message.
@@ -21,19 +21,19 @@ pub(super) type Pieces = Pin<Box<dyn Stream<Item = Result<SaveSnapshotResponse, 
 
 /// Sends the leader's state, which a majority has just confirmed to be the newest; with `stale`, what this node has applied.
 pub(super) async fn save(
-    context: &Context,
+    fleet: &FleetHandle,
     errand: &Errand,
     stale: bool,
 ) -> Result<Pieces, CallError> {
     if stale {
-        return Ok(pieces(&here(context, errand, true)));
+        return Ok(pieces(&here(fleet, errand, true)));
     }
     let started = Instant::now();
-    let answer = context.leader.call(
+    let answer = fleet.leader.call(
         errand,
         || async {
-            context.leader.confirm().await?;
-            Ok(pieces(&here(context, errand, false)))
+            fleet.leader.confirm().await?;
+            Ok(pieces(&here(fleet, errand, false)))
         },
         async |channels, address| {
             let request = errand.request(SaveSnapshotRequest { stale: false });
@@ -51,20 +51,20 @@ pub(super) async fn save(
     })
 }
 
-fn here(context: &Context, errand: &Errand, stale: bool) -> Vec<u8> {
-    let state = context.raft.state.borrow().state.clone();
-    let status = context.raft.status.borrow().clone();
+fn here(fleet: &FleetHandle, errand: &Errand, stale: bool) -> Vec<u8> {
+    let state = fleet.raft.state.borrow().state.clone();
+    let status = fleet.raft.status.borrow().clone();
     let ids = |ids: &std::collections::BTreeSet<_>| {
         ids.iter().map(|id: &lvsmesh_core::model::NodeId| id.0).collect()
     };
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let header = SnapshotHeader {
-        epoch: context.identity.epoch,
+        epoch: fleet.identity.epoch,
         term: status.term,
         voters: ids(&status.voters),
         learners: ids(&status.learners),
         taken_unix_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
-        taken_by: context.identity.name.clone(),
+        taken_by: fleet.identity.name.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         stale,
         ..SnapshotHeader::default()

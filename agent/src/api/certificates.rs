@@ -14,14 +14,14 @@ use tonic::{Request, Response};
 use crate::fleet::answers::Answers;
 use crate::fleet::authorities::{begin, said};
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
 use crate::fleet::leader::Errand;
+use crate::fleet::pki::Pki;
 use crate::wire::token::Pin;
 
-pub(super) async fn list(context: &Context) -> v1::ListCertificatesResponse {
-    let answers = context.answers().await;
-    let state = context.applied();
-    let made_by = match (&context.keys, &context.credentials) {
+pub(super) async fn list(pki: &Pki) -> v1::ListCertificatesResponse {
+    let answers = pki.fleet.answers().await;
+    let state = pki.fleet.applied();
+    let made_by = match (&pki.keys, &pki.credentials) {
         (Some(_), _) => "fleet",
         (None, Some(_)) => "files",
         (None, None) => "none",
@@ -82,20 +82,20 @@ pub(super) fn rotation(state: &State, answers: &Answers) -> Option<v1::Rotation>
 }
 
 pub(super) async fn rotate(
-    context: &Context,
+    pki: &Pki,
     request: Request<v1::RotateAuthorityRequest>,
 ) -> Result<v1::RotateAuthorityResponse, CallError> {
-    if context.keys.is_none() {
+    if pki.keys.is_none() {
         return Err(CallError::NotItsOwn);
     }
     // Whoever repeats it finds the replacement under way.
     let errand = Errand::from_call(&request, "", true);
     let message = request.into_inner();
-    context
+    pki.fleet
         .leader
         .call(
             &errand,
-            || rotate_here(context, &errand, &message),
+            || rotate_here(pki, &errand, &message),
             async |channels, address| {
                 channels
                     .control(address)
@@ -108,14 +108,14 @@ pub(super) async fn rotate(
 }
 
 async fn rotate_here(
-    context: &Context,
+    pki: &Pki,
     errand: &Errand,
     message: &v1::RotateAuthorityRequest,
 ) -> Result<v1::RotateAuthorityResponse, CallError> {
-    if !context.raft.status.borrow().settled {
+    if !pki.fleet.raft.status.borrow().settled {
         return Err(CallError::NotLeader);
     }
-    let state = context.applied();
+    let state = pki.fleet.applied();
     let id = |name: &String| match state.member_by_name(name) {
         Some(member) => Ok(member.id),
         None => Err(CallError::UnknownNode { name: name.clone() }),
@@ -125,19 +125,19 @@ async fn rotate_here(
     let (to, tokens, under_way) = match &state.authorities().rotation {
         Some(rotation) if rotation.signs => (rotation.next.pin, 0, true),
         Some(rotation) => (rotation.next.pin, tokens(), true),
-        None => (begin(context, errand.author.clone()).await?.pin, tokens(), false),
+        None => (begin(pki, errand.author.clone()).await?.pin, tokens(), false),
     };
     if !without.is_empty() {
-        context.leader.propose(Command::Authority(Turn::Without(without))).await?;
+        pki.fleet.leader.propose(Command::Authority(Turn::Without(without))).await?;
     }
     let ending =
         state.operators().all().filter(|it| it.end_ms > unix_ms() && it.ahead_by != Some(to));
     let signs = state.authorities().rotation.as_ref().is_some_and(|rotation| rotation.signs);
     let ending = ending.filter(|it| it.outgoing || !signs).map(Into::into).collect();
-    let renewed = super::operators::renew(context, errand, &message.renewal, to).await?;
+    let renewed = super::operators::renew(pki, errand, &message.renewal, to).await?;
     let to = Pin::from(to).to_string();
     if !under_way {
-        context.remember(errand, "ca rotate".to_owned()).await?;
+        pki.fleet.remember(errand, "ca rotate".to_owned()).await?;
     }
     tracing::info!(to, under_way, author = errand.author, "the fleet's authority is replaced");
     Ok(v1::RotateAuthorityResponse { to, under_way, tokens, ending, renewed })
@@ -145,10 +145,10 @@ async fn rotate_here(
 
 /// A key of lease datagrams, for a member that lacks it.
 pub(super) fn lease_key(
-    context: &Context,
+    pki: &Pki,
     request: &FetchLeaseKeyRequest,
 ) -> Result<FetchLeaseKeyResponse, CallError> {
-    let key = context.lease_ring.key(request.id).ok_or(CallError::NoLeaseKey { id: request.id })?;
+    let key = pki.lease_ring.key(request.id).ok_or(CallError::NoLeaseKey { id: request.id })?;
     let key = LeaseKey { id: key.id, key: key.secret.to_vec() };
     Ok(FetchLeaseKeyResponse { key: Some(key) })
 }

@@ -7,18 +7,18 @@ use lvsmesh_proto::v1::control_server::Control;
 use lvsmesh_proto::v1::{self, StatusRequest, StatusResponse};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::handles::Handles;
 use super::{
     apply, backup, certificates, describe, drain, events, explain, failover, ipvs, operators,
     overrule, page, plan, read, remove, sync_pool, table, tokens, trace, traffic, trial, upgrade,
     watch,
 };
-use crate::fleet::context::Context;
 use crate::fleet::leader::Errand;
 
 /// The service.
 #[derive(Clone, Debug)]
 pub struct ControlService {
-    context: Context,
+    handles: Handles,
     picture: watch::Picture,
     figures: traffic::Figures,
 }
@@ -26,10 +26,10 @@ pub struct ControlService {
 impl ControlService {
     /// Answers for this node, and for the fleet through it.
     #[must_use]
-    pub fn new(context: Context) -> Self {
+    pub fn new(handles: Handles) -> Self {
         let picture = watch::Picture::default();
         let figures = traffic::Figures::new(picture.clone());
-        Self { context, picture, figures }
+        Self { handles, picture, figures }
     }
 
     /// What a call to one node needs besides its message.
@@ -44,14 +44,14 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ApplyRequest>,
     ) -> Result<Response<v1::ApplyResponse>, Status> {
-        Ok(Response::new(apply::apply(&self.context, request).await?))
+        Ok(Response::new(apply::apply(&self.handles.changes, request).await?))
     }
 
     async fn apply_on_trial(
         &self,
         request: Request<v1::ApplyOnTrialRequest>,
     ) -> Result<Response<v1::ApplyOnTrialResponse>, Status> {
-        Ok(Response::new(trial::apply(&self.context, request).await?))
+        Ok(Response::new(trial::apply(&self.handles.changes, request).await?))
     }
 
     async fn plan(
@@ -59,14 +59,14 @@ impl Control for ControlService {
         request: Request<v1::PlanRequest>,
     ) -> Result<Response<v1::PlanResponse>, Status> {
         let errand = Self::errand(&request, true);
-        Ok(Response::new(plan::plan(&self.context, &errand, request.into_inner()).await?))
+        Ok(Response::new(plan::plan(&self.handles.kernel, &errand, request.into_inner()).await?))
     }
 
     async fn confirm(
         &self,
         request: Request<v1::ConfirmRequest>,
     ) -> Result<Response<v1::ConfirmResponse>, Status> {
-        Ok(Response::new(trial::confirm(&self.context, request).await?))
+        Ok(Response::new(trial::confirm(&self.handles.fleet, request).await?))
     }
 
     async fn get(
@@ -76,7 +76,7 @@ impl Control for ControlService {
         let (wanted, errand) = (request.get_ref().revision, Self::errand(&request, true));
         let client = errand.level;
         let (answer, stale) = read::read(
-            &self.context,
+            &self.handles.fleet,
             errand,
             |state| read::get(state, wanted, client),
             async |channels, address, errand| {
@@ -89,7 +89,7 @@ impl Control for ControlService {
     }
 
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        Ok(Response::new(watch::look(&self.context).await))
+        Ok(Response::new(watch::look(&self.handles.fleet).await))
     }
 
     async fn history(
@@ -98,7 +98,7 @@ impl Control for ControlService {
     ) -> Result<Response<v1::HistoryResponse>, Status> {
         let limit = request.get_ref().limit;
         let (answer, stale) = read::read(
-            &self.context,
+            &self.handles.fleet,
             Self::errand(&request, true),
             |state| Ok(read::history(state, limit)),
             async |channels, address, errand| {
@@ -116,7 +116,7 @@ impl Control for ControlService {
     ) -> Result<Response<v1::ListEventsResponse>, Status> {
         let limit = request.get_ref().limit;
         let (answer, stale) = read::read(
-            &self.context,
+            &self.handles.fleet,
             Self::errand(&request, true),
             |state| Ok(events::list(state, limit)),
             async |channels, address, errand| {
@@ -135,9 +135,9 @@ impl Control for ControlService {
         &self,
         request: Request<v1::WatchEventsRequest>,
     ) -> Result<Response<Self::WatchEventsStream>, Status> {
-        let stream = events::watch(&self.context, request.get_ref().after)
-            .take_until(self.context.stopping())
-            .take_until(watch::withdrawn(&self.context, &request));
+        let stream = events::watch(&self.handles.fleet, request.get_ref().after)
+            .take_until(self.handles.shutdown.clone().cancelled_owned())
+            .take_until(watch::withdrawn(&self.handles.fleet, &request));
         Ok(Response::new(Box::pin(stream)))
     }
 
@@ -148,9 +148,9 @@ impl Control for ControlService {
         request: Request<StatusRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let after = request.get_ref().after;
-        let stream = watch::watch(self.context.clone(), self.picture.clone(), after)
-            .take_until(self.context.stopping())
-            .take_until(watch::withdrawn(&self.context, &request));
+        let stream = watch::watch(self.handles.fleet.clone(), self.picture.clone(), after)
+            .take_until(self.handles.shutdown.clone().cancelled_owned())
+            .take_until(watch::withdrawn(&self.handles.fleet, &request));
         Ok(Response::new(Box::pin(stream)))
     }
 
@@ -161,9 +161,9 @@ impl Control for ControlService {
         &self,
         request: Request<v1::WatchTrafficRequest>,
     ) -> Result<Response<Self::WatchTrafficStream>, Status> {
-        let stream = traffic::watch(self.context.clone(), self.figures.clone())
-            .take_until(self.context.stopping())
-            .take_until(watch::withdrawn(&self.context, &request));
+        let stream = traffic::watch(self.handles.kernel.clone(), self.figures.clone())
+            .take_until(self.handles.shutdown.clone().cancelled_owned())
+            .take_until(watch::withdrawn(&self.handles.fleet, &request));
         Ok(Response::new(Box::pin(stream)))
     }
 
@@ -171,21 +171,21 @@ impl Control for ControlService {
         &self,
         request: Request<v1::FailoverRequest>,
     ) -> Result<Response<v1::FailoverResponse>, Status> {
-        Ok(Response::new(failover::failover(&self.context, request).await?))
+        Ok(Response::new(failover::failover(&self.handles.handover, request).await?))
     }
 
     async fn set_override(
         &self,
         request: Request<v1::SetOverrideRequest>,
     ) -> Result<Response<v1::SetOverrideResponse>, Status> {
-        Ok(Response::new(overrule::set(&self.context, request).await?))
+        Ok(Response::new(overrule::set(&self.handles.fleet, request).await?))
     }
 
     async fn explain(
         &self,
         request: Request<v1::ExplainRequest>,
     ) -> Result<Response<v1::ExplainResponse>, Status> {
-        Ok(Response::new(explain::explain(&self.context, request).await?))
+        Ok(Response::new(explain::explain(&self.handles.kernel, request).await?))
     }
 
     async fn trace(
@@ -193,28 +193,28 @@ impl Control for ControlService {
         request: Request<v1::TraceRequest>,
     ) -> Result<Response<v1::TraceResponse>, Status> {
         let errand = Self::errand(&request, true);
-        Ok(Response::new(trace::trace(&self.context, &errand, request.into_inner()).await?))
+        Ok(Response::new(trace::trace(&self.handles.traces, &errand, request.into_inner()).await?))
     }
 
     async fn drain(
         &self,
         request: Request<v1::DrainRequest>,
     ) -> Result<Response<v1::DrainResponse>, Status> {
-        Ok(Response::new(drain::drain(&self.context, request).await?))
+        Ok(Response::new(drain::drain(&self.handles.fleet, request).await?))
     }
 
     async fn remove_node(
         &self,
         request: Request<v1::RemoveNodeRequest>,
     ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        Ok(Response::new(remove::remove(&self.context, request).await?))
+        Ok(Response::new(remove::remove(&self.handles.handover, request).await?))
     }
 
     async fn force_remove_node(
         &self,
         request: Request<v1::RemoveNodeRequest>,
     ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        Ok(Response::new(remove::force(&self.context, request).await?))
+        Ok(Response::new(remove::force(&self.handles.handover, request).await?))
     }
 
     async fn list_ipvs(
@@ -223,10 +223,10 @@ impl Control for ControlService {
     ) -> Result<Response<v1::ListIpvsResponse>, Status> {
         let errand = Self::errand(&request, true);
         let name = request.into_inner().node;
-        let answer = self.context.at_node(
+        let answer = self.handles.fleet.at_node(
             &errand,
             &name,
-            async || table::read(&self.context).await,
+            async || table::read(&self.handles.kernel).await,
             async |mut control, node| {
                 control.list_ipvs(errand.request(v1::ListIpvsRequest { node })).await
             },
@@ -242,17 +242,17 @@ impl Control for ControlService {
     ) -> Result<Response<Self::ListIpvsConnectionsStream>, Status> {
         let errand = Self::errand(&request, true);
         let name = request.into_inner().node;
-        let pieces = self.context.at_node(
+        let pieces = self.handles.fleet.at_node(
             &errand,
             &name,
-            async || ipvs::connections(&self.context),
+            async || ipvs::connections(&self.handles.fleet),
             async |mut control, node| {
                 let request = errand.request(v1::ListIpvsConnectionsRequest { node });
                 let answer = control.list_ipvs_connections(request).await?;
                 Ok(answer.map(|pieces| -> ipvs::Pieces { pieces.boxed() }))
             },
         );
-        let stream = pieces.await?.take_until(self.context.stopping());
+        let stream = pieces.await?.take_until(self.handles.shutdown.clone().cancelled_owned());
         Ok(Response::new(Box::pin(stream)))
     }
 
@@ -262,10 +262,10 @@ impl Control for ControlService {
     ) -> Result<Response<v1::GetIpvsConfigResponse>, Status> {
         let errand = Self::errand(&request, true);
         let name = request.into_inner().node;
-        let answer = self.context.at_node(
+        let answer = self.handles.fleet.at_node(
             &errand,
             &name,
-            async || ipvs::config(&self.context).await,
+            async || ipvs::config(&self.handles.fleet).await,
             async |mut control, node| {
                 control.get_ipvs_config(errand.request(v1::GetIpvsConfigRequest { node })).await
             },
@@ -278,13 +278,13 @@ impl Control for ControlService {
         request: Request<v1::ExamineRequest>,
     ) -> Result<Response<v1::ExamineResponse>, Status> {
         let errand = Self::errand(&request, true);
-        let own = &self.context.identity.name;
+        let own = &self.handles.fleet.identity.name;
         let name = Some(request.into_inner().node).filter(|name| !name.is_empty());
-        let answer = self.context.at_node(
+        let answer = self.handles.fleet.at_node(
             &errand,
             name.as_ref().unwrap_or(own),
             async || {
-                let findings = self.context.examine().await;
+                let findings = self.handles.doctor.examine().await;
                 Ok(v1::ExamineResponse {
                     node: own.clone(),
                     findings: findings.iter().map(Into::into).collect(),
@@ -302,12 +302,12 @@ impl Control for ControlService {
         request: Request<v1::DescribeRequest>,
     ) -> Result<Response<v1::DescribeResponse>, Status> {
         let errand = Self::errand(&request, true);
-        let own = &self.context.identity.name;
+        let own = &self.handles.fleet.identity.name;
         let name = Some(request.into_inner().node).filter(|name| !name.is_empty());
-        let answer = self.context.at_node(
+        let answer = self.handles.fleet.at_node(
             &errand,
             name.as_ref().unwrap_or(own),
-            async || Ok(describe::describe(&self.context).await),
+            async || Ok(describe::describe(own, &self.handles.portrait).await),
             async |mut control, node| {
                 control.describe(errand.request(v1::DescribeRequest { node })).await
             },
@@ -321,10 +321,10 @@ impl Control for ControlService {
     ) -> Result<Response<v1::ZeroIpvsResponse>, Status> {
         let errand = Self::errand(&request, false);
         let message = request.into_inner();
-        let answer = self.context.at_node(
+        let answer = self.handles.fleet.at_node(
             &errand,
             &message.node,
-            async || ipvs::zero(&self.context, &errand, &message).await,
+            async || ipvs::zero(&self.handles.fleet, &errand, &message).await,
             async |mut control, node| {
                 let message = v1::ZeroIpvsRequest { node, ..message.clone() };
                 control.zero_ipvs(errand.request(message)).await
@@ -339,10 +339,10 @@ impl Control for ControlService {
     ) -> Result<Response<v1::RestoreIpvsResponse>, Status> {
         let errand = Self::errand(&request, false);
         let message = request.into_inner();
-        let answer = self.context.at_node(
+        let answer = self.handles.fleet.at_node(
             &errand,
             &message.node,
-            async || ipvs::bring_back(&self.context, &errand, &message).await,
+            async || ipvs::bring_back(&self.handles.kernel, &errand, &message).await,
             async |mut control, node| {
                 let message = v1::RestoreIpvsRequest { node, ..message.clone() };
                 control.restore_ipvs(errand.request(message)).await
@@ -357,9 +357,11 @@ impl Control for ControlService {
         &self,
         request: Request<Streaming<v1::SyncPoolRequest>>,
     ) -> Result<Response<Self::SyncPoolStream>, Status> {
-        let withdrawn = watch::withdrawn(&self.context, &request);
-        let answers = sync_pool::sync(&self.context, request).await?;
-        let answers = answers.take_until(self.context.stopping()).take_until(withdrawn);
+        let withdrawn = watch::withdrawn(&self.handles.fleet, &request);
+        let answers = sync_pool::sync(&self.handles.pools, request).await?;
+        let answers = answers
+            .take_until(self.handles.shutdown.clone().cancelled_owned())
+            .take_until(withdrawn);
         Ok(Response::new(Box::pin(answers)))
     }
 
@@ -370,92 +372,94 @@ impl Control for ControlService {
         request: Request<v1::SaveSnapshotRequest>,
     ) -> Result<Response<Self::SaveSnapshotStream>, Status> {
         let errand = Self::errand(&request, true);
-        let pieces = backup::save(&self.context, &errand, request.get_ref().stale).await?;
-        Ok(Response::new(Box::pin(pieces.take_until(self.context.stopping()))))
+        let pieces = backup::save(&self.handles.fleet, &errand, request.get_ref().stale).await?;
+        Ok(Response::new(Box::pin(
+            pieces.take_until(self.handles.shutdown.clone().cancelled_owned()),
+        )))
     }
 
     async fn create_token(
         &self,
         request: Request<v1::CreateTokenRequest>,
     ) -> Result<Response<v1::CreateTokenResponse>, Status> {
-        Ok(Response::new(tokens::create(&self.context, request).await?))
+        Ok(Response::new(tokens::create(&self.handles.pki, request).await?))
     }
 
     async fn list_tokens(
         &self,
         request: Request<v1::ListTokensRequest>,
     ) -> Result<Response<v1::ListTokensResponse>, Status> {
-        Ok(Response::new(tokens::list(&self.context, request).await?))
+        Ok(Response::new(tokens::list(&self.handles.pki, request).await?))
     }
 
     async fn revoke_token(
         &self,
         request: Request<v1::RevokeTokenRequest>,
     ) -> Result<Response<v1::RevokeTokenResponse>, Status> {
-        Ok(Response::new(tokens::revoke(&self.context, request).await?))
+        Ok(Response::new(tokens::revoke(&self.handles.pki, request).await?))
     }
 
     async fn list_certificates(
         &self,
         _: Request<v1::ListCertificatesRequest>,
     ) -> Result<Response<v1::ListCertificatesResponse>, Status> {
-        Ok(Response::new(certificates::list(&self.context).await))
+        Ok(Response::new(certificates::list(&self.handles.pki).await))
     }
 
     async fn rotate_authority(
         &self,
         request: Request<v1::RotateAuthorityRequest>,
     ) -> Result<Response<v1::RotateAuthorityResponse>, Status> {
-        Ok(Response::new(certificates::rotate(&self.context, request).await?))
+        Ok(Response::new(certificates::rotate(&self.handles.pki, request).await?))
     }
 
     async fn who_am_i(
         &self,
         request: Request<v1::WhoAmIRequest>,
     ) -> Result<Response<v1::WhoAmIResponse>, Status> {
-        Ok(Response::new(operators::who_am_i(&self.context, &request)))
+        Ok(Response::new(operators::who_am_i(&self.handles.fleet, &request)))
     }
 
     async fn open_page(
         &self,
         request: Request<v1::OpenPageRequest>,
     ) -> Result<Response<v1::OpenPageResponse>, Status> {
-        Ok(Response::new(page::open::open(&self.context, request).await?))
+        Ok(Response::new(page::open::open(&self.handles.ui, request).await?))
     }
 
     async fn create_operator(
         &self,
         request: Request<v1::CreateOperatorRequest>,
     ) -> Result<Response<v1::CreateOperatorResponse>, Status> {
-        Ok(Response::new(operators::create(&self.context, request).await?))
+        Ok(Response::new(operators::create(&self.handles.pki, request).await?))
     }
 
     async fn list_operators(
         &self,
         request: Request<v1::ListOperatorsRequest>,
     ) -> Result<Response<v1::ListOperatorsResponse>, Status> {
-        Ok(Response::new(operators::list(&self.context, request).await?))
+        Ok(Response::new(operators::list(&self.handles.pki, request).await?))
     }
 
     async fn revoke_operator(
         &self,
         request: Request<v1::RevokeOperatorRequest>,
     ) -> Result<Response<v1::RevokeOperatorResponse>, Status> {
-        Ok(Response::new(operators::revoke(&self.context, request).await?))
+        Ok(Response::new(operators::revoke(&self.handles.pki, request).await?))
     }
 
     async fn get_upgrade(
         &self,
         _: Request<v1::GetUpgradeRequest>,
     ) -> Result<Response<v1::GetUpgradeResponse>, Status> {
-        Ok(Response::new(upgrade::status(&self.context).await))
+        Ok(Response::new(upgrade::status(&self.handles.fleet).await))
     }
 
     async fn finalize_upgrade(
         &self,
         request: Request<v1::FinalizeUpgradeRequest>,
     ) -> Result<Response<v1::FinalizeUpgradeResponse>, Status> {
-        Ok(Response::new(upgrade::finalize(&self.context, request).await?))
+        Ok(Response::new(upgrade::finalize(&self.handles.fleet, request).await?))
     }
 
     async fn version(
@@ -464,9 +468,9 @@ impl Control for ControlService {
     ) -> Result<Response<v1::VersionResponse>, Status> {
         Ok(Response::new(v1::VersionResponse {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            node: self.context.identity.name.clone(),
-            fleet: self.context.identity.fleet.clone(),
-            remembers_requests: self.context.remembers(),
+            node: self.handles.fleet.identity.name.clone(),
+            fleet: self.handles.fleet.identity.fleet.clone(),
+            remembers_requests: self.handles.fleet.remembers(),
             level: lvsmesh_core::version::LEVEL,
             commit: lvsmesh_proto::version::COMMIT.to_owned(),
         }))

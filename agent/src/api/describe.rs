@@ -1,20 +1,19 @@
 //! What this agent says of itself, for `lvsctl debug bundle`.
 
+use crate::fleet::portrait::Portrait;
 use lvsmesh_proto::v1::DescribeResponse;
-
-use crate::fleet::context::Context;
 
 /// Bytes of metrics. With thousands of real servers there are more.
 const METRICS: usize = 1 << 20;
 
-pub(super) async fn describe(context: &Context) -> DescribeResponse {
-    let running = context.portrait.started.elapsed().as_millis();
+pub(super) async fn describe(node: &str, portrait: &Portrait) -> DescribeResponse {
+    let running = portrait.started.elapsed().as_millis();
     DescribeResponse {
-        node: context.identity.name.clone(),
+        node: node.to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         running_ms: u64::try_from(running).unwrap_or(u64::MAX),
-        metrics: whole_lines(context.portrait.metrics().await, METRICS),
-        log: context.portrait.log.text(),
+        metrics: whole_lines(portrait.metrics().await, METRICS),
+        log: portrait.log.text(),
     }
 }
 

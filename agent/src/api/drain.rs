@@ -17,22 +17,22 @@ use tonic::{Request, Response};
 use super::apply::check_message;
 use super::explain;
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
 use crate::fleet::versions;
 
 pub(super) async fn drain(
-    context: &Context,
+    fleet: &FleetHandle,
     request: Request<v1::DrainRequest>,
 ) -> Result<v1::DrainResponse, CallError> {
     let unverified = request.get_ref().unverified_author.clone();
     let errand = Errand::from_call(&request, &unverified, true);
     let message = request.into_inner();
     check_message(&message.message)?;
-    context
+    fleet
         .call_steering(
             &errand,
-            || drain_here(context, &message, &errand),
+            || drain_here(fleet, &message, &errand),
             async |channels, address| {
                 channels
                     .control(address)
@@ -45,12 +45,12 @@ pub(super) async fn drain(
 }
 
 async fn drain_here(
-    context: &Context,
+    fleet: &FleetHandle,
     request: &v1::DrainRequest,
     errand: &Errand,
 ) -> Result<v1::DrainResponse, CallError> {
     let author = errand.author.as_str();
-    let state = context.serving.state();
+    let state = fleet.serving.state();
     let mut places = asked(&state, request)?;
     let for_reboot = request.for_reboot;
     let meant = meant(&state, &places, request)?;
@@ -69,7 +69,7 @@ async fn drain_here(
         places = own(&state, node, places, undo, author)?;
     }
     let need = versions::command("drain", Feature::Drains);
-    answer.warnings.extend(context.require(errand, &need).await?);
+    answer.warnings.extend(fleet.require(errand, &need).await?);
     let drain = (!request.undo).then(|| Drain {
         author: author.to_owned(),
         unix_ms: unix_ms(),
@@ -83,7 +83,7 @@ async fn drain_here(
     if !request.undo {
         answer.warnings.extend(harm(&state, &request.service, &meant));
     }
-    answer.warnings.extend(context.steer(errand, act(request), command).await?);
+    answer.warnings.extend(fleet.steer(errand, act(request), command).await?);
     tracing::info!(
         what = request.what,
         service = request.service,

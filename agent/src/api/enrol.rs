@@ -17,8 +17,9 @@ use tonic::{Request, Response};
 
 use crate::fleet::belonging::whoever_answers;
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
+use crate::fleet::pki::Pki;
 use crate::node::keys::Keys;
 use crate::wire::issuer::{self, Issuer, Subject, fingerprint_of};
 use crate::wire::peer::Caller;
@@ -26,10 +27,10 @@ use crate::wire::token::Secret;
 
 /// Admits a machine that shows a token.
 pub(super) async fn enrol(
-    context: &Context,
+    pki: &Pki,
     request: Request<EnrolRequest>,
 ) -> Result<EnrolResponse, CallError> {
-    let keys = own(context)?;
+    let keys = own(pki)?;
     let caller = request.extensions().get::<Caller>().cloned();
     // Not repeatable: a second admission uses the token a second time.
     let errand = Errand::from_call(&request, "", false);
@@ -40,12 +41,13 @@ pub(super) async fn enrol(
         message.from = source.map_or_else(String::new, |source| source.to_string());
     }
     let source = source.filter(|_| !passed_on);
-    begin(context, source)?;
-    let answer = context
+    begin(pki, source)?;
+    let answer = pki
+        .fleet
         .leader
         .call(
             &errand,
-            || admit(context, keys, &message),
+            || admit(pki, keys, &message),
             async |channels, address| {
                 channels
                     .peer(address)
@@ -56,7 +58,7 @@ pub(super) async fn enrol(
         )
         .await;
     if let (Ok(_), Some(source)) = (&answer, source) {
-        context.tries.forgive(source);
+        pki.tries.forgive(source);
     }
     answer
 }
@@ -67,37 +69,33 @@ fn source<T>(request: &Request<T>) -> Option<IpAddr> {
 }
 
 /// Counts a try of somebody who need not be anybody.
-fn begin(context: &Context, source: Option<IpAddr>) -> Result<(), CallError> {
+fn begin(pki: &Pki, source: Option<IpAddr>) -> Result<(), CallError> {
     let Some(source) = source else { return Ok(()) };
-    let begun = context.tries.begin(source, Instant::now());
+    let begun = pki.tries.begin(source, Instant::now());
     begun.map_err(|wait| CallError::TooManyTries {
         source_address: source,
         seconds: wait.as_secs() + 1,
     })
 }
 
-fn own(context: &Context) -> Result<&Keys, CallError> {
-    context.keys.as_ref().ok_or(CallError::NoAuthority)
+fn own(pki: &Pki) -> Result<&Keys, CallError> {
+    pki.keys.as_ref().ok_or(CallError::NoAuthority)
 }
 
 /// What the leader does.
-async fn admit(
-    context: &Context,
-    keys: &Keys,
-    message: &EnrolRequest,
-) -> Result<EnrolResponse, CallError> {
-    if !context.raft.status.borrow().settled {
+async fn admit(pki: &Pki, keys: &Keys, message: &EnrolRequest) -> Result<EnrolResponse, CallError> {
+    if !pki.fleet.raft.status.borrow().settled {
         return Err(CallError::NotLeader);
     }
-    let issuer = context.issuer(keys).await?;
-    let state = context.applied();
+    let issuer = pki.issuer(keys).await?;
+    let state = pki.fleet.applied();
     let token = allowed(state.doors().token(&message.token), message)?;
     let candidate = candidate(message.candidate.clone().unwrap_or_default(), &token.roles)?;
-    let _admission = context.may_join(&candidate.name, message.level).await?;
+    let _admission = pki.fleet.may_join(&candidate.name, message.level).await?;
     if let Some(member) = state.member_by_name(&candidate.name) {
-        vacant(context, member).await?;
+        vacant(&pki.fleet, member).await?;
     }
-    let (request, papers) = sign(context, &issuer, &message.request, &candidate.name)?;
+    let (request, papers) = sign(pki, &issuer, &message.request, &candidate.name)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let enrol = Enrol {
         token: message.token.clone(),
@@ -107,10 +105,10 @@ async fn admit(
         unix_ms: millis(now),
     };
     let name = enrol.candidate.name.clone();
-    let outcome = context.leader.propose(Command::Enrol(enrol)).await?;
+    let outcome = pki.fleet.leader.propose(Command::Enrol(enrol)).await?;
     let Outcome::Admitted { id } = outcome else { return Err(CallError::unexpected(&outcome)) };
     tracing::info!(%name, %id, token = message.token, from = message.from, "node admitted");
-    let joined = context.welcome(id).await?;
+    let joined = pki.welcome(id).await?;
     Ok(EnrolResponse { joined: Some(joined), papers: Some(papers) })
 }
 
@@ -140,9 +138,9 @@ fn candidate(mut wire: wire::Candidate, roles: &BTreeSet<Role>) -> Result<Candid
 }
 
 /// Refuses a name whose node runs. Two machines with one host name are commoner than one that comes back with an empty disk.
-pub(super) async fn vacant(context: &Context, member: &Member) -> Result<(), CallError> {
-    let runs = member.id == context.identity.id
-        || whoever_answers(&context.channels, member, context.pace.answer).await.is_some();
+pub(super) async fn vacant(fleet: &FleetHandle, member: &Member) -> Result<(), CallError> {
+    let runs = member.id == fleet.identity.id
+        || whoever_answers(&fleet.channels, member, fleet.pace.answer).await.is_some();
     match runs {
         true => Err(CallError::NameTaken { name: member.name.clone(), address: member.grpc }),
         false => Ok(()),
@@ -150,18 +148,18 @@ pub(super) async fn vacant(context: &Context, member: &Member) -> Result<(), Cal
 }
 
 fn sign(
-    context: &Context,
+    pki: &Pki,
     issuer: &Issuer,
     request: &[u8],
     name: &str,
 ) -> Result<(issuer::Request, Papers), CallError> {
     let request = issuer::Request::read(request)
         .map_err(|error| CallError::Field { field: "request", reason: chain(&error) })?;
-    let subject = Subject { fleet: &context.identity.fleet, name };
+    let subject = Subject { fleet: &pki.fleet.identity.fleet, name };
     let certificate = issuer
-        .sign(&request, subject, context.certificate_lifetime)
+        .sign(&request, subject, pki.certificate_lifetime)
         .map_err(|error| CallError::Internal { doing: "sign", reason: chain(&error) })?;
-    let authority = issuer.trusted(context.applied().authorities());
+    let authority = issuer.trusted(pki.fleet.applied().authorities());
     Ok((request, Papers { certificate, authority }))
 }
 
@@ -171,22 +169,22 @@ fn millis(span: Duration) -> u64 {
 
 /// A new certificate for a member's key.
 pub(super) fn renew(
-    context: &Context,
+    pki: &Pki,
     request: &Request<RenewRequest>,
 ) -> Result<RenewResponse, CallError> {
-    let issuer = own(context)?.issuer().ok_or(CallError::NoAuthorityKey)?;
+    let issuer = own(pki)?.issuer().ok_or(CallError::NoAuthorityKey)?;
     let source = source(request);
-    begin(context, source)?;
+    begin(pki, source)?;
     let RenewRequest { id, request } = request.get_ref();
-    let state = context.applied();
+    let state = pki.fleet.applied();
     let unknown = || CallError::UnknownKey { id: *id };
     let member = state.member(NodeId(*id)).ok_or_else(unknown)?;
-    let (request, papers) = sign(context, &issuer, request, &member.name)?;
+    let (request, papers) = sign(pki, &issuer, request, &member.name)?;
     if state.doors().key(member.id) != Some(&request.fingerprint()) {
         return Err(unknown());
     }
     if let Some(source) = source {
-        context.tries.forgive(source);
+        pki.tries.forgive(source);
     }
     tracing::info!(node = member.name, "certificate renewed");
     Ok(RenewResponse { papers: Some(papers) })
@@ -200,19 +198,19 @@ pub(super) fn shows_key_of<T>(state: &State, request: &Request<T>, member: &Memb
 
 /// An authority's key, for a director that has it not yet.
 pub(super) fn entrust(
-    context: &Context,
+    pki: &Pki,
     request: &Request<EntrustRequest>,
 ) -> Result<EntrustResponse, CallError> {
     let wanted = &request.get_ref().authority;
     let issuer = match wanted.as_slice() {
-        [] => own(context)?.issuer(),
-        pin => own(context)?.issuers().into_iter().find(|issuer| issuer.pin().bytes() == pin),
+        [] => own(pki)?.issuer(),
+        pin => own(pki)?.issuers().into_iter().find(|issuer| issuer.pin().bytes() == pin),
     };
     let issuer = issuer.ok_or(CallError::NoAuthorityKey)?;
     let Some(Caller::Certified(peer)) = request.extensions().get::<Caller>() else {
         return Err(CallError::NoCertificate);
     };
-    let state = context.applied();
+    let state = pki.fleet.applied();
     let director = state.member_by_name(&peer.name).filter(|member| member.is_director());
     match director {
         Some(member) if shows_key_of(&state, request, member) => {

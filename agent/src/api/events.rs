@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::raft::{Applied, RaftStatus};
 
 pub(super) fn list(state: &State, limit: u32) -> v1::ListEventsResponse {
@@ -22,11 +22,11 @@ pub(super) fn list(state: &State, limit: u32) -> v1::ListEventsResponse {
 
 /// Every event after the one with that number, as it happens; an error if this node finds no leader, because others may know more.
 pub(super) fn watch(
-    context: &Context,
+    fleet: &FleetHandle,
     after: u64,
 ) -> impl Stream<Item = Result<v1::WatchEventsResponse, Status>> + use<> {
-    let (state, status) = (context.raft.state.clone(), context.raft.status.clone());
-    let watcher = Watcher { state, status, patience: context.pace.leader, after };
+    let (state, status) = (fleet.raft.state.clone(), fleet.raft.status.clone());
+    let watcher = Watcher { state, status, patience: fleet.pace.leader, after };
     stream::unfold(Some(watcher), async |watcher| watcher?.next().await)
 }
 

@@ -16,9 +16,9 @@ use tonic::Request;
 
 use super::status::quorum;
 use super::table;
+use crate::api::table::KernelReader;
 use crate::fleet::answers::listing;
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
 use crate::fleet::facts::facts;
 use crate::fleet::leader::Errand;
 use crate::fleet::steering::served;
@@ -35,22 +35,22 @@ struct Director {
 }
 
 pub(super) async fn explain(
-    context: &Context,
+    kernel: &KernelReader,
     request: Request<v1::ExplainRequest>,
 ) -> Result<v1::ExplainResponse, CallError> {
     let errand = Errand::from_call(&request, "", true);
     let v1::ExplainRequest { service, real_server } = request.into_inner();
     // Refuses an unknown name without asking any node.
-    chosen(&context.applied(), &service, &real_server)?;
-    let answers = context.answers().await;
-    let state = served(context.applied(), &answers);
+    chosen(&kernel.fleet.applied(), &service, &real_server)?;
+    let answers = kernel.fleet.answers().await;
+    let state = served(kernel.fleet.applied(), &answers);
     let pools = chosen(&state, &service, &real_server)?;
     let holds = |member: &Member| matches!(answers.get(&member.id), Some(Ok(said)) if said.holding);
     let holder = state.members().find(|member| holds(member));
     let directors = state.members().filter(|member| member.is_director()).map(async |member| {
         let found = match answers.get(&member.id) {
             Some(Err(reason)) => Err(reason.clone()),
-            Some(Ok(_)) | None => kernel(context, &errand, member).await,
+            Some(Ok(_)) | None => read_table(kernel, &errand, member).await,
         };
         let wanted = placement::wanted(&state, &service, member.id, holds(member));
         Director { name: member.name.clone(), wanted, found }
@@ -62,7 +62,7 @@ pub(super) async fn explain(
     let unheard = unheard.collect();
     let holder = holder.map(|member| member.name.clone()).unwrap_or_default();
     let mut answer = answer(&state, &service, holder, &pools, &directors);
-    let quorum = quorum(&context.raft.status.borrow(), &answers).is_some();
+    let quorum = quorum(&kernel.fleet.raft.status.borrow(), &answers).is_some();
     if let Some(view) = placement::explain(&state).iter().find(|view| view.name == service) {
         let verdict = facts(&state, &answers, quorum).verdict(view);
         verdict.level().name().clone_into(&mut answer.verdict);
@@ -73,15 +73,15 @@ pub(super) async fn explain(
 }
 
 /// The table of one director, by service and real server.
-async fn kernel(
-    context: &Context,
+async fn read_table(
+    kernel: &KernelReader,
     errand: &Errand,
     member: &Member,
 ) -> Result<BTreeMap<(ServiceKey, SocketAddr), v1::IpvsDestination>, String> {
-    let read = context.at_node(
+    let read = kernel.fleet.at_node(
         errand,
         &member.name,
-        async || table::read(context).await,
+        async || table::read(kernel).await,
         async |mut control, node| {
             control.list_ipvs(errand.request(v1::ListIpvsRequest { node })).await
         },

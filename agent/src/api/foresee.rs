@@ -15,8 +15,8 @@ use lvsmesh_proto::v1;
 use tokio::time::timeout;
 
 use super::table::failed;
+use crate::api::table::KernelReader;
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
 use crate::lease::Tenure;
 
 /// What people read of one node. A kernel that is set up anew has more.
@@ -29,7 +29,7 @@ const DOING: &str = "work out what would change";
 
 /// Answers another node.
 pub(super) async fn asked(
-    context: &Context,
+    kernel: &KernelReader,
     entry: &[u8],
     revision: u64,
 ) -> Result<v1::PlannedNode, CallError> {
@@ -41,32 +41,32 @@ pub(super) async fn asked(
             Some(read.map_err(field)?.command)
         }
     };
-    own(context, command, revision).await
+    own(kernel, command, revision).await
 }
 
 /// Works it out for this node, as of that revision.
 pub(super) async fn own(
-    context: &Context,
+    kernel: &KernelReader,
     command: Option<Command>,
     revision: u64,
 ) -> Result<v1::PlannedNode, CallError> {
     let internal = |reason: String| CallError::Internal { doing: DOING, reason };
-    let mut applied = context.raft.state.clone();
+    let mut applied = kernel.fleet.raft.state.clone();
     // One that is behind for longer says so by refusing the change.
     let reached = applied.wait_for(|applied| applied.state.revision() >= revision);
     drop(timeout(LATE, reached).await);
-    let state = context.applied();
-    let id = context.identity.id;
-    let holding = *context.lease.tenure.borrow() != Tenure::None;
+    let state = kernel.fleet.applied();
+    let id = kernel.fleet.identity.id;
+    let holding = *kernel.fleet.lease.tenure.borrow() != Tenure::None;
     let director = state.member(id).is_some_and(Member::is_director);
     let ahead = move || Ahead::of(&state, command).map(|ahead| ahead.plans(id, holding));
     let plans =
         tokio::task::spawn_blocking(ahead).await.map_err(|error| internal(chain(&error)))?;
     let plans = plans?;
 
-    let owned = context.owned.load().map_err(|error| internal(chain(&error)))?;
+    let owned = kernel.owned.load().map_err(|error| internal(chain(&error)))?;
     let scope = Scope::of(director || !owned.services.is_empty(), &plans[0], &owned);
-    let refused = |error| failed(context, DOING, error);
+    let refused = |error| failed(&kernel.fleet, DOING, error);
     let observed = Linux::open().map_err(refused)?.observe(&scope).await.map_err(refused)?;
     let foreseen = foresee(&observed, &owned, &plans);
     let mut withheld = foreseen.first.withheld;
@@ -88,7 +88,7 @@ pub(super) async fn own(
     let first = foreseen.first.ops.iter().map(|op| operation(op, false));
     let all: Vec<_> = first.chain(foreseen.then.iter().map(|op| operation(op, true))).collect();
     Ok(v1::PlannedNode {
-        node: context.identity.name.clone(),
+        node: kernel.fleet.identity.name.clone(),
         fault: String::new(),
         holding,
         count: all.len() as u64,

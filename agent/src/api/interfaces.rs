@@ -6,26 +6,26 @@ use lvsmesh_core::model::Document;
 use lvsmesh_core::state::State;
 
 use crate::fleet::answers::Answers;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 
 /// One line for each interface that is new in the document and that directors lack.
-pub(super) async fn missing(context: &Context, document: &Document) -> Vec<String> {
-    let state = context.applied();
+pub(super) async fn missing(fleet: &FleetHandle, document: &Document) -> Vec<String> {
+    let state = fleet.applied();
     let known: BTreeSet<&str> = interfaces(state.document()).collect();
     if interfaces(document).all(|interface| known.contains(interface)) {
         return Vec::new();
     }
-    lacking(&state, &context.answers().await, document)
+    lacking(&state, &fleet.answers().await, document)
 }
 
 /// The document's VIP groups whose interface no director that answers has, each with the reason.
 pub(super) async fn unclaimable(
-    context: &Context,
+    fleet: &FleetHandle,
     document: &Document,
 ) -> BTreeMap<String, String> {
     let directors: Vec<_> =
-        context.applied().members().filter(|it| it.is_director()).cloned().collect();
-    let answers = context.answers_of(directors).await;
+        fleet.applied().members().filter(|it| it.is_director()).cloned().collect();
+    let answers = fleet.answers_of(directors).await;
     let known: BTreeSet<&String> =
         answers.values().flatten().flat_map(|said| &said.interfaces).collect();
     let lacking =

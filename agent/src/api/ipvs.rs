@@ -23,8 +23,9 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::table::failed;
+use crate::api::table::KernelReader;
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
 use crate::wire::channels::one_line;
 
@@ -33,7 +34,7 @@ const PIECE: usize = 1000;
 /// Pieces that wait for a slow reader.
 const PIECES: usize = 4;
 
-impl Context {
+impl FleetHandle {
     /// The node that a call means; `None` is this one. Without a name that is the holder, and without a holder this node.
     pub(super) async fn whose(&self, name: &str) -> Result<Option<Member>, CallError> {
         let state = Arc::clone(&self.raft.state.borrow().state);
@@ -92,13 +93,13 @@ impl Context {
 }
 
 /// Timeouts and daemons of this node.
-pub(super) async fn config(context: &Context) -> Result<v1::GetIpvsConfigResponse, CallError> {
-    let failed = |error| failed(context, "read the configuration of IPVS", error);
+pub(super) async fn config(fleet: &FleetHandle) -> Result<v1::GetIpvsConfigResponse, CallError> {
+    let failed = |error| failed(fleet, "read the configuration of IPVS", error);
     let mut ipvs = Ipvs::open().await.map_err(failed)?;
     let timeouts = ipvs.timeouts().await.map_err(failed)?;
     let daemons = ipvs.daemons().await.map_err(failed)?;
     Ok(v1::GetIpvsConfigResponse {
-        node: context.identity.name.clone(),
+        node: fleet.identity.name.clone(),
         timeouts: Some(v1::IpvsConnectionTimeouts {
             tcp: timeouts.tcp,
             tcp_fin: timeouts.tcp_fin,
@@ -121,7 +122,7 @@ pub(super) async fn config(context: &Context) -> Result<v1::GetIpvsConfigRespons
 
 /// Sets counters of this node to zero.
 pub(super) async fn zero(
-    context: &Context,
+    fleet: &FleetHandle,
     errand: &Errand,
     request: &v1::ZeroIpvsRequest,
 ) -> Result<v1::ZeroIpvsResponse, CallError> {
@@ -130,12 +131,12 @@ pub(super) async fn zero(
         field: "service",
         reason: format!("{field}: {reason}"),
     })?;
-    let node = context.identity.name.clone();
+    let node = fleet.identity.name.clone();
     let failed = |error: KernelError| match service {
         Some(key) if error.errno() == Some(Errno::ESRCH) => {
             CallError::UnknownService { service: key.to_string(), node: node.clone() }
         }
-        Some(_) | None => failed(context, "zero the counters of IPVS", error),
+        Some(_) | None => failed(fleet, "zero the counters of IPVS", error),
     };
     let mut ipvs = Ipvs::open().await.map_err(failed)?;
     ipvs.zero(service).await.map_err(failed)?;
@@ -146,17 +147,17 @@ pub(super) async fn zero(
 
 /// Adds the services and real servers of a saved table that this node's table lacks.
 pub(super) async fn bring_back(
-    context: &Context,
+    kernel: &KernelReader,
     errand: &Errand,
     request: &v1::RestoreIpvsRequest,
 ) -> Result<v1::RestoreIpvsResponse, CallError> {
     let saved = saved(&request.services)?;
-    let failed = |error| failed(context, "restore the IPVS table", error);
+    let failed = |error| failed(&kernel.fleet, "restore the IPVS table", error);
     let mut ipvs = Ipvs::open().await.map_err(failed)?;
     let observed = ipvs.list().await.map_err(failed)?.table;
-    let restoration = restore(&observed, &saved, &ours(context));
+    let restoration = restore(&observed, &saved, &ours(kernel));
     let mut answer = v1::RestoreIpvsResponse {
-        node: context.identity.name.clone(),
+        node: kernel.fleet.identity.name.clone(),
         kept: restoration.kept,
         standing: u32::try_from(restoration.standing).unwrap_or(u32::MAX),
         ..v1::RestoreIpvsResponse::default()
@@ -210,9 +211,9 @@ fn saved(services: &[v1::IpvsService]) -> Result<Table, CallError> {
 }
 
 /// The services that lvsmesh manages: those that it made here, and those that the desired state has on any director.
-fn ours(context: &Context) -> BTreeSet<ServiceKey> {
-    let recorded = context.owned.load().map(|owned| owned.services).unwrap_or_default();
-    let state = Arc::clone(&context.raft.state.borrow().state);
+fn ours(kernel: &KernelReader) -> BTreeSet<ServiceKey> {
+    let recorded = kernel.owned.load().map(|owned| owned.services).unwrap_or_default();
+    let state = Arc::clone(&kernel.fleet.raft.state.borrow().state);
     let planned = state
         .members()
         .filter(|member| member.is_director())
@@ -225,14 +226,14 @@ pub(super) type Pieces =
     Pin<Box<dyn Stream<Item = Result<v1::ListIpvsConnectionsResponse, Status>> + Send>>;
 
 /// This node's connections; the first piece comes even if there are none.
-pub(super) fn connections(context: &Context) -> Result<Pieces, CallError> {
+pub(super) fn connections(fleet: &FleetHandle) -> Result<Pieces, CallError> {
     let doing = "read the connections of IPVS";
-    let connections = Connections::open().map_err(|error| failed(context, doing, error))?;
+    let connections = Connections::open().map_err(|error| failed(fleet, doing, error))?;
     let (sender, receiver) = mpsc::channel(PIECES);
-    let context = context.clone();
+    let fleet = fleet.clone();
     // The file is read on a thread of its own, which waits while the reader is slow and ends when it is gone.
     drop(tokio::task::spawn_blocking(move || {
-        let node = context.identity.name.clone();
+        let node = fleet.identity.name.clone();
         let piece =
             |connections| v1::ListIpvsConnectionsResponse { node: node.clone(), connections };
         let mut pending = Vec::new();
@@ -240,7 +241,7 @@ pub(super) fn connections(context: &Context) -> Result<Pieces, CallError> {
             match connection {
                 Ok(connection) => pending.push(wire(connection)),
                 Err(error) => {
-                    let error = Status::from(failed(&context, doing, error));
+                    let error = Status::from(failed(&fleet, doing, error));
                     drop(sender.blocking_send(Err(error)));
                     return;
                 }

@@ -7,15 +7,23 @@ use lvsmesh_core::trial::well;
 use lvsmesh_proto::v1;
 
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
+use crate::fleet::observer::Observer;
 
 /// Other changes may come first so often.
 const ATTEMPTS: u32 = 5;
 
+/// What commits a document, and judges it while it awaits confirmation.
+#[derive(Clone, Debug)]
+pub(crate) struct Changes {
+    pub(crate) fleet: FleetHandle,
+    pub(crate) observer: Observer,
+}
+
 /// Proposes a change as what it makes of the document in force.
 pub(super) async fn propose(
-    context: &Context,
+    changes: &Changes,
     errand: &Errand,
     request: &str,
     apply: Apply,
@@ -24,8 +32,8 @@ pub(super) async fn propose(
     let mut attempt = 1;
     loop {
         // What was committed before the call counts.
-        context.leader.confirm().await?;
-        let state = context.applied();
+        changes.fleet.leader.confirm().await?;
+        let state = changes.fleet.applied();
         if let Some(outcome) = state.answered().of(&errand.author, request) {
             return Ok(outcome);
         }
@@ -43,8 +51,9 @@ pub(super) async fn propose(
             message: apply.message.clone(),
             unix_ms: apply.unix_ms,
         };
-        let tried = Try { amend, within_ms, well: well(&state, &context.observer.facts(&state)) };
-        match context.propose_once(errand, request, String::new(), Command::Try(tried)).await {
+        let tried = Try { amend, within_ms, well: well(&state, &changes.observer.facts(&state)) };
+        match changes.fleet.propose_once(errand, request, String::new(), Command::Try(tried)).await
+        {
             Err(CallError::Rejected(Rejection::Stale { .. }))
                 if apply.expected_revision.is_none() && attempt < ATTEMPTS =>
             {

@@ -17,8 +17,9 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 use super::authority::permissions;
 use super::read;
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
+use crate::fleet::pki::Pki;
 use crate::node::keys::Keys;
 use crate::wire::issuer::Issuer;
 use crate::wire::issuer::{self, Subject};
@@ -59,18 +60,18 @@ impl Wish {
 }
 
 pub(super) async fn create(
-    context: &Context,
+    pki: &Pki,
     request: Request<v1::CreateOperatorRequest>,
 ) -> Result<v1::CreateOperatorResponse, CallError> {
-    let keys = context.keys.as_ref().ok_or(CallError::NoOperators)?;
+    let keys = pki.keys.as_ref().ok_or(CallError::NoOperators)?;
     let errand = Errand::from_call(&request, "", false);
     let message = request.into_inner();
     let wish = Wish::of(&message)?;
-    context
+    pki.fleet
         .leader
         .call(
             &errand,
-            || async { issue(context, &*context.issuer(keys).await?, None, &wish, &errand).await },
+            || async { issue(&pki.fleet, &*pki.issuer(keys).await?, None, &wish, &errand).await },
             async |channels, address| {
                 channels
                     .control(address)
@@ -84,12 +85,12 @@ pub(super) async fn create(
 
 /// A certificate from the CA `to` for the operator who asks, with the same name, role and end. `None` for root on a node, who has no login.
 pub(super) async fn renew(
-    context: &Context,
+    pki: &Pki,
     errand: &Errand,
     request: &[u8],
     to: authorities::Pin,
 ) -> Result<Option<v1::CreateOperatorResponse>, CallError> {
-    let state = context.applied();
+    let state = pki.fleet.applied();
     let name = errand
         .author
         .strip_prefix("operator/")
@@ -98,8 +99,7 @@ pub(super) async fn renew(
         .operators()
         .all()
         .filter(|it| Some(it.name.as_str()) == name && it.role == OperatorRole::Admin);
-    let issuer =
-        context.keys.iter().flat_map(Keys::issuers).find(|issuer| issuer.pin() == to.into());
+    let issuer = pki.keys.iter().flat_map(Keys::issuers).find(|issuer| issuer.pin() == to.into());
     let Some((own, issuer)) = own.max_by_key(|it| it.end_ms).zip(issuer) else { return Ok(None) };
     let wish = Wish::of(&v1::CreateOperatorRequest {
         name: own.name.clone(),
@@ -107,19 +107,19 @@ pub(super) async fn renew(
         lifetime_ms: own.end_ms.saturating_sub(unix_ms()),
         request: request.to_vec(),
     })?;
-    issue(context, &issuer, Some(to), &wish, errand).await.map(Some)
+    issue(&pki.fleet, &issuer, Some(to), &wish, errand).await.map(Some)
 }
 
 /// What the leader does.
 async fn issue(
-    context: &Context,
+    fleet: &FleetHandle,
     issuer: &Issuer,
     ahead_by: Option<authorities::Pin>,
     wish: &Wish,
     errand: &Errand,
 ) -> Result<v1::CreateOperatorResponse, CallError> {
-    let fleet = context.identity.fleet.clone();
-    let subject = Subject { fleet: &fleet, name: &wish.name };
+    let fleet_name = fleet.identity.fleet.clone();
+    let subject = Subject { fleet: &fleet_name, name: &wish.name };
     let certificate = issuer
         .sign_operator(&wish.request, subject, wish.role, wish.lifetime)
         .map_err(|error| CallError::Internal { doing: "sign", reason: chain(&error) })?;
@@ -136,14 +136,14 @@ async fn issue(
     };
     let what = format!("operator create {} --role {}", wish.name, wish.role);
     let command = Command::AddOperator { operator: operator.clone(), unix_ms };
-    context.propose_for(errand, what, command).await?;
+    fleet.propose_for(errand, what, command).await?;
     tracing::info!(name = wish.name, role = %wish.role, author = errand.author, "operator's certificate made");
     Ok(v1::CreateOperatorResponse {
         operator: Some((&operator).into()),
-        fleet,
-        endpoints: endpoints(&context.applied()),
+        fleet: fleet_name,
+        endpoints: endpoints(&fleet.applied()),
         certificate,
-        authority: issuer.trusted(context.applied().authorities()),
+        authority: issuer.trusted(fleet.applied().authorities()),
     })
 }
 
@@ -154,14 +154,14 @@ fn endpoints(state: &State) -> Vec<String> {
 }
 
 pub(super) async fn list(
-    context: &Context,
+    pki: &Pki,
     request: Request<v1::ListOperatorsRequest>,
 ) -> Result<v1::ListOperatorsResponse, CallError> {
-    if context.keys.is_none() {
+    if pki.keys.is_none() {
         return Err(CallError::NoOperators);
     }
     let (answer, stale) = read::read(
-        context,
+        &pki.fleet,
         Errand::from_call(&request, "", true),
         |state| {
             let now = unix_ms();
@@ -179,24 +179,24 @@ pub(super) async fn list(
 }
 
 pub(super) async fn revoke(
-    context: &Context,
+    pki: &Pki,
     request: Request<v1::RevokeOperatorRequest>,
 ) -> Result<v1::RevokeOperatorResponse, CallError> {
-    if context.keys.is_none() {
+    if pki.keys.is_none() {
         return Err(CallError::NoOperators);
     }
     let errand = Errand::from_call(&request, "", false);
     let message = request.into_inner();
-    context
+    pki.fleet
         .leader
         .call(
             &errand,
             || async {
                 let which = message.which.clone();
-                let state = context.applied();
+                let state = pki.fleet.applied();
                 let operators = state.operators().called(&which).map(Into::into).collect();
                 let what = format!("operator revoke {which}");
-                context.propose_for(&errand, what, Command::RevokeOperator { which }).await?;
+                pki.fleet.propose_for(&errand, what, Command::RevokeOperator { which }).await?;
                 tracing::info!(which = message.which, author = errand.author, "operator revoked");
                 Ok(v1::RevokeOperatorResponse { operators })
             },
@@ -213,7 +213,7 @@ pub(super) async fn revoke(
 
 /// Who the caller is to this agent.
 pub(super) fn who_am_i(
-    context: &Context,
+    fleet: &FleetHandle,
     request: &Request<v1::WhoAmIRequest>,
 ) -> v1::WhoAmIResponse {
     let errand = Errand::from_call(request, &request.get_ref().unverified_author, true);
@@ -229,16 +229,16 @@ pub(super) fn who_am_i(
         u64::try_from(certificate.validity().not_after.timestamp()).ok()
     });
     // With the fleet's own CA, the leader takes no change from an operator through a real server.
-    let state = context.applied();
+    let state = fleet.applied();
     let passes_on = state.doors().are_unused()
-        || state.member(context.identity.id).is_none_or(|own| own.is_director());
+        || state.member(fleet.identity.id).is_none_or(|own| own.is_director());
     v1::WhoAmIResponse {
         name: errand.author,
         role: errand.role.to_string(),
-        fleet: context.identity.fleet.clone(),
+        fleet: fleet.identity.fleet.clone(),
         from: errand.from.map_or_else(String::new, |address| address.to_string()),
         end_unix_ms: end.map_or(0, |seconds| seconds.saturating_mul(1000)),
-        node: context.identity.name.clone(),
+        node: fleet.identity.name.clone(),
         permissions: permissions(if passes_on { errand.role } else { OperatorRole::Viewer }, own),
     }
 }

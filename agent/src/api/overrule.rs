@@ -14,7 +14,7 @@ use tonic::{Request, Response};
 use super::apply::check_message;
 use super::drain::{places, there};
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
 use crate::fleet::versions;
 
@@ -22,17 +22,17 @@ use crate::fleet::versions;
 const LONGEST: Duration = Duration::from_secs(366 * 24 * 3600);
 
 pub(super) async fn set(
-    context: &Context,
+    fleet: &FleetHandle,
     request: Request<v1::SetOverrideRequest>,
 ) -> Result<v1::SetOverrideResponse, CallError> {
     let unverified = request.get_ref().unverified_author.clone();
     let errand = Errand::from_call(&request, &unverified, true);
     let message = request.into_inner();
     let verdict = verdict(&message)?;
-    context
+    fleet
         .call_steering(
             &errand,
-            || set_here(context, &message, verdict, &errand),
+            || set_here(fleet, &message, verdict, &errand),
             async |channels, address| {
                 channels
                     .control(address)
@@ -45,12 +45,12 @@ pub(super) async fn set(
 }
 
 async fn set_here(
-    context: &Context,
+    fleet: &FleetHandle,
     request: &v1::SetOverrideRequest,
     verdict: Option<Verdict>,
     errand: &Errand,
 ) -> Result<v1::SetOverrideResponse, CallError> {
-    let state = context.serving.state();
+    let state = fleet.serving.state();
     let what = &request.what;
     let places = places(&state, what)?;
     let known = |real: &_| verdict.is_some() || state.overridden(real).is_some();
@@ -63,8 +63,7 @@ async fn set_here(
         // Nothing to take back, and nothing for the history.
         return Ok(v1::SetOverrideResponse::default());
     }
-    let raised =
-        context.require(errand, &versions::command("override", Feature::Overrides)).await?;
+    let raised = fleet.require(errand, &versions::command("override", Feature::Overrides)).await?;
     let now = unix_ms();
     let end_ms = (request.lifetime_ms > 0).then(|| now.saturating_add(request.lifetime_ms));
     let said = verdict.map(|verdict| Override {
@@ -75,7 +74,7 @@ async fn set_here(
         end_ms,
     });
     let act = act(request, verdict);
-    let local = context.steer(errand, act, Command::Override { places, said }).await?;
+    let local = fleet.steer(errand, act, Command::Override { places, said }).await?;
     tracing::info!(what, ?verdict, author = errand.author, "override");
     Ok(v1::SetOverrideResponse {
         real_servers: meant.iter().map(SocketAddr::to_string).collect(),

@@ -31,10 +31,10 @@ use lvsmesh_kernel::clock::unix_ms;
 use serde::Deserialize;
 
 pub use connections::{Page, PageError};
+pub use site::WebUi;
 use site::{PASS, Site};
 
 use super::{status, traffic, watch};
-use crate::fleet::context::Context;
 
 /// Nothing but what this agent serves, and nothing that stands in the page itself.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
@@ -49,10 +49,10 @@ const STYLE: &str = "text/css; charset=utf-8";
 #[derive(Clone, Copy, Debug)]
 struct From(IpAddr);
 
-fn router(context: Context) -> Router {
+fn router(ui: WebUi) -> Router {
     let status = watch::Picture::default();
     let figures = traffic::Figures::new(status.clone());
-    let site = Site { context, status, figures };
+    let site = Site { ui, status, figures };
     let file = |kind: &'static str, text: &'static str| get(([(CONTENT_TYPE, kind)], text));
     Router::new()
         .route("/stream", get(stream::follow))
@@ -75,7 +75,7 @@ fn router(context: Context) -> Router {
 async fn guard(State(site): State<Site>, request: Request, next: Next) -> Response {
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     // With TLS, a page of somebody else's that has its name point here fails at the certificate, and has no pass.
-    if site.context.credentials.is_none() && !is_of_a_machine(host) {
+    if !site.ui.authenticated && !is_of_a_machine(host) {
         let said = "ask for this page by an address, or by a name without dots\n";
         return (StatusCode::MISDIRECTED_REQUEST, said).into_response();
     }
@@ -116,9 +116,9 @@ async fn login(
     Extension(From(from)): Extension<From>,
     token: Bytes,
 ) -> Response {
-    let Some(door) = &site.context.door else { return StatusCode::NOT_FOUND.into_response() };
+    let Some(door) = &site.ui.door else { return StatusCode::NOT_FOUND.into_response() };
     let now = Instant::now();
-    if let Err(wait) = site.context.tries.begin(from, now) {
+    if let Err(wait) = site.ui.tries.begin(from, now) {
         let seconds = wait.as_secs() + 1;
         let said = format!("Too many wrong links came from here. Try again in {seconds} s.");
         return (StatusCode::TOO_MANY_REQUESTS, [(RETRY_AFTER, seconds.to_string())], said)
@@ -129,7 +129,7 @@ async fn login(
         let said = "This link was used already, or it is older than ten minutes.";
         return (StatusCode::FORBIDDEN, said).into_response();
     };
-    site.context.tries.forgive(from);
+    site.ui.tries.forgive(from);
     tracing::info!(who = visitor.name, %from, "a browser was logged in to the page");
     let left = visitor.end_ms.saturating_sub(unix_ms()) / 1000;
     let pass = door.pass(&visitor);
@@ -152,11 +152,11 @@ async fn then(
     if site.visitor(&headers).is_none() {
         return StatusCode::UNAUTHORIZED.into_response();
     }
-    let state = site.context.applied();
+    let state = site.ui.fleet.applied();
     let Some(past) = state.as_of(at) else {
         return (StatusCode::NOT_FOUND, "That is not remembered.").into_response();
     };
-    let status = status::past_status(&state, &past, &site.context.identity.name);
+    let status = status::past_status(&state, &past, &site.ui.fleet.identity.name);
     let revision = past.state.history().summaries().next_back();
     Json(picture::fleet(&status, revision, at)).into_response()
 }

@@ -1,7 +1,6 @@
 //! The service `Peer`: what agents call at each other.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use futures_util::StreamExt;
 use lvsmesh_core::command::{Candidate, Command, Outcome, Readiness};
@@ -12,15 +11,15 @@ use lvsmesh_proto::internal::v1::peer_server::Peer;
 use lvsmesh_proto::internal::v1::{self as wire, JoinRequest, JoinResponse, Verdict};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::handles::Handles;
 use super::reports::Reports;
 use super::table::failed;
 use super::{certificates, enrol, foresee, trace};
 use crate::doctor::replicas;
-use crate::duties::health::{Allowed, agent};
+use crate::duties::health::agent;
 use crate::duties::{failback, merge, order};
 use crate::fleet::belonging::OutcastKind;
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
 use crate::fleet::judge::Judgement;
 use crate::fleet::leader::Errand;
 use crate::wire::peer::Caller;
@@ -28,17 +27,15 @@ use crate::wire::peer::Caller;
 /// The service.
 #[derive(Clone, Debug)]
 pub struct PeerService {
-    context: Context,
+    handles: Handles,
     reports: Reports,
-    programs: Arc<Allowed>,
 }
 
 impl PeerService {
     /// Answers for this node.
     #[must_use]
-    pub fn new(context: Context) -> Self {
-        let programs = Allowed::with_scripts(&context.config);
-        Self { context, reports: Reports::default(), programs: Arc::new(programs) }
+    pub fn new(handles: Handles) -> Self {
+        Self { handles, reports: Reports::default() }
     }
 
     async fn admit(&self, request: Request<JoinRequest>) -> Result<JoinResponse, CallError> {
@@ -48,7 +45,7 @@ impl PeerService {
         let message = request.into_inner();
         let candidate = Candidate::try_from(&message.candidate.clone().unwrap_or_default())
             .map_err(|error| CallError::Field { field: "candidate", reason: chain(&error) })?;
-        if self.context.keys.is_some() {
+        if self.handles.pki.keys.is_some() {
             return Err(CallError::NeedsToken);
         }
         match &caller {
@@ -64,7 +61,8 @@ impl PeerService {
             ),
             Some(Caller::Certified(_) | Caller::Local(_) | Caller::Stranger) => {}
         }
-        self.context
+        self.handles
+            .fleet
             .leader
             .call(
                 &errand,
@@ -86,7 +84,7 @@ impl PeerService {
         caller: Option<&Caller>,
         batch: &wire::RaftBatch,
     ) -> Result<(), CallError> {
-        let identity = &self.context.identity;
+        let identity = &self.handles.fleet.identity;
         if batch.fleet != identity.fleet {
             return Err(CallError::Field {
                 field: "fleet",
@@ -99,16 +97,22 @@ impl PeerService {
                 reason: format!("{} is not this node, {}", batch.to, identity.id),
             });
         }
-        self.context.check_sender(caller, batch.from)?;
+        self.handles.fleet.check_sender(caller, batch.from)?;
         let from = NodeId(batch.from);
-        match self.context.judge(from, batch.incarnation, batch.epoch).await {
+        match self
+            .handles
+            .fleet
+            .judge(&self.handles.roster, from, batch.incarnation, batch.epoch)
+            .await
+        {
             Judgement::Member => {}
             Judgement::Outcast(outcast) | Judgement::Mine(outcast) => {
                 return Err(CallError::NoMember(outcast));
             }
         }
-        self.context.raft.introduce(from, &batch.address);
-        self.context
+        self.handles.fleet.raft.introduce(from, &batch.address);
+        self.handles
+            .fleet
             .raft
             .deliver(from, &batch.messages)
             .map_err(|error| CallError::Field { field: "messages", reason: chain(&error) })
@@ -120,11 +124,11 @@ impl PeerService {
         level: u32,
     ) -> Result<JoinResponse, CallError> {
         let name = candidate.name.clone();
-        let _admission = self.context.may_join(&name, level).await?;
-        let outcome = self.context.leader.propose(Command::Admit(candidate)).await?;
+        let _admission = self.handles.fleet.may_join(&name, level).await?;
+        let outcome = self.handles.fleet.leader.propose(Command::Admit(candidate)).await?;
         let Outcome::Admitted { id } = outcome else { return Err(CallError::unexpected(&outcome)) };
         tracing::info!(%name, %id, "node admitted");
-        self.context.welcome(id).await
+        self.handles.pki.welcome(id).await
     }
 }
 
@@ -145,7 +149,8 @@ impl Peer for PeerService {
         request: Request<Streaming<wire::RaftBatch>>,
     ) -> Result<Response<wire::RaftClosed>, Status> {
         let caller = request.extensions().get::<Caller>().cloned();
-        let mut batches = request.into_inner().take_until(self.context.stopping());
+        let mut batches =
+            std::pin::pin!(request.into_inner().take_until(self.handles.shutdown.cancelled()));
         while let Some(batch) = batches.next().await {
             let batch = batch?;
             self.take(caller.as_ref(), &batch).await?;
@@ -166,13 +171,14 @@ impl Peer for PeerService {
         let message = request.into_inner();
         let readiness = Readiness::from(message.readiness.clone().unwrap_or_default());
         if !errand.forwarded {
-            self.context.check_sender(caller.as_ref(), readiness.node.0)?;
+            self.handles.fleet.check_sender(caller.as_ref(), readiness.node.0)?;
         }
-        self.context
+        self.handles
+            .fleet
             .leader
             .call(
                 &errand,
-                || self.reports.take(&self.context, readiness.clone()),
+                || self.reports.take(&self.handles.fleet, readiness.clone()),
                 async |channels, address| {
                     channels.peer(address).report(errand.request(message.clone())).await.map(drop)
                 },
@@ -185,11 +191,11 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::SelfRequest>,
     ) -> Result<Response<wire::SelfResponse>, Status> {
-        let (own, state) = (self.context.own(), self.context.applied());
+        let (own, state) = (self.handles.fleet.local.status(), self.handles.fleet.applied());
         let removed = |name: &str| {
             state.member_by_name(name).is_none() && state.departed().any(|it| it.name == name)
         };
-        if matches!(request.extensions().get(), Some(Caller::Certified(peer)) if removed(&peer.name) && peer.name != self.context.identity.name)
+        if matches!(request.extensions().get(), Some(Caller::Certified(peer)) if removed(&peer.name) && peer.name != self.handles.fleet.identity.name)
         {
             // A removed node learns who answers here, and no more.
             let status = own
@@ -208,7 +214,7 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::HashStateRequest>,
     ) -> Result<Response<wire::HashStateResponse>, Status> {
-        Ok(Response::new(replicas::answer(&self.context, request.into_inner()).await))
+        Ok(Response::new(replicas::answer(&self.handles.fleet, request.into_inner()).await))
     }
 
     async fn greet(
@@ -217,13 +223,18 @@ impl Peer for PeerService {
     ) -> Result<Response<wire::GreetResponse>, Status> {
         let caller = request.extensions().get::<Caller>().cloned();
         let wire::GreetRequest { fleet, id, incarnation, epoch } = request.into_inner();
-        let own = &self.context.identity.fleet;
+        let own = &self.handles.fleet.identity.fleet;
         if fleet != *own {
             let reason = format!("`{fleet}` is not this fleet, `{own}`");
             return Err(CallError::Field { field: "fleet", reason }.into());
         }
-        self.context.check_sender(caller.as_ref(), id)?;
-        let (verdict, reason) = match self.context.judge(NodeId(id), incarnation, epoch).await {
+        self.handles.fleet.check_sender(caller.as_ref(), id)?;
+        let (verdict, reason) = match self
+            .handles
+            .fleet
+            .judge(&self.handles.roster, NodeId(id), incarnation, epoch)
+            .await
+        {
             Judgement::Member => (Verdict::Member, String::new()),
             Judgement::Mine(outcast) => (Verdict::Unspecified, outcast.reason),
             Judgement::Outcast(outcast) => {
@@ -242,8 +253,10 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::MergeRequest>,
     ) -> Result<Response<wire::MergeResponse>, Status> {
-        self.context.check_sender(request.extensions().get::<Caller>(), request.get_ref().from)?;
-        merge::accept(&self.context, request.get_ref()).await?;
+        self.handles
+            .fleet
+            .check_sender(request.extensions().get::<Caller>(), request.get_ref().from)?;
+        merge::accept(&self.handles.fleet, request.get_ref()).await?;
         Ok(Response::new(wire::MergeResponse {}))
     }
 
@@ -251,9 +264,14 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::ResignRequest>,
     ) -> Result<Response<wire::ResignResponse>, Status> {
-        self.context.check_sender(request.extensions().get::<Caller>(), request.get_ref().id)?;
+        self.handles
+            .fleet
+            .check_sender(request.extensions().get::<Caller>(), request.get_ref().id)?;
         let deadline = Errand::from_call(&request, "", true).deadline;
-        self.context.accept_resignation(request.into_inner(), deadline).await?;
+        self.handles
+            .fleet
+            .accept_resignation(&self.handles.resignations, request.into_inner(), deadline)
+            .await?;
         Ok(Response::new(wire::ResignResponse {}))
     }
 
@@ -268,21 +286,21 @@ impl Peer for PeerService {
         &self,
         _: Request<wire::SyncLogRequest>,
     ) -> Result<Response<wire::SyncLogResponse>, Status> {
-        Ok(Response::new(wire::SyncLogResponse { written: self.context.raft.sync().await }))
+        Ok(Response::new(wire::SyncLogResponse { written: self.handles.fleet.raft.sync().await }))
     }
 
     async fn rejoin(
         &self,
         request: Request<wire::RejoinRequest>,
     ) -> Result<Response<wire::RejoinResponse>, Status> {
-        Ok(Response::new(super::rejoin::permit(&self.context, request).await?))
+        Ok(Response::new(super::rejoin::permit(&self.handles.pki, request).await?))
     }
 
     async fn announce(
         &self,
         _: Request<wire::AnnounceRequest>,
     ) -> Result<Response<wire::AnnounceResponse>, Status> {
-        self.context.failback.announce();
+        self.handles.handover.failback.announce();
         Ok(Response::new(wire::AnnounceResponse {}))
     }
 
@@ -291,7 +309,9 @@ impl Peer for PeerService {
         request: Request<wire::ProbeRequest>,
     ) -> Result<Response<wire::ProbeResponse>, Status> {
         let request = request.into_inner();
-        Ok(Response::new(agent::answer(&self.context, &self.programs, request).await?))
+        Ok(Response::new(
+            agent::answer(&self.handles.fleet, &self.handles.programs, request).await?,
+        ))
     }
 
     async fn foresee(
@@ -299,7 +319,7 @@ impl Peer for PeerService {
         request: Request<wire::ForeseeRequest>,
     ) -> Result<Response<wire::ForeseeResponse>, Status> {
         let wire::ForeseeRequest { entry, revision } = request.into_inner();
-        let node = foresee::asked(&self.context, &entry, revision).await?;
+        let node = foresee::asked(&self.handles.kernel, &entry, revision).await?;
         Ok(Response::new(wire::ForeseeResponse { node: Some(node) }))
     }
 
@@ -307,35 +327,35 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::RecallRequest>,
     ) -> Result<Response<wire::RecallResponse>, Status> {
-        Ok(Response::new(trace::recall(&self.context, request.get_ref())))
+        Ok(Response::new(trace::recall(&self.handles.traces, request.get_ref())))
     }
 
     async fn enrol(
         &self,
         request: Request<wire::EnrolRequest>,
     ) -> Result<Response<wire::EnrolResponse>, Status> {
-        Ok(Response::new(enrol::enrol(&self.context, request).await?))
+        Ok(Response::new(enrol::enrol(&self.handles.pki, request).await?))
     }
 
     async fn renew(
         &self,
         request: Request<wire::RenewRequest>,
     ) -> Result<Response<wire::RenewResponse>, Status> {
-        Ok(Response::new(enrol::renew(&self.context, &request)?))
+        Ok(Response::new(enrol::renew(&self.handles.pki, &request)?))
     }
 
     async fn fetch_lease_key(
         &self,
         request: Request<wire::FetchLeaseKeyRequest>,
     ) -> Result<Response<wire::FetchLeaseKeyResponse>, Status> {
-        Ok(Response::new(certificates::lease_key(&self.context, request.get_ref())?))
+        Ok(Response::new(certificates::lease_key(&self.handles.pki, request.get_ref())?))
     }
 
     async fn entrust(
         &self,
         request: Request<wire::EntrustRequest>,
     ) -> Result<Response<wire::EntrustResponse>, Status> {
-        Ok(Response::new(enrol::entrust(&self.context, &request)?))
+        Ok(Response::new(enrol::entrust(&self.handles.pki, &request)?))
     }
 
     async fn compare(
@@ -345,7 +365,7 @@ impl Peer for PeerService {
         let digests = compared(request.get_ref())?;
         let doing = "compare the connections of IPVS";
         let answer = failback::compare(digests).await;
-        Ok(Response::new(answer.map_err(|error| failed(&self.context, doing, error))?))
+        Ok(Response::new(answer.map_err(|error| failed(&self.handles.fleet, doing, error))?))
     }
 
     async fn order(
@@ -353,7 +373,7 @@ impl Peer for PeerService {
         request: Request<wire::OrderRequest>,
     ) -> Result<Response<wire::OrderResponse>, Status> {
         let doing = "read the order of real servers";
-        let answer = order::told(&self.context, &request.into_inner()).await;
-        Ok(Response::new(answer.map_err(|error| failed(&self.context, doing, error))?))
+        let answer = order::told(&self.handles.hash_order, &request.into_inner()).await;
+        Ok(Response::new(answer.map_err(|error| failed(&self.handles.fleet, doing, error))?))
     }
 }

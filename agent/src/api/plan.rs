@@ -17,8 +17,8 @@ use tonic::{Code, Status};
 use super::apply::{complete, need, rehearse, remarks};
 use super::foresee;
 use super::interfaces;
+use crate::api::table::KernelReader;
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
 use crate::fleet::leader::Errand;
 use crate::fleet::versions;
 use crate::wire::channels::one_line;
@@ -27,12 +27,12 @@ use crate::wire::channels::one_line;
 const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) async fn plan(
-    context: &Context,
+    kernel: &KernelReader,
     errand: &Errand,
     request: v1::PlanRequest,
 ) -> Result<v1::PlanResponse, CallError> {
     let v1::PlanRequest { document, expected_revision, node } = request;
-    let state = context.applied();
+    let state = kernel.fleet.applied();
     let members = state.members().filter(|member| node.is_empty() || member.name == node);
     let members: Vec<Member> = members.cloned().collect();
     if members.is_empty() {
@@ -46,10 +46,10 @@ pub(super) async fn plan(
             .map_err(|Refused(faults)| CallError::Document(v1::Faults::from(&*faults)))?;
         let mut warnings = complete(&mut document, &state, errand)?;
         let need = need(&document, false);
-        context.check_members(&need).await?;
-        warnings.extend(remarks(context, &document).await);
+        kernel.fleet.check_members(&need).await?;
+        warnings.extend(remarks(&kernel.fleet, &document).await);
         warnings.extend(versions::would_raise(&need, &state));
-        let unclaimable = interfaces::unclaimable(context, &document).await;
+        let unclaimable = interfaces::unclaimable(&kernel.fleet, &document).await;
         let (author, message) = (errand.author.clone(), String::new());
         let amendment = Amendment::between(state.document(), &document);
         let apply =
@@ -69,13 +69,13 @@ pub(super) async fn plan(
             answer.outages = broken(&ahead.settled, &Facts { holding, ..Facts::default() }, &well);
         }
     }
-    answer.nodes = ask(context, errand, members, command, revision).await;
+    answer.nodes = ask(kernel, errand, members, command, revision).await;
     Ok(answer)
 }
 
 /// Asks all at once; the answers come in the nodes' order.
 async fn ask(
-    context: &Context,
+    kernel: &KernelReader,
     errand: &Errand,
     members: Vec<Member>,
     command: Option<Command>,
@@ -85,15 +85,15 @@ async fn ask(
     let entry = command.as_ref().map(|command| encode_entry(command, "", 0, 0)).unwrap_or_default();
     let mut tasks = JoinSet::new();
     for (place, member) in members.into_iter().enumerate() {
-        let (context, command) = (context.clone(), command.clone());
+        let (kernel, command) = (kernel.clone(), command.clone());
         let request = ForeseeRequest { entry: entry.clone(), revision };
         tasks.spawn(async move {
             let asked = async {
-                if member.id == context.identity.id {
-                    let own = foresee::own(&context, command, revision).await;
+                if member.id == kernel.fleet.identity.id {
+                    let own = foresee::own(&kernel, command, revision).await;
                     return own.map_err(|error| error.to_string());
                 }
-                let answer = context.channels.peer(member.grpc).foresee(request).await;
+                let answer = kernel.fleet.channels.peer(member.grpc).foresee(request).await;
                 let answer = answer.map(|answer| answer.into_inner().node.unwrap_or_default());
                 answer.map_err(|status| fault(&status))
             };

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
 use crate::wire::channels::Channels;
 
@@ -20,7 +20,7 @@ const READ_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Reads the newest state from the leader. Without one, reads what this node has applied; then the flag is true.
 pub(super) async fn read<T, R>(
-    context: &Context,
+    fleet: &FleetHandle,
     mut errand: Errand,
     here: impl Fn(&State) -> Result<T, CallError>,
     there: impl Fn(Channels, SocketAddr, Errand) -> R,
@@ -29,27 +29,27 @@ where
     R: Future<Output = Result<T, Status>>,
 {
     errand.deadline = errand.deadline.min(Instant::now() + READ_PATIENCE);
-    let answer = context
+    let answer = fleet
         .leader
         .call(
             &errand,
             || async {
-                let vouch = context.vouch();
-                let answer = here(&context.applied())?;
+                let vouch = fleet.vouch();
+                let answer = here(&fleet.applied())?;
                 // Checked after reading: a leader that has lost its lease meanwhile may have read an old state.
                 if vouch() {
                     return Ok(answer);
                 }
                 // Where no node holds the VIPs, nobody has a lease. Then a majority confirms the leader.
-                context.leader.confirm().await?;
-                here(&context.applied())
+                fleet.leader.confirm().await?;
+                here(&fleet.applied())
             },
             |channels, address| there(channels, address, errand.clone()),
         )
         .await;
     match answer {
         Err(CallError::NoQuorum { .. } | CallError::Unconfirmed { .. }) => {
-            here(&context.applied()).map(|answer| (answer, true))
+            here(&fleet.applied()).map(|answer| (answer, true))
         }
         other => other.map(|answer| (answer, false)),
     }

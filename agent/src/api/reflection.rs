@@ -2,19 +2,18 @@
 //!
 //! What agents say to each other is left out.
 
-use std::task::{Context as Turn, Poll};
+use std::task::{Context, Poll};
 
 use futures_util::StreamExt;
 use http::Request;
 use http_body_util::{BodyStream, StreamBody};
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
+use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::server::NamedService;
 use tonic_reflection::server::{Builder, Error, v1, v1alpha};
 use tower::Service;
-
-use crate::fleet::context::Context;
 
 /// What other programs may know of the protos, with their comments.
 fn shown() -> Result<FileDescriptorSet, Error> {
@@ -35,17 +34,17 @@ fn builder() -> Result<Builder<'static>, Error> {
 
 /// The service for clients of today.
 pub(super) fn current(
-    context: &Context,
+    shutdown: &CancellationToken,
 ) -> Result<Ending<v1::ServerReflectionServer<impl v1::ServerReflection + use<>>>, Error> {
-    Ok(Ending { inner: builder()?.build_v1()?, context: context.clone() })
+    Ok(Ending { inner: builder()?.build_v1()?, shutdown: shutdown.clone() })
 }
 
 /// The one for older clients.
 pub(super) fn older(
-    context: &Context,
+    shutdown: &CancellationToken,
 ) -> Result<Ending<v1alpha::ServerReflectionServer<impl v1alpha::ServerReflection + use<>>>, Error>
 {
-    Ok(Ending { inner: builder()?.build_v1alpha()?, context: context.clone() })
+    Ok(Ending { inner: builder()?.build_v1alpha()?, shutdown: shutdown.clone() })
 }
 
 /// A service whose clients have asked their last question when the agent stops. They keep their streams open for as long as they run, and the server waits for
@@ -53,7 +52,7 @@ pub(super) fn older(
 #[derive(Clone, Debug)]
 pub(super) struct Ending<S> {
     inner: S,
-    context: Context,
+    shutdown: CancellationToken,
 }
 
 impl<S: NamedService> NamedService for Ending<S> {
@@ -65,12 +64,12 @@ impl<S: Service<Request<Body>>> Service<Request<Body>> for Ending<S> {
     type Error = S::Error;
     type Future = S::Future;
 
-    fn poll_ready(&mut self, turn: &mut Turn<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(turn)
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(context)
     }
 
     fn call(&mut self, request: Request<Body>) -> S::Future {
-        let stopping = self.context.stopping();
+        let stopping = self.shutdown.clone().cancelled_owned();
         let until_then =
             |body| Body::new(StreamBody::new(BodyStream::new(body).take_until(stopping)));
         self.inner.call(request.map(until_then))

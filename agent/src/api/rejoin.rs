@@ -5,34 +5,34 @@ use tonic::{Request, Status};
 
 use super::{enrol, remove, tokens};
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
 use crate::fleet::leader::Errand;
+use crate::fleet::pki::Pki;
 use crate::wire::peer::Caller;
 
 pub(super) async fn permit(
-    context: &Context,
+    pki: &Pki,
     request: Request<RejoinRequest>,
 ) -> Result<RejoinResponse, CallError> {
-    let (state, name) = (context.applied(), &request.get_ref().name);
+    let (state, name) = (pki.fleet.applied(), &request.get_ref().name);
     let member =
         state.member_by_name(name).ok_or_else(|| CallError::UnknownNode { name: name.clone() })?;
-    context.check_sender(request.extensions().get::<Caller>(), member.id.0)?;
-    if context.keys.is_some() && !enrol::shows_key_of(&state, &request, member) {
+    pki.fleet.check_sender(request.extensions().get::<Caller>(), member.id.0)?;
+    if pki.keys.is_some() && !enrol::shows_key_of(&state, &request, member) {
         return Err(CallError::UnknownKey { id: member.id.0 });
     }
     // The caller may be a copy of a node that runs.
-    enrol::vacant(context, member).await?;
+    enrol::vacant(&pki.fleet, member).await?;
     // It will never vote under its old id again. Only a node that is about to elect itself waits for that.
-    let forwarded = !remove::exclude(context, member).await;
+    let forwarded = !remove::exclude(&pki.fleet, member).await;
     let errand = Errand { forwarded, repeatable: false, ..Errand::own(name) };
     let issue = || async {
-        let token = match &context.keys {
-            Some(keys) => tokens::for_member(context, keys, &errand, member).await?.to_string(),
+        let token = match &pki.keys {
+            Some(keys) => tokens::for_member(&pki.fleet, keys, &errand, member).await?.to_string(),
             None => String::new(),
         };
         Ok(RejoinResponse { token })
     };
     // The leader has to see the caller's key itself.
     let elsewhere = async |_, _| Err(Status::from(CallError::NotLeader));
-    context.leader.call(&errand, issue, elsewhere).await
+    pki.fleet.leader.call(&errand, issue, elsewhere).await
 }

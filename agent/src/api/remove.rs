@@ -11,9 +11,10 @@ use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response};
 
 use crate::duties::handover;
+use crate::duties::handover::Handover;
 use crate::fleet::belonging::whoever_answers;
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
 use crate::raft::RaftStatus;
 
@@ -23,28 +24,29 @@ const HEARING: Duration = Duration::from_secs(2);
 const HANDOVER: Duration = Duration::from_secs(4);
 
 pub(super) async fn remove(
-    context: &Context,
+    handover: &Handover,
     request: Request<v1::RemoveNodeRequest>,
 ) -> Result<v1::RemoveNodeResponse, CallError> {
     let errand = Errand::from_call(&request, "", false);
     let message = request.into_inner();
     let name = message.name.clone();
-    context
+    handover
+        .fleet
         .leader
         .call(
             &errand,
             || async {
-                before_removal(context, &name, errand.deadline).await?;
-                let pools = pools_with(&context.applied(), &name);
-                let vacates = context.applied().allows(Feature::Vacating);
+                before_removal(handover, &name, errand.deadline).await?;
+                let pools = pools_with(&handover.fleet.applied(), &name);
+                let vacates = handover.fleet.applied().allows(Feature::Vacating);
                 let command = Command::Remove { name: name.clone(), vacates };
                 let what = format!("node remove {name}");
-                let outcome = context.propose_for(&errand, what, command).await?;
+                let outcome = handover.fleet.propose_for(&errand, what, command).await?;
                 let Outcome::Removed { id } = outcome else {
                     return Err(CallError::unexpected(&outcome));
                 };
                 tracing::info!(%name, %id, author = errand.author, "node removed");
-                forgotten(context, id, errand.deadline).await?;
+                forgotten(&handover.fleet, id, errand.deadline).await?;
                 Ok(v1::RemoveNodeResponse { id: id.0, pools, keeps_traffic: !vacates })
             },
             async |channels, address| {
@@ -60,22 +62,22 @@ pub(super) async fn remove(
 
 /// As [`remove`], also of a dead one of two voters.
 pub(super) async fn force(
-    context: &Context,
+    handover: &Handover,
     request: Request<v1::RemoveNodeRequest>,
 ) -> Result<v1::RemoveNodeResponse, CallError> {
-    let member = context.applied().member_by_name(&request.get_ref().name).cloned();
+    let member = handover.fleet.applied().member_by_name(&request.get_ref().name).cloned();
     if let Some(member) = member {
-        exclude(context, &member).await;
+        exclude(&handover.fleet, &member).await;
     }
-    remove(context, request).await
+    remove(handover, request).await
 }
 
 /// Takes the vote from that member if it is the other of two voters and does not answer. Returns whether it did.
-pub(super) async fn exclude(context: &Context, member: &Member) -> bool {
-    let pair = context.raft.status.borrow().voters.len() == 2;
+pub(super) async fn exclude(fleet: &FleetHandle, member: &Member) -> bool {
+    let pair = fleet.raft.status.borrow().voters.len() == 2;
     let excluded = pair
-        && whoever_answers(&context.channels, member, context.pace.answer).await.is_none()
-        && context.raft.exclude(member.id).await;
+        && whoever_answers(&fleet.channels, member, fleet.pace.answer).await.is_none()
+        && fleet.raft.exclude(member.id).await;
     if excluded {
         tracing::warn!(
             node = member.name,
@@ -98,14 +100,18 @@ fn pools_with(state: &State, name: &str) -> Vec<String> {
 
 /// Refuses to remove a voter if the others would not be a majority without it. If this node leads and is the one to be removed, it hands the
 /// leadership over and answers "not the leader", so that the call goes to its successor.
-async fn before_removal(context: &Context, name: &str, deadline: Instant) -> Result<(), CallError> {
-    let state = context.applied();
+async fn before_removal(
+    handover: &Handover,
+    name: &str,
+    deadline: Instant,
+) -> Result<(), CallError> {
+    let state = handover.fleet.applied();
     let Some(member) = state.member_by_name(name) else { return Ok(()) };
-    let mut changes = context.raft.status.clone();
+    let mut changes = handover.fleet.raft.status.clone();
     // A new leader has not heard from everybody yet.
     let spared = changes.wait_for(|status| !status.leading || can_spare(status, member.id));
     let spared = timeout_at(deadline.min(Instant::now() + HEARING), spared).await.is_ok();
-    let status = context.raft.status.borrow().clone();
+    let status = handover.fleet.raft.status.borrow().clone();
     if !status.leading {
         return Err(CallError::NotLeader);
     }
@@ -122,13 +128,13 @@ async fn before_removal(context: &Context, name: &str, deadline: Instant) -> Res
     if status.voters.len() < 2 || member.id != status.id {
         return Ok(());
     }
-    handover::before_stop(context, deadline.min(Instant::now() + HANDOVER)).await;
+    handover::before_stop(handover, deadline.min(Instant::now() + HANDOVER)).await;
     Err(CallError::NotLeader)
 }
 
 /// Waits until Raft's configuration no longer has that node.
-async fn forgotten(context: &Context, id: NodeId, deadline: Instant) -> Result<(), CallError> {
-    let mut status = context.raft.status.clone();
+async fn forgotten(fleet: &FleetHandle, id: NodeId, deadline: Instant) -> Result<(), CallError> {
+    let mut status = fleet.raft.status.clone();
     let gone =
         status.wait_for(|status| !status.voters.contains(&id) && !status.learners.contains(&id));
     match timeout_at(deadline, gone).await {

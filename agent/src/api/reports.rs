@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 
 /// So long others are waited for. A machine that is ready earlier gets its traffic no later than by this.
 const GATHER: Duration = Duration::from_millis(50);
@@ -30,18 +30,18 @@ impl Reports {
     /// Takes a report, and returns when it is committed.
     pub(super) async fn take(
         &self,
-        context: &Context,
+        fleet: &FleetHandle,
         readiness: Readiness,
     ) -> Result<(), CallError> {
-        let state = context.applied();
+        let state = fleet.applied();
         if state.members().len() <= FEW || !state.allows(Feature::Deltas) {
-            return context.leader.propose(Command::Ready(readiness)).await.map(drop);
+            return fleet.leader.propose(Command::Ready(readiness)).await.map(drop);
         }
-        let context = context.clone();
+        let fleet = fleet.clone();
         let propose = move |command| {
-            let context = context.clone();
+            let fleet = fleet.clone();
             async move {
-                let proposed = context.leader.propose(command).await;
+                let proposed = fleet.leader.propose(command).await;
                 proposed.map(drop).map_err(|error| error.to_string())
             }
         };

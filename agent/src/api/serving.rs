@@ -7,6 +7,7 @@ use std::pin::Pin;
 use futures_util::{Stream, StreamExt, stream};
 use lvsmesh_proto::v1::control_server::ControlServer;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 use tonic::server::NamedService;
 use tonic::{Request, Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
@@ -17,7 +18,7 @@ use super::control::ControlService;
 use super::watch::withdrawn;
 use crate::fleet::belonging::Outcast;
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::raft::RaftStatus;
 
 /// The only service that is asked for by name.
@@ -26,13 +27,14 @@ const CONTROL: &str = <ControlServer<ControlService> as NamedService>::NAME;
 /// The service.
 #[derive(Clone, Debug)]
 pub(super) struct HealthService {
-    context: Context,
+    fleet: FleetHandle,
+    shutdown: CancellationToken,
 }
 
 impl HealthService {
     /// Answers for this node.
-    pub(super) fn new(context: Context) -> Self {
-        Self { context }
+    pub(super) fn new(fleet: FleetHandle, shutdown: CancellationToken) -> Self {
+        Self { fleet, shutdown }
     }
 }
 
@@ -54,8 +56,8 @@ impl Health for HealthService {
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<HealthCheckResponse>, Status> {
         let service = request.into_inner().service;
-        let outcast = self.context.belonging.outcast();
-        let serves = serves(&service, &self.context.raft.status.borrow(), outcast.as_ref());
+        let outcast = self.fleet.belonging.outcast();
+        let serves = serves(&service, &self.fleet.raft.status.borrow(), outcast.as_ref());
         let Some(serves) = serves else {
             return Err(CallError::NotThere {
                 what: format!("this agent has no service `{service}`"),
@@ -72,15 +74,15 @@ impl Health for HealthService {
         &self,
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let withdrawn = withdrawn(&self.context, &request);
+        let withdrawn = withdrawn(&self.fleet, &request);
         let watcher = Watcher {
             service: request.into_inner().service,
-            status: self.context.raft.status.clone(),
-            outcast: self.context.belonging.watch(),
+            status: self.fleet.raft.status.clone(),
+            outcast: self.fleet.belonging.watch(),
             told: None,
         };
         let answers = stream::unfold(watcher, Watcher::next)
-            .take_until(self.context.stopping())
+            .take_until(self.shutdown.clone().cancelled_owned())
             .take_until(withdrawn);
         Ok(Response::new(Box::pin(answers)))
     }

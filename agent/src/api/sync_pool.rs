@@ -14,9 +14,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
 
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
 use crate::fleet::pushed::Client;
+use crate::fleet::pushed::Pushed;
 use crate::raft::RaftStatus;
 
 /// What is answered.
@@ -28,17 +29,24 @@ const WAITING: usize = 4;
 /// Most real servers of one message, as of a file.
 const MOST: usize = 500_000;
 
+/// What `SyncPool` needs.
+#[derive(Clone, Debug)]
+pub(crate) struct PoolSync {
+    pub(crate) fleet: FleetHandle,
+    pub(crate) pushed: Pushed,
+}
+
 /// Takes the stream here if this node leads, and passes it on to the leader if it does not.
 pub(super) async fn sync(
-    context: &Context,
+    pools: &PoolSync,
     request: Request<Streaming<SyncPoolRequest>>,
 ) -> Result<Answers, Status> {
     let errand = Errand::from_call(&request, "", false);
     let mut messages = request.into_inner();
-    let leader = context.leader.call(
+    let leader = pools.fleet.leader.call(
         &errand,
         || async {
-            context.leader.confirm().await?;
+            pools.fleet.leader.confirm().await?;
             Ok(None)
         },
         async |_, address| Ok(Some(address)),
@@ -48,22 +56,22 @@ pub(super) async fn sync(
         let mut request = errand.request(onward);
         // The errand's end is that of a single answer.
         request.metadata_mut().remove("grpc-timeout");
-        let answer = context.channels.control(leader).sync_pool(request).await?;
+        let answer = pools.fleet.channels.control(leader).sync_pool(request).await?;
         return Ok(answer.into_inner().boxed());
     }
     let Some(first) = messages.message().await? else {
         return Ok(futures_util::stream::empty().boxed());
     };
-    let pool = fills(context, &first.pool)?;
+    let pool = fills(&pools.fleet, &first.pool)?;
     let found = read(&pool, &first)?;
     tracing::info!(%pool, author = errand.author, "a client fills the pool");
-    let client = Client::of(context.pushed.of(&pool));
+    let client = Client::of(pools.pushed.of(&pool));
     client.say(Some(found));
     let (answers, receiver) = mpsc::channel(WAITING);
-    let context = context.clone();
+    let pools = pools.clone();
     drop(tokio::spawn(async move {
         let ended = tokio::select! {
-            ended = follow(&context, &pool, &client, messages, &answers) => ended,
+            ended = follow(&pools.fleet, &pool, &client, messages, &answers) => ended,
             // Whoever asked is gone.
             () = answers.closed() => return,
         };
@@ -77,13 +85,13 @@ pub(super) async fn sync(
 }
 
 async fn follow(
-    context: &Context,
+    fleet: &FleetHandle,
     pool: &str,
     client: &Client,
     mut messages: Streaming<SyncPoolRequest>,
     answers: &mpsc::Sender<Result<SyncPoolResponse, Status>>,
 ) -> Result<(), Status> {
-    let mut status = context.raft.status.clone();
+    let mut status = fleet.raft.status.clone();
     let mut taken = client.before;
     loop {
         tokio::select! {
@@ -92,7 +100,7 @@ async fn follow(
                 if !message.pool.is_empty() && message.pool != pool {
                     return Err(wrong("pool", format!("this stream is for `{pool}`, not for `{}`", message.pool)).into());
                 }
-                fills(context, pool)?;
+                fills(fleet, pool)?;
                 client.say(Some(read(pool, &message)?));
             }
             more = client.taken(taken) => {
@@ -100,7 +108,7 @@ async fn follow(
                     return Err(Status::aborted(format!("another client fills pool `{pool}` now")));
                 };
                 taken = more;
-                let _heard = answers.send(Ok(answer(context, pool))).await;
+                let _heard = answers.send(Ok(answer(fleet, pool))).await;
             }
             () = deposed(&mut status) => {
                 return Err(Status::unavailable("this node no longer leads: call again"));
@@ -115,8 +123,8 @@ async fn deposed(status: &mut watch::Receiver<RaftStatus>) {
 }
 
 /// The pool, if clients may fill it.
-fn fills(context: &Context, name: &str) -> Result<String, CallError> {
-    let state = context.applied();
+fn fills(fleet: &FleetHandle, name: &str) -> Result<String, CallError> {
+    let state = fleet.applied();
     match state.document().pool(name).map(|pool| &pool.source) {
         Some(PoolSource::Discovery(Discovery::Push)) => Ok(name.to_owned()),
         Some(_) => Err(wrong(
@@ -168,8 +176,8 @@ fn wrong(field: &'static str, reason: String) -> CallError {
 }
 
 /// What the pool has by now.
-fn answer(context: &Context, pool: &str) -> SyncPoolResponse {
-    let state = context.applied();
+fn answer(fleet: &FleetHandle, pool: &str) -> SyncPoolResponse {
+    let state = fleet.applied();
     let Some(found) = state.discovered(pool) else { return SyncPoolResponse::default() };
     let (state, reason) = match &found.status {
         SourceStatus::Synced => ("synced", ""),

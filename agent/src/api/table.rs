@@ -9,22 +9,30 @@ use lvsmesh_kernel::{KernelError, chain};
 use lvsmesh_proto::v1;
 
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
+use crate::node::owned::OwnerRecord;
+
+/// Reads this node's kernel for requests, and knows which of its objects lvsmesh created.
+#[derive(Clone, Debug)]
+pub struct KernelReader {
+    pub(crate) fleet: FleetHandle,
+    pub(crate) owned: OwnerRecord,
+}
 
 /// Reads the table.
 ///
 /// # Errors
 ///
 /// [`CallError::NoIpvs`] if this kernel has none.
-pub async fn read(context: &Context) -> Result<v1::ListIpvsResponse, CallError> {
-    let failed = |error| failed(context, "read the IPVS table", error);
+pub async fn read(kernel: &KernelReader) -> Result<v1::ListIpvsResponse, CallError> {
+    let failed = |error| failed(&kernel.fleet, "read the IPVS table", error);
     let mut ipvs = Ipvs::open().await.map_err(failed)?;
     let info = ipvs.info().await.map_err(failed)?;
     let listing = ipvs.list().await.map_err(failed)?;
-    let owned = context.owned.load().map(|owned| owned.services).unwrap_or_default();
+    let owned = kernel.owned.load().map(|owned| owned.services).unwrap_or_default();
     let (major, minor, patch) = info.version;
     Ok(v1::ListIpvsResponse {
-        node: context.identity.name.clone(),
+        node: kernel.fleet.identity.name.clone(),
         version: format!("{major}.{minor}.{patch}"),
         connection_table_size: info.connection_table_size,
         services: services(&listing, &owned),
@@ -32,11 +40,11 @@ pub async fn read(context: &Context) -> Result<v1::ListIpvsResponse, CallError> 
 }
 
 /// A refusal of this node's kernel as an error for the caller.
-pub(super) fn failed(context: &Context, doing: &'static str, error: KernelError) -> CallError {
+pub(super) fn failed(fleet: &FleetHandle, doing: &'static str, error: KernelError) -> CallError {
     let (reason, hint) = (chain(&error), error.hint());
     match error {
         KernelError::IpvsMissing => {
-            CallError::NoIpvs { name: context.identity.name.clone(), reason, hint }
+            CallError::NoIpvs { name: fleet.identity.name.clone(), reason, hint }
         }
         KernelError::Refused { .. }
         | KernelError::TimedOut { .. }

@@ -14,8 +14,9 @@ use tonic::{Request, Response};
 
 use super::read;
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
+use crate::fleet::pki::Pki;
 use crate::node::keys::Keys;
 use crate::wire::issuer::pin_of;
 use crate::wire::token::{Pin, Ticket};
@@ -26,25 +27,25 @@ const LONGEST: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 const LONGEST_PATTERN: usize = 63;
 
 pub(super) async fn create(
-    context: &Context,
+    pki: &Pki,
     request: Request<v1::CreateTokenRequest>,
 ) -> Result<v1::CreateTokenResponse, CallError> {
-    let keys = context.keys.as_ref().ok_or(CallError::NoAuthority)?;
+    let keys = pki.keys.as_ref().ok_or(CallError::NoAuthority)?;
     // Not repeatable: nobody would have the text of the first one.
     let errand = Errand::from_call(&request, "", false);
     let message = request.into_inner();
     let wish = wish(&message)?;
-    context
+    pki.fleet
         .leader
         .call(
             &errand,
             || async {
                 let (token, ticket) =
-                    issue(context, keys, &errand, &wish, message.lifetime_ms).await?;
+                    issue(&pki.fleet, keys, &errand, &wish, message.lifetime_ms).await?;
                 Ok(v1::CreateTokenResponse {
                     token: Some((&token).into()),
                     text: ticket.to_string(),
-                    address: address(&context.applied()),
+                    address: address(&pki.fleet.applied()),
                 })
             },
             async |channels, address| {
@@ -60,13 +61,13 @@ pub(super) async fn create(
 
 /// On the leader: makes a token with the roles, uses and limits of `wish`.
 async fn issue(
-    context: &Context,
+    fleet: &FleetHandle,
     keys: &Keys,
     errand: &Errand,
     wish: &Token,
     lifetime_ms: u64,
 ) -> Result<(Token, Ticket), CallError> {
-    let signer = context.applied().authorities().signer().map(|one| one.pin.into());
+    let signer = fleet.applied().authorities().signer().map(|one| one.pin.into());
     let pin = signer.map_or_else(|| pin(keys), Ok)?;
     let ticket = Ticket::draw(pin).map_err(|error| CallError::Internal {
         doing: "draw a token",
@@ -82,14 +83,14 @@ async fn issue(
     };
     let command = Command::CreateToken { token: token.clone(), unix_ms };
     let what = format!("token create {}: {}", token.id, purpose(&token));
-    context.propose_for(errand, what, command).await?;
+    fleet.propose_for(errand, what, command).await?;
     tracing::info!(token = token.id, author = token.author, "token made");
     Ok((token, ticket))
 }
 
 /// On the leader: makes a token that admits this member's name and roles once, within a minute.
 pub(super) async fn for_member(
-    context: &Context,
+    fleet: &FleetHandle,
     keys: &Keys,
     errand: &Errand,
     member: &Member,
@@ -105,7 +106,7 @@ pub(super) async fn for_member(
         names: member.name.clone(),
         ..v1::CreateTokenRequest::default()
     };
-    Ok(issue(context, keys, errand, &wish(&request)?, request.lifetime_ms).await?.1)
+    Ok(issue(fleet, keys, errand, &wish(&request)?, request.lifetime_ms).await?.1)
 }
 
 /// Of the first director: the asked agent need not be one.
@@ -191,14 +192,14 @@ fn network(text: &str) -> Option<IpNet> {
 }
 
 pub(super) async fn list(
-    context: &Context,
+    pki: &Pki,
     request: Request<v1::ListTokensRequest>,
 ) -> Result<v1::ListTokensResponse, CallError> {
-    if context.keys.is_none() {
+    if pki.keys.is_none() {
         return Err(CallError::NoAuthority);
     }
     let (answer, stale) = read::read(
-        context,
+        &pki.fleet,
         Errand::from_call(&request, "", true),
         |state| {
             let tokens = state.doors().tokens().map(Into::into).collect();
@@ -214,22 +215,22 @@ pub(super) async fn list(
 }
 
 pub(super) async fn revoke(
-    context: &Context,
+    pki: &Pki,
     request: Request<v1::RevokeTokenRequest>,
 ) -> Result<v1::RevokeTokenResponse, CallError> {
-    if context.keys.is_none() {
+    if pki.keys.is_none() {
         return Err(CallError::NoAuthority);
     }
     let errand = Errand::from_call(&request, "", false);
     let message = request.into_inner();
-    context
+    pki.fleet
         .leader
         .call(
             &errand,
             || async {
                 let command = Command::RevokeToken { id: message.id.clone() };
                 let what = format!("token revoke {}", message.id);
-                context.propose_for(&errand, what, command).await.map_err(unknown)?;
+                pki.fleet.propose_for(&errand, what, command).await.map_err(unknown)?;
                 tracing::info!(token = message.id, author = errand.author, "token revoked");
                 Ok(v1::RevokeTokenResponse {})
             },

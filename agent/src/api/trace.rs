@@ -9,10 +9,18 @@ use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
+use crate::telemetry::memory::Memory;
 use crate::telemetry::memory::now_us;
 use crate::wire::channels::one_line;
+
+/// Collects the traces of changes from all nodes.
+#[derive(Clone, Debug)]
+pub(crate) struct Traces {
+    pub(crate) fleet: FleetHandle,
+    pub(crate) memory: Memory,
+}
 
 /// What one node has said.
 struct Heard {
@@ -21,8 +29,8 @@ struct Heard {
 }
 
 /// What this node remembers.
-pub(super) fn recall(context: &Context, request: &RecallRequest) -> RecallResponse {
-    let (trace_id, steps) = context.memory.recall(request.revision).unwrap_or_default();
+pub(super) fn recall(traces: &Traces, request: &RecallRequest) -> RecallResponse {
+    let (trace_id, steps) = traces.memory.recall(request.revision).unwrap_or_default();
     let steps = steps.into_iter().map(|step| RememberedStep {
         id: step.id,
         parent: step.parent,
@@ -37,18 +45,18 @@ pub(super) fn recall(context: &Context, request: &RecallRequest) -> RecallRespon
 }
 
 pub(super) async fn trace(
-    context: &Context,
+    traces: &Traces,
     errand: &Errand,
     request: v1::TraceRequest,
 ) -> Result<v1::TraceResponse, CallError> {
-    let state = context.applied();
+    let state = traces.fleet.applied();
     let current = state.revision();
     let revision = if request.revision == 0 { current } else { request.revision };
     if revision == 0 || revision > current {
         let oldest = state.history().summaries().next().map_or(0, |oldest| oldest.revision);
         return Err(CallError::UnknownRevision { revision, current, oldest });
     }
-    let heard = ask(context, errand, state.members().cloned().collect(), revision).await;
+    let heard = ask(traces, errand, state.members().cloned().collect(), revision).await;
 
     let mut trace_id = String::new();
     let (mut steps, mut nodes) = (Vec::new(), Vec::new());
@@ -119,23 +127,18 @@ fn corrected(node: &str, step: RememberedStep, offset: Offset) -> Step {
 }
 
 /// Asks all at once; the answers come in the nodes' order.
-async fn ask(
-    context: &Context,
-    errand: &Errand,
-    members: Vec<Member>,
-    revision: u64,
-) -> Vec<Heard> {
-    let until = errand.deadline.min(Instant::now() + context.pace.answer);
+async fn ask(traces: &Traces, errand: &Errand, members: Vec<Member>, revision: u64) -> Vec<Heard> {
+    let until = errand.deadline.min(Instant::now() + traces.fleet.pace.answer);
     let mut tasks = JoinSet::new();
     for member in members {
-        let context = context.clone();
+        let traces = traces.clone();
         tasks.spawn(async move {
             let request = RecallRequest { revision };
-            if member.id == context.identity.id {
-                let answer = Ok((recall(&context, &request), Offset::default()));
+            if member.id == traces.fleet.identity.id {
+                let answer = Ok((recall(&traces, &request), Offset::default()));
                 return Heard { member, answer };
             }
-            let mut peer = context.channels.peer(member.grpc);
+            let mut peer = traces.fleet.channels.peer(member.grpc);
             let asked = now_us();
             let answer = match timeout_at(until, peer.recall(request)).await {
                 Ok(Ok(answer)) => {

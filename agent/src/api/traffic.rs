@@ -17,8 +17,8 @@ use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
 use super::{table, watch};
+use crate::api::table::KernelReader;
 use crate::fleet::answers::listing;
-use crate::fleet::context::Context;
 use crate::fleet::leader::Errand;
 
 /// The kernel computes its averages as often.
@@ -48,14 +48,14 @@ impl Figures {
     }
 
     /// The last ones, or new ones if those are old.
-    pub(super) async fn show(&self, context: &Context) -> Arc<v1::WatchTrafficResponse> {
+    pub(super) async fn show(&self, kernel: &KernelReader) -> Arc<v1::WatchTrafficResponse> {
         let mut last = self.last.lock().await;
         if let Some((taken, figures)) = &*last
             && taken.elapsed() < INTERVAL / 2
         {
             return Arc::clone(figures);
         }
-        let (status, kernels) = tokio::join!(self.status.show(context), kernels(context));
+        let (status, kernels) = tokio::join!(self.status.show(&kernel.fleet), kernels(kernel));
         let figures = Arc::new(add_up(status, &kernels, unix_ms()));
         *last = Some((Instant::now(), Arc::clone(&figures)));
         figures
@@ -64,31 +64,32 @@ impl Figures {
 
 /// The figures now, and then at each interval; with each event once.
 pub(super) fn watch(
-    context: Context,
+    kernel: KernelReader,
     figures: Figures,
 ) -> impl Stream<Item = Result<v1::WatchTrafficResponse, Status>> {
-    let known = context.applied().events().all().rev().nth(EVENTS).map_or(0, |event| event.number);
-    let start = (context, figures, known, Instant::now());
-    stream::unfold(start, async |(context, figures, known, next)| {
+    let known =
+        kernel.fleet.applied().events().all().rev().nth(EVENTS).map_or(0, |event| event.number);
+    let start = (kernel, figures, known, Instant::now());
+    stream::unfold(start, async |(kernel, figures, known, next)| {
         sleep_until(next).await;
         let next = Instant::now() + INTERVAL;
-        let mut answer = v1::WatchTrafficResponse::clone(&*figures.show(&context).await);
-        answer.events = context.applied().events().after(known).map(Into::into).collect();
+        let mut answer = v1::WatchTrafficResponse::clone(&*figures.show(&kernel).await);
+        answer.events = kernel.fleet.applied().events().after(known).map(Into::into).collect();
         let known = answer.events.last().map_or(known, |last| last.number);
-        Some((Ok(answer), (context, figures, known, next)))
+        Some((Ok(answer), (kernel, figures, known, next)))
     })
 }
 
 /// What each director's kernel has.
-async fn kernels(context: &Context) -> Vec<Kernel> {
-    let state = context.applied();
-    let mut errand = Errand::own(&context.identity.name);
-    errand.deadline = Instant::now() + context.pace.answer;
+async fn kernels(kernel: &KernelReader) -> Vec<Kernel> {
+    let state = kernel.fleet.applied();
+    let mut errand = Errand::own(&kernel.fleet.identity.name);
+    errand.deadline = Instant::now() + kernel.fleet.pace.answer;
     let directors = state.members().filter(|member| member.is_director()).map(async |member| {
-        let read = context.at_node(
+        let read = kernel.fleet.at_node(
             &errand,
             &member.name,
-            async || table::read(context).await,
+            async || table::read(kernel).await,
             async |mut control, node| {
                 control.list_ipvs(errand.request(v1::ListIpvsRequest { node })).await
             },

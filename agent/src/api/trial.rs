@@ -10,31 +10,33 @@ use tonic::{Request, Response};
 
 use super::apply::{apply_here, check_name, checked, is_repeatable, need};
 use super::on_trial::standing;
+use crate::api::on_trial::Changes;
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
 
 /// How long there may be to confirm a change.
 const WITHIN: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(7 * 24 * 3600)];
 
 pub(super) async fn apply(
-    context: &Context,
+    changes: &Changes,
     request: Request<v1::ApplyOnTrialRequest>,
 ) -> Result<v1::ApplyOnTrialResponse, CallError> {
     let change = request.get_ref().change.clone().unwrap_or_default();
-    let repeatable = is_repeatable(context, &change);
+    let repeatable = is_repeatable(&changes.fleet, &change);
     let errand = Errand::from_call(&request, &change.unverified_author, repeatable);
     let within_ms = within(request.get_ref().confirm_within_ms)?;
     let document = checked(&change)?;
     let message = request.into_inner();
-    context.check_members(&need(&document, true)).await?;
+    changes.fleet.check_members(&need(&document, true)).await?;
     let here = async || {
         let answer =
-            apply_here(context, document.clone(), &change, &errand, Some(within_ms)).await?;
-        let trial = standing(&context.applied(), unix_ms()).filter(|_| !change.dry_run);
+            apply_here(changes, document.clone(), &change, &errand, Some(within_ms)).await?;
+        let trial = standing(&changes.fleet.applied(), unix_ms()).filter(|_| !change.dry_run);
         Ok(v1::ApplyOnTrialResponse { change: Some(answer), trial })
     };
-    context
+    changes
+        .fleet
         .leader
         .call(&errand, here, async |channels, address| {
             let request = errand.request(message.clone());
@@ -55,16 +57,16 @@ fn within(given_ms: u64) -> Result<u64, CallError> {
 }
 
 pub(super) async fn confirm(
-    context: &Context,
+    fleet: &FleetHandle,
     request: Request<v1::ConfirmRequest>,
 ) -> Result<v1::ConfirmResponse, CallError> {
-    let repeatable = !request.get_ref().request_id.is_empty() && context.remembers();
+    let repeatable = !request.get_ref().request_id.is_empty() && fleet.remembers();
     let errand = Errand::from_call(&request, &request.get_ref().unverified_author, repeatable);
     let message = request.into_inner();
     check_name(&message.request_id)?;
     let here = async || {
-        context.leader.confirm().await?;
-        let state = context.applied();
+        fleet.leader.confirm().await?;
+        let state = fleet.applied();
         let request = &message.request_id;
         if state.answered().of(&errand.author, request).is_some() {
             return Ok(v1::ConfirmResponse { revision: state.revision() });
@@ -79,11 +81,11 @@ pub(super) async fn confirm(
         };
         let fate = Fate::Confirmed { author: errand.author.clone() };
         let command = Command::Trial { revision, fate };
-        context.propose_once(&errand, request, format!("confirm {revision}"), command).await?;
+        fleet.propose_once(&errand, request, format!("confirm {revision}"), command).await?;
         tracing::info!(revision, author = errand.author, "change confirmed");
         Ok(v1::ConfirmResponse { revision })
     };
-    context
+    fleet
         .leader
         .call(&errand, here, async |channels, address| {
             let request = errand.request(message.clone());

@@ -7,12 +7,12 @@ use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
 
-pub(super) async fn status(context: &Context) -> v1::GetUpgradeResponse {
-    let mut answers = context.answers().await;
-    let state = context.applied();
+pub(super) async fn status(fleet: &FleetHandle) -> v1::GetUpgradeResponse {
+    let mut answers = fleet.answers().await;
+    let state = fleet.applied();
     let node = |member: &Member| {
         let name = member.name.clone();
         match answers.remove(&member.id).unwrap_or_else(|| Err("it has just joined".to_owned())) {
@@ -36,7 +36,7 @@ pub(super) async fn status(context: &Context) -> v1::GetUpgradeResponse {
 }
 
 pub(super) async fn finalize(
-    context: &Context,
+    fleet: &FleetHandle,
     request: Request<v1::FinalizeUpgradeRequest>,
 ) -> Result<v1::FinalizeUpgradeResponse, CallError> {
     let errand = Errand::from_call(&request, &request.get_ref().unverified_author, true);
@@ -44,13 +44,13 @@ pub(super) async fn finalize(
     let need =
         Need { path: "lvsctl".to_owned(), word: "upgrade finalize".to_owned(), level: LEVEL };
     // Here too, because an older leader does not know the call.
-    context.check_members(&need).await?;
+    fleet.check_members(&need).await?;
     let here = async || {
-        let from = context.raise(&errand, &need).await?;
-        let to = context.applied().cluster_version();
+        let from = fleet.raise(&errand, &need).await?;
+        let to = fleet.applied().cluster_version();
         Ok(v1::FinalizeUpgradeResponse { from: from.unwrap_or(to), to })
     };
-    context
+    fleet
         .leader
         .call(&errand, here, async |channels, address| {
             let request = errand.request(message.clone());

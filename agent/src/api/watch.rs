@@ -14,7 +14,7 @@ use tonic::{Request, Status};
 use super::on_trial;
 use super::status::{cast_out, discount_outdated, fleet_status};
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::steering::served;
 use crate::raft::Applied;
 use crate::wire::issuer::{Fingerprint, fingerprint_of};
@@ -24,16 +24,16 @@ use crate::wire::peer::{Caller, PeerKind};
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The status now.
-pub(super) async fn look(context: &Context) -> StatusResponse {
-    let asked_in = context.applied();
-    let answers = context.answers().await;
-    let raft = context.raft.status.borrow().clone();
-    let state = served(context.applied(), &answers);
-    let mut status = fleet_status(&state, &raft, &answers, &context.identity.name);
+pub(super) async fn look(fleet: &FleetHandle) -> StatusResponse {
+    let asked_in = fleet.applied();
+    let answers = fleet.answers().await;
+    let raft = fleet.raft.status.borrow().clone();
+    let state = served(fleet.applied(), &answers);
+    let mut status = fleet_status(&state, &raft, &answers, &fleet.identity.name);
     discount_outdated(&mut status, &asked_in, &state);
     status.trial = on_trial::standing(&state, unix_ms());
-    if let Some(outcast) = context.belonging.outcast() {
-        cast_out(&mut status, &context.identity, &outcast);
+    if let Some(outcast) = fleet.belonging.outcast() {
+        cast_out(&mut status, &fleet.identity, &outcast);
     }
     status
 }
@@ -44,14 +44,14 @@ pub(in crate::api) struct Picture(Arc<Mutex<Option<(Instant, StatusResponse)>>>)
 
 impl Picture {
     /// The last one, or a new one if that is as old as the interval. Whoever comes while it is looked up waits for it.
-    pub(super) async fn show(&self, context: &Context) -> StatusResponse {
+    pub(super) async fn show(&self, fleet: &FleetHandle) -> StatusResponse {
         let mut last = self.0.lock().await;
         if let Some((taken, status)) = &*last
             && taken.elapsed() < WATCH_INTERVAL
         {
             return status.clone();
         }
-        let status = look(context).await;
+        let status = look(fleet).await;
         *last = Some((Instant::now(), status.clone()));
         status
     }
@@ -59,27 +59,27 @@ impl Picture {
 
 /// The status now, and again whenever it differs; with every revision after that one, if the client names one.
 pub(super) fn watch(
-    context: Context,
+    fleet: FleetHandle,
     picture: Picture,
     after: Option<u64>,
 ) -> impl Stream<Item = Result<StatusResponse, Status>> {
     let now = Instant::now();
     // A client that comes from another agent may know more than this one has applied yet.
-    let until = now + context.pace.leader;
-    let watcher = Watcher { context, picture, told: None, next: now, after, until };
+    let until = now + fleet.pace.leader;
+    let watcher = Watcher { fleet, picture, told: None, next: now, after, until };
     stream::unfold(Some(watcher), async |watcher| watcher?.next().await)
 }
 
 /// Ends when the caller may no longer ask, which nobody looks at again while a stream goes on.
 pub(super) fn withdrawn<T>(
-    context: &Context,
+    fleet: &FleetHandle,
     request: &Request<T>,
 ) -> impl Future<Output = ()> + Send + use<T> {
     let caller = request.extensions().get::<Caller>().cloned();
     let certificates = request.peer_certs();
     let leaf = certificates.as_ref().and_then(|chain| chain.first());
     let key = leaf.and_then(|leaf| fingerprint_of(leaf));
-    removed(caller, key, context.raft.state.clone())
+    removed(caller, key, fleet.raft.state.clone())
 }
 
 /// Returns when the caller's node is no member any more, or the fleet has withdrawn the operator's certificate with that key; for any other caller, never.
@@ -105,7 +105,7 @@ async fn removed(
 
 /// A client of `Watch`. The status is looked up only while the client reads, so a slow one skips some.
 struct Watcher {
-    context: Context,
+    fleet: FleetHandle,
     picture: Picture,
     told: Option<StatusResponse>,
     next: Instant,
@@ -121,12 +121,12 @@ impl Watcher {
         loop {
             sleep_until(self.next).await;
             self.next = Instant::now() + WATCH_INTERVAL;
-            let mut status = self.picture.show(&self.context).await;
+            let mut status = self.picture.show(&self.fleet).await;
             if let Some(after) = self.after {
                 if after > status.revision && Instant::now() < self.until {
                     continue;
                 }
-                match since(&self.context.applied(), after, status.revision) {
+                match since(&self.fleet.applied(), after, status.revision) {
                     Ok(revisions) => status.revisions = revisions,
                     Err(error) => return Some((Err(error.into()), None)),
                 }

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use lvsmesh_kernel::chain;
 use tokio::signal::unix::Signal;
-use tokio::sync::watch;
 use tokio::time::interval;
+use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
 use crate::telemetry::LogFilter;
@@ -26,13 +26,13 @@ pub(super) struct Renewal {
 }
 
 impl Renewal {
-    /// Runs until `shutdown` turns true.
-    pub(super) async fn run(mut self, mut hangups: Signal, mut shutdown: watch::Receiver<bool>) {
+    /// Runs until `shutdown` is cancelled.
+    pub(super) async fn run(mut self, mut hangups: Signal, shutdown: CancellationToken) {
         let mut looks = interval(LOOK);
         loop {
             let asked = tokio::select! {
                 biased;
-                _ = shutdown.wait_for(|stop| *stop) => return,
+                () = shutdown.cancelled() => return,
                 asked = hangups.recv() => asked.is_some(),
                 _ = looks.tick() => false,
             };

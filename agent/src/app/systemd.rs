@@ -2,7 +2,7 @@
 
 use sd_notify::NotifyState;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use super::error::{AppError, system};
 
@@ -46,10 +46,9 @@ impl Stop {
 }
 
 /// Feeds systemd's watchdog, if there is one, for as long as the lease thread goes through its loop. `turns` counts its rounds, at least one a second.
-pub(super) async fn watchdog(turns: impl Fn() -> u64, mut shutdown: watch::Receiver<bool>) {
+pub(super) async fn watchdog(turns: impl Fn() -> u64, shutdown: CancellationToken) {
     let Some(patience) = sd_notify::watchdog_enabled() else {
-        // An error means that the sender is gone, which also asks us to stop.
-        drop(shutdown.wait_for(|stop| *stop).await);
+        shutdown.cancelled().await;
         return;
     };
     let mut interval = tokio::time::interval(patience / 2);
@@ -57,7 +56,7 @@ pub(super) async fn watchdog(turns: impl Fn() -> u64, mut shutdown: watch::Recei
     loop {
         tokio::select! {
             biased;
-            _ = shutdown.wait_for(|stop| *stop) => return,
+            () = shutdown.cancelled() => return,
             _ = interval.tick() => if progress.since_last(turns()) {
                 notify(&[NotifyState::Watchdog]);
             } else {

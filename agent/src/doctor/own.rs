@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::doctor::modules::{IPVS, needed};
@@ -15,19 +16,37 @@ use lvsmesh_core::ranking::disconnected;
 use lvsmesh_core::state::State;
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::SockaddrStorage;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::{read, replicas};
-use crate::fleet::context::Context;
+use crate::config::Config;
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::observer::Observer;
 use crate::fleet::risks::Risks;
+use crate::fleet::survival::Survival;
 use crate::lease::{Outlook, Ungated};
+use crate::reconcile::NodeReport;
+use crate::wire::tls::Credentials;
 
-impl Context {
+/// Examines the machine of a running agent.
+#[derive(Clone, Debug)]
+pub struct Doctor {
+    pub(crate) fleet: FleetHandle,
+    pub(crate) config: Arc<Config>,
+    pub(crate) differences: Arc<[String]>,
+    pub(crate) credentials: Option<Credentials>,
+    pub(crate) report: watch::Receiver<NodeReport>,
+    pub(crate) observer: Observer,
+    pub(crate) survival: watch::Sender<Survival>,
+}
+
+impl Doctor {
     /// What is wrong with this machine, the worst first.
     pub async fn examine(&self) -> Vec<Finding> {
-        let state = self.applied();
-        let outlook = self.lease.outlook.borrow().clone();
-        let member = state.member(self.identity.id);
+        let state = self.fleet.applied();
+        let outlook = self.fleet.lease.outlook.borrow().clone();
+        let member = state.member(self.fleet.identity.id);
         let purpose = self.purpose(&state, member, &outlook);
         // The kernel itself has said what it thinks of the others.
         let ipvs: BTreeSet<String> =
@@ -36,7 +55,7 @@ impl Context {
         machine.foreign = foreign(state.document(), &outlook);
         let gate = outlook.gate_faults.iter().find(|it| matches!(it, Ungated::Failed(_)));
         machine.process.ungated = gate.map(ToString::to_string);
-        let (clocks, diverged) = tokio::join!(self.clocks(&state), replicas::compare(self));
+        let (clocks, diverged) = tokio::join!(self.clocks(&state), replicas::compare(&self.fleet));
         machine.clocks = clocks;
         let report = self.report.borrow().clone();
         machine.drift = report.drifted.map(|at| Drift {
@@ -54,10 +73,10 @@ impl Context {
                 "change it back in agent.toml, or stop the agent and run `lvs-agent join ADDRESS --replace`";
             Finding::warning(Check::Configuration, difference, remedy)
         }));
-        findings.extend(self.belonging.outcast().map(|outcast| {
+        findings.extend(self.fleet.belonging.outcast().map(|outcast| {
             Finding::fault(Check::Membership, outcast.reason.clone(), outcast.hint())
         }));
-        findings.extend(self.raft.fault().map(|fault| {
+        findings.extend(self.fleet.raft.fault().map(|fault| {
             let what = format!("the log failed, and this node takes no part in the fleet: {fault}");
             Finding::fault(Check::Log, what, "check the disk; the agent recovers by itself")
         }));
@@ -94,12 +113,12 @@ impl Context {
 
     /// On the holder: broken links between voters, and nodes whose failure would take the VIPs down.
     async fn risks(&self, state: &State) -> Vec<Finding> {
-        if !self.serving.is_in_charge() {
+        if !self.fleet.serving.is_in_charge() {
             return Vec::new();
         }
-        let voters = self.raft.status.borrow().voters.clone();
+        let voters = self.fleet.raft.status.borrow().voters.clone();
         let answers =
-            self.answers_of(voters.iter().filter_map(|id| state.member(*id).cloned())).await;
+            self.fleet.answers_of(voters.iter().filter_map(|id| state.member(*id).cloned())).await;
         let risks = Risks::of(state, &voters, &answers);
         let links = risks.broken_links().into_iter().map(|what| {
             Finding::warning(
@@ -121,8 +140,9 @@ impl Context {
 
     /// The kernel modules that this node would need as the holder. Whether there is IPVS at all is in its report.
     pub(crate) fn needed_modules(&self, state: &State) -> BTreeSet<String> {
-        let outlook = self.lease.outlook.borrow().clone();
-        let mut modules = needed(&self.purpose(state, state.member(self.identity.id), &outlook));
+        let outlook = self.fleet.lease.outlook.borrow().clone();
+        let mut modules =
+            needed(&self.purpose(state, state.member(self.fleet.identity.id), &outlook));
         modules
             .retain(|name| name.starts_with("ip_vs_") && self.report.borrow().ineligible.is_none());
         modules
@@ -130,7 +150,7 @@ impl Context {
 
     /// Whether a crash of this node or the other voter would be an outage.
     fn strict_pair(&self, state: &State) -> Option<Finding> {
-        let (status, document) = (self.raft.status.borrow(), state.document());
+        let (status, document) = (self.fleet.raft.status.borrow(), state.document());
         let strict = document.fleet.no_quorum == NoQuorum::Strict && !document.vips.is_empty();
         (strict && status.voters.len() == 2 && status.votes())
             .then(|| Finding::warning(Check::Membership, STRICT_PAIR.0, STRICT_PAIR.1))
@@ -138,7 +158,7 @@ impl Context {
 
     /// VIP groups that this node could not serve. `explained`: another finding may be the cause.
     fn uplinks(&self, explained: bool) -> Vec<Finding> {
-        let fitness = self.fitness();
+        let fitness = self.fleet.local.fitness();
         let eligible = self.report.borrow().ineligible.is_none();
         let unclaimable =
             fitness.unclaimable.values().filter(|_| eligible && !explained).map(|why| {
@@ -164,7 +184,7 @@ impl Context {
             addresses: member.map(|member| member.addresses.clone()).unwrap_or_default(),
             // Before the first document nothing says what it will be needed for.
             plan: (state.revision() > 0).then(|| {
-                self.config.interfaces.plan(placement::place(state, self.identity.id, true))
+                self.config.interfaces.plan(placement::place(state, self.fleet.identity.id, true))
             }),
             held: outlook.attached.clone(),
             probed: if member.is_some_and(Member::is_director) { probed } else { 0 },
@@ -174,11 +194,12 @@ impl Context {
     /// Asks the other members for their time. Half of what an answer took is doubt, and counts for nothing.
     async fn clocks(&self, state: &State) -> Vec<Offset> {
         let mut asked = JoinSet::new();
-        for member in state.members().filter(|member| member.id != self.identity.id).cloned() {
-            let context = self.clone();
+        for member in state.members().filter(|member| member.id != self.fleet.identity.id).cloned()
+        {
+            let fleet = self.fleet.clone();
             asked.spawn(async move {
                 let (began, at) = (Instant::now(), now());
-                let said = context.ask(&member).await.ok()?;
+                let said = fleet.ask(&member).await.ok()?;
                 let took = began.elapsed();
                 // Versions that do not say it.
                 (said.unix_ms != 0)

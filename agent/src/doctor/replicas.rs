@@ -1,5 +1,6 @@
 //! Compares this node's replicated state with that of the voters, by hashes.
 
+use crate::fleet::handle::FleetHandle;
 use std::sync::Arc;
 
 use lvsmesh_core::doctor::Finding;
@@ -12,28 +13,25 @@ use lvsmesh_proto::version::BUILD;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use crate::fleet::context::Context;
-
 /// Asks every other voter. One that does not answer, runs another build, or is too far ahead or behind is left out.
-pub(super) async fn compare(context: &Context) -> Option<Finding> {
-    let (states, state) = (states(context), context.applied());
-    let voters = context.raft.status.borrow().voters.clone();
-    let others =
-        state.members().filter(|it| voters.contains(&it.id) && it.id != context.identity.id);
-    let comparisons = others.map(|member| compare_with(context, member, &states));
+pub(super) async fn compare(fleet: &FleetHandle) -> Option<Finding> {
+    let (states, state) = (states(fleet), fleet.applied());
+    let voters = fleet.raft.status.borrow().voters.clone();
+    let others = state.members().filter(|it| voters.contains(&it.id) && it.id != fleet.identity.id);
+    let comparisons = others.map(|member| compare_with(fleet, member, &states));
     let comparisons = futures_util::future::join_all(comparisons).await;
     replicas::judge(&comparisons.into_iter().flatten().collect::<Vec<_>>())
 }
 
 async fn compare_with(
-    context: &Context,
+    fleet: &FleetHandle,
     member: &Member,
     states: &[Arc<State>],
 ) -> Option<Comparison> {
     let indexes = states.iter().map(|state| state.applied()).collect();
     let request = HashStateRequest { build: BUILD.to_owned(), indexes };
-    let mut peer = context.channels.peer(member.grpc);
-    let answer = timeout(context.pace.answer, peer.hash_state(request)).await.ok()?.ok()?;
+    let mut peer = fleet.channels.peer(member.grpc);
+    let answer = timeout(fleet.pace.answer, peer.hash_state(request)).await.ok()?.ok()?;
     let HashStateResponse { index, hashes: theirs } = answer.into_inner();
     let own = hashes(states.iter().find(|state| index > 0 && state.applied() == index)?).await?;
     let differing = own.into_iter().zip(theirs).filter(|((_, own), theirs)| own != theirs);
@@ -42,9 +40,9 @@ async fn compare_with(
 }
 
 /// Answers another node.
-pub(crate) async fn answer(context: &Context, request: HashStateRequest) -> HashStateResponse {
+pub(crate) async fn answer(fleet: &FleetHandle, request: HashStateRequest) -> HashStateResponse {
     let common = |state: &Arc<State>| request.indexes.contains(&state.applied());
-    let state = states(context).into_iter().rfind(common).filter(|_| request.build == BUILD);
+    let state = states(fleet).into_iter().rfind(common).filter(|_| request.build == BUILD);
     let Some(state) = state else { return HashStateResponse::default() };
     hashes(&state).await.map_or_else(HashStateResponse::default, |hashes| HashStateResponse {
         index: state.applied(),
@@ -53,8 +51,8 @@ pub(crate) async fn answer(context: &Context, request: HashStateRequest) -> Hash
 }
 
 /// The checkpoints and the current state, oldest first.
-fn states(context: &Context) -> Vec<Arc<State>> {
-    let applied = context.raft.state.borrow();
+fn states(fleet: &FleetHandle) -> Vec<Arc<State>> {
+    let applied = fleet.raft.state.borrow();
     applied.checkpoints.iter().chain([&applied.state]).cloned().collect()
 }
 

@@ -10,11 +10,12 @@ use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::{self as wire, EntrustRequest, RenewRequest};
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use tonic::Request;
 
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::pki::Pki;
 use crate::node::keys::{Keys, Papers};
 use crate::wire::channels::{Channels, one_line};
 use crate::wire::dial::{Connector, HANDSHAKE_TIMEOUT, is_by_another_authority, shake_hands};
@@ -28,23 +29,19 @@ const LOOK: Duration = Duration::from_secs(5);
 /// A director that has no key asks for it this often.
 const HURRY: Duration = Duration::from_secs(1);
 
-/// Runs until `shutdown` turns true.
-pub async fn run(context: Context, mut shutdown: watch::Receiver<bool>) {
+/// Runs until `shutdown` is cancelled.
+pub async fn run(pki: Pki, shutdown: CancellationToken) {
     let work = async {
-        let (Some(keys), Some(credentials)) = (&context.keys, &context.credentials) else {
+        let (Some(keys), Some(credentials)) = (&pki.keys, &pki.credentials) else {
             return std::future::pending().await;
         };
-        tokio::join!(tend(&context, keys, credentials), follow_members(&context, credentials));
+        tokio::join!(tend(&pki, keys, credentials), follow_members(&pki.fleet, credentials));
     };
-    tokio::select! {
-        biased;
-        _ = shutdown.wait_for(|stop| *stop) => {}
-        () = work => {}
-    }
+    shutdown.run_until_cancelled(work).await;
 }
 
-async fn follow_members(context: &Context, credentials: &Credentials) {
-    let mut applied = context.raft.state.clone();
+async fn follow_members(fleet: &FleetHandle, credentials: &Credentials) {
+    let mut applied = fleet.raft.state.clone();
     loop {
         let state = Arc::clone(&applied.borrow_and_update().state);
         credentials.know_members(state.doors());
@@ -58,31 +55,31 @@ async fn follow_members(context: &Context, credentials: &Credentials) {
     }
 }
 
-async fn tend(context: &Context, keys: &Keys, credentials: &Credentials) {
+async fn tend(pki: &Pki, keys: &Keys, credentials: &Credentials) {
     let mut said = None;
     let mut ending = credentials.ending();
     let mut due = ending.renewal(part());
-    let mut applied = context.raft.state.clone();
+    let mut applied = pki.fleet.raft.state.clone();
     loop {
         let state = Arc::clone(&applied.borrow_and_update().state);
         let followed = follow(&state, keys, credentials);
         let outdated = followed.as_ref().is_ok_and(|outdated| *outdated);
         let mut trouble = followed.err();
-        let lacks = lacking(&state, context.identity.id, keys);
+        let lacks = lacking(&state, pki.fleet.identity.id, keys);
         if let Some(authority) = lacks {
-            trouble = entrusted(context, keys, credentials, authority).await.err();
+            trouble = entrusted(&pki.fleet, keys, credentials, authority).await.err();
         }
         if credentials.ending() != ending {
             ending = credentials.ending();
             due = ending.renewal(part());
         }
-        if trouble.is_none() && context.raft.status.borrow().leader.is_none() {
-            trouble = left_behind(context, keys).await;
+        if trouble.is_none() && pki.fleet.raft.status.borrow().leader.is_none() {
+            trouble = left_behind(&pki.fleet, keys).await;
         }
         let mut pause = LOOK;
         let now = SystemTime::now();
         if outdated || now >= due || ending.is_premature(now) {
-            match renew(context, keys, credentials).await {
+            match renew(pki, keys, credentials).await {
                 Ok(()) => {
                     tracing::info!("this node's certificate was renewed; open connections go on");
                     let (new, now) = (credentials.ending(), SystemTime::now());
@@ -107,9 +104,9 @@ async fn tend(context: &Context, keys: &Keys, credentials: &Credentials) {
             }
             said = trouble;
         }
-        if lacks.is_some() || own(context).is_none() {
+        if lacks.is_some() || own(&pki.fleet).is_none() {
             pause = pause.min(HURRY);
-        } else if context.raft.status.borrow().leader.is_none() {
+        } else if pki.fleet.raft.status.borrow().leader.is_none() {
             // The fleet may have replaced its authority without this node.
             pause = pause.min(LOOK);
         }
@@ -158,9 +155,9 @@ fn follow(state: &State, keys: &Keys, credentials: &Credentials) -> Result<bool,
 }
 
 /// What to do if the fleet has replaced its authority while this node was off, and did not wait for it: then it trusts no director, and none trusts it.
-async fn left_behind(context: &Context, keys: &Keys) -> Option<String> {
+async fn left_behind(fleet: &FleetHandle, keys: &Keys) -> Option<String> {
     let trust = stranger::with_authority(&std::fs::read(keys.files().ca).ok()?).ok()?;
-    for director in directors(context) {
+    for director in directors(fleet) {
         let met = shake_hands(Arc::clone(&trust), director.grpc, HANDSHAKE_TIMEOUT).await;
         if met.is_err_and(|error| is_by_another_authority(&error)) {
             return Some(format!(
@@ -189,14 +186,14 @@ fn part() -> u8 {
 }
 
 /// This node, once it knows itself as a member.
-fn own(context: &Context) -> Option<Member> {
-    context.applied().member(context.identity.id).cloned()
+fn own(fleet: &FleetHandle) -> Option<Member> {
+    fleet.applied().member(fleet.identity.id).cloned()
 }
 
 /// Directors other than this node, in another order each time.
-fn directors(context: &Context) -> Vec<Member> {
-    let state = context.applied();
-    let others = state.members().filter(|member| member.id != context.identity.id);
+fn directors(fleet: &FleetHandle) -> Vec<Member> {
+    let state = fleet.applied();
+    let others = state.members().filter(|member| member.id != fleet.identity.id);
     let mut directors: Vec<Member> =
         others.filter(|member| member.is_director()).cloned().collect();
     if !directors.is_empty() {
@@ -206,14 +203,14 @@ fn directors(context: &Context) -> Vec<Member> {
     directors
 }
 
-async fn renew(context: &Context, keys: &Keys, credentials: &Credentials) -> Result<(), String> {
+async fn renew(pki: &Pki, keys: &Keys, credentials: &Credentials) -> Result<(), String> {
     let request = keys.request().map_err(|error| chain(&error))?;
     let mut papers = match keys.issuer() {
-        Some(issuer) => signed_here(context, &issuer, &request)?,
-        None => ask(context, keys, request).await?,
+        Some(issuer) => signed_here(pki, &issuer, &request)?,
+        None => ask(&pki.fleet, keys, request).await?,
     };
     // The director that has signed may not have heard of it yet.
-    if let Some(Rotation { next, .. }) = &context.applied().authorities().rotation
+    if let Some(Rotation { next, .. }) = &pki.fleet.applied().authorities().rotation
         && !papers.authority.contains(&next.certificate)
     {
         papers.authority.push_str(&next.certificate);
@@ -226,25 +223,25 @@ async fn renew(context: &Context, keys: &Keys, credentials: &Credentials) -> Res
     written.await.unwrap_or_else(|error| Err(error.to_string()))
 }
 
-fn signed_here(context: &Context, issuer: &Issuer, request: &[u8]) -> Result<Papers, String> {
-    let identity = &context.identity;
+fn signed_here(pki: &Pki, issuer: &Issuer, request: &[u8]) -> Result<Papers, String> {
+    let identity = &pki.fleet.identity;
     let subject = Subject { fleet: &identity.fleet, name: &identity.name };
     let request = issuer::Request::read(request).map_err(|error| chain(&error))?;
-    let certificate = issuer.sign(&request, subject, context.certificate_lifetime);
+    let certificate = issuer.sign(&request, subject, pki.certificate_lifetime);
     let certificate = certificate.map_err(|error| chain(&error))?;
-    Ok(Papers { certificate, authority: issuer.trusted(context.applied().authorities()) })
+    Ok(Papers { certificate, authority: issuer.trusted(pki.fleet.applied().authorities()) })
 }
 
 /// Asks one director after the other, without showing the certificate, which may have ended: the request is signed by the key on record.
-async fn ask(context: &Context, keys: &Keys, request: Vec<u8>) -> Result<Papers, String> {
+async fn ask(fleet: &FleetHandle, keys: &Keys, request: Vec<u8>) -> Result<Papers, String> {
     let authority = std::fs::read(keys.files().ca).map_err(|error| error.to_string())?;
     let trust = stranger::with_authority(&authority).map_err(|error| error.to_string())?;
     let channels = Channels::new(Connector::stranger(trust));
     let mut failures = Vec::new();
-    for director in directors(context) {
-        let message = RenewRequest { id: context.identity.id.0, request: request.clone() };
+    for director in directors(fleet) {
+        let message = RenewRequest { id: fleet.identity.id.0, request: request.clone() };
         let mut peer = channels.peer(director.grpc);
-        let answer = timeout(context.pace.answer, peer.renew(Request::new(message))).await;
+        let answer = timeout(fleet.pace.answer, peer.renew(Request::new(message))).await;
         match answer.map(|answer| answer.map(|answer| answer.into_inner().papers)) {
             Ok(Ok(Some(wire::Papers { certificate, authority }))) => {
                 return Ok(Papers { certificate, authority });
@@ -262,7 +259,7 @@ async fn ask(context: &Context, keys: &Keys, request: Vec<u8>) -> Result<Papers,
 
 /// Gets an authority's key from another director; `None`: of the one that signs.
 async fn entrusted(
-    context: &Context,
+    fleet: &FleetHandle,
     keys: &Keys,
     credentials: &Credentials,
     wanted: Option<Pin>,
@@ -270,10 +267,10 @@ async fn entrusted(
     let authority = wanted.map_or_else(Vec::new, |pin| pin.bytes().to_vec());
     let fits = |pin| credentials.shown().trusts(pin) && wanted.is_none_or(|wanted| wanted == pin);
     let mut failures = Vec::new();
-    for director in directors(context) {
-        let mut peer = context.channels.peer(director.grpc);
+    for director in directors(fleet) {
+        let mut peer = fleet.channels.peer(director.grpc);
         let answer = timeout(
-            context.pace.answer,
+            fleet.pace.answer,
             peer.entrust(EntrustRequest { authority: authority.clone() }),
         )
         .await;

@@ -30,6 +30,7 @@ use lvsmesh_core::version::Feature;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 
 use self::consul::Consul;
 use self::dns::Dns;
@@ -42,7 +43,7 @@ use self::push::Push;
 use self::source::Source;
 use self::usage::Usage;
 use super::leading::{self, Proposer};
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::pushed::Pushed;
 use crate::fleet::remarks::Remarks;
 use crate::raft::Applied;
@@ -66,15 +67,16 @@ struct Means<U> {
     usage: U,
 }
 
-/// Runs the sources that pools ask for while this node leads, and proposes what changed, until `shutdown` turns true.
-pub async fn run(context: Context, shutdown: watch::Receiver<bool>) {
-    let means = Means {
-        remarks: context.remarks.clone(),
-        secrets: Secrets::below(&context.config.secrets),
-        pushed: context.pushed.clone(),
-        usage: context.clone(),
-    };
-    leading::run(context.raft, shutdown, |proposer, state| lead(proposer, state, means.clone()))
+/// Runs the sources that pools ask for while this node leads, and proposes what changed, until `shutdown` is cancelled.
+pub async fn run(
+    fleet: FleetHandle,
+    remarks: Remarks,
+    pushed: Pushed,
+    secrets: Secrets,
+    shutdown: CancellationToken,
+) {
+    let means = Means { remarks, secrets, pushed, usage: fleet.clone() };
+    leading::run(fleet.raft, shutdown, |proposer, state| lead(proposer, state, means.clone()))
         .await;
 }
 

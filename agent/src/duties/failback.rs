@@ -17,11 +17,12 @@ use lvsmesh_kernel::ipvs::{Connections, Ipvs};
 use lvsmesh_kernel::{KernelError, chain};
 use lvsmesh_proto::internal::v1::{CompareRequest, CompareResponse, SelfResponse};
 use lvsmesh_proto::v1::FailbackStatus;
-use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::handover::{self, Wish};
-use crate::fleet::context::Context;
+use crate::duties::handover::Handover;
+use crate::fleet::handle::FleetHandle;
 use crate::lease::Tenure;
 use crate::wire::channels::one_line;
 
@@ -32,19 +33,15 @@ const COMPARE: Duration = Duration::from_secs(5);
 /// A node with millions of connections needs a second or two to read them.
 const COMPARISON: Duration = Duration::from_secs(20);
 
-/// Runs until `shutdown` turns true.
-pub async fn run(context: Context, mut shutdown: watch::Receiver<bool>) {
-    tokio::select! {
-        biased;
-        _ = shutdown.wait_for(|stop| *stop) => {}
-        () = watch_over(&context) => {}
-    }
-    context.failback.show(None);
+/// Runs until `shutdown` is cancelled.
+pub async fn run(handover: Handover, shutdown: CancellationToken) {
+    shutdown.run_until_cancelled(watch_over(&handover)).await;
+    handover.failback.show(None);
 }
 
-async fn watch_over(context: &Context) {
-    let mut wishes = context.failback.wishes();
-    let mut tenure = context.lease.tenure.clone();
+async fn watch_over(handover: &Handover) {
+    let mut wishes = handover.failback.wishes();
+    let mut tenure = handover.fleet.lease.tenure.clone();
     let mut looks = interval(LOOK);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut guide = Guide::default();
@@ -62,7 +59,7 @@ async fn watch_over(context: &Context) {
             heard = wished;
             guide.machine.announce(raw_now());
         }
-        guide.turn(context).await;
+        guide.turn(handover).await;
     }
 }
 
@@ -75,40 +72,44 @@ struct Guide {
 }
 
 impl Guide {
-    async fn turn(&mut self, context: &Context) {
+    async fn turn(&mut self, handover: &Handover) {
         // Without a quorum nothing can be moved, and what is seen meanwhile must not count towards a move.
-        let unleased = context.lease.outlook.borrow().unleased.is_some();
-        let tenure = Some(*context.lease.tenure.borrow()).filter(|_| !unleased);
+        let unleased = handover.fleet.lease.outlook.borrow().unleased.is_some();
+        let tenure = Some(*handover.fleet.lease.tenure.borrow()).filter(|_| !unleased);
         let Some(Tenure::Holding { epoch }) = tenure else {
             self.machine.released();
             self.compared = None;
-            context.failback.show(None);
+            handover.failback.show(None);
             return;
         };
-        let state = context.raft.state.borrow().state.clone();
+        let state = handover.fleet.raft.state.borrow().state.clone();
         let policy = state.document().fleet.failback;
         let preferred: Vec<Member> = match policy {
             // Nobody needs to be asked.
             Failback::Never => vec![],
             Failback::Delayed(_) | Failback::Immediate => {
-                placement::preferred(&state, context.identity.id).into_iter().cloned().collect()
+                placement::preferred(&state, handover.fleet.identity.id)
+                    .into_iter()
+                    .cloned()
+                    .collect()
             }
         };
-        let commit = context.raft.status.borrow().commit;
-        let answers = join_all(preferred.iter().map(|member| handover::fit(context, member))).await;
+        let commit = handover.fleet.raft.status.borrow().commit;
+        let answers =
+            join_all(preferred.iter().map(|member| handover::fit(&handover.fleet, member))).await;
         let seen: Vec<Seen> = preferred
             .into_iter()
             .zip(answers)
             .map(|(member, answer)| Seen { member, answer })
             .collect();
-        let sights: Vec<Sight> = seen.iter().map(|seen| seen.sight(context)).collect();
+        let sights: Vec<Sight> = seen.iter().map(|seen| seen.sight(&handover.fleet)).collect();
         let synchronised = state.document().fleet.ipvs.sync.is_some();
         let now = raw_now();
         let verdict = self.machine.look(now, policy, epoch, &sights, synchronised);
         let of = |id| seen.iter().find(|seen| seen.member.id == id);
         let verdict = match verdict {
             Verdict::Move(to) | Verdict::Compare(to) => {
-                match of(to).map(|seen| seen.behind(context, &state, commit)) {
+                match of(to).map(|seen| seen.behind(&handover.fleet, &state, commit)) {
                     Some(Some(reason)) => Verdict::Wait(Waiting { to, until: Until::Fit(reason) }),
                     Some(None) | None => verdict,
                 }
@@ -118,7 +119,7 @@ impl Guide {
         let verdict = match verdict {
             Verdict::Compare(to) => match of(to) {
                 Some(seen) => {
-                    let outcome = self.compare(context, &seen.member).await;
+                    let outcome = self.compare(&handover.fleet, &seen.member).await;
                     self.machine.compared(to, outcome)
                 }
                 None => Verdict::Stay,
@@ -128,24 +129,24 @@ impl Guide {
         match verdict {
             Verdict::Move(to) => {
                 if let Some(seen) = of(to) {
-                    self.give(context, &seen.member).await;
+                    self.give(handover, &seen.member).await;
                 }
             }
             Verdict::Wait(waiting) => {
                 let status = of(waiting.to).map(|seen| status(&seen.member.name, &waiting.until));
-                context.failback.show(status);
+                handover.failback.show(status);
             }
-            Verdict::Stay | Verdict::Compare(_) => context.failback.show(None),
+            Verdict::Stay | Verdict::Compare(_) => handover.failback.show(None),
         }
     }
 
-    async fn give(&mut self, context: &Context, to: &Member) {
+    async fn give(&mut self, handover: &Handover, to: &Member) {
         let name = &to.name;
         tracing::info!(to = name, "moving the VIPs back");
         let moving =
             FailbackStatus { to: name.clone(), waits_for: "move".into(), ..Default::default() };
-        context.failback.show(Some(moving));
-        match handover::to(context, name, Instant::now() + MOVE, Wish::Failback).await {
+        handover.failback.show(Some(moving));
+        match handover::to(handover, name, Instant::now() + MOVE, Wish::Failback).await {
             Ok(moved) => {
                 tracing::info!(to = name, epoch = moved.epoch, "the VIPs are back");
                 self.machine.moved(to.id, raw_now());
@@ -159,18 +160,18 @@ impl Guide {
                 self.machine.failed(to.id, raw_now());
             }
         }
-        context.failback.show(None);
+        handover.failback.show(None);
     }
 
     /// Compares connections, or returns the outcome of a moment ago.
-    async fn compare(&mut self, context: &Context, with: &Member) -> Result<(), String> {
+    async fn compare(&mut self, fleet: &FleetHandle, with: &Member) -> Result<(), String> {
         if let Some((at, member, outcome)) = &self.compared
             && member.id == with.id
             && at.elapsed() < COMPARE
         {
             return outcome.clone();
         }
-        let outcome = knows(context, with).await;
+        let outcome = knows(fleet, with).await;
         self.compared = Some((Instant::now(), with.clone(), outcome.clone()));
         outcome
     }
@@ -183,7 +184,7 @@ struct Seen {
 }
 
 impl Seen {
-    fn sight(&self, context: &Context) -> Sight {
+    fn sight(&self, fleet: &FleetHandle) -> Sight {
         Sight {
             node: self.member.id,
             run: self.answer.as_ref().map_or(0, |answer| answer.incarnation),
@@ -191,13 +192,13 @@ impl Seen {
                 .answer
                 .as_ref()
                 .map_err(Clone::clone)
-                .and_then(|answer| handover::sound(context, answer)),
+                .and_then(|answer| handover::sound(fleet, answer)),
         }
     }
 
     /// What it lacks for a move at this moment. That does not restart its waiting time: each change of the desired state makes it lag for a moment.
-    fn behind(&self, context: &Context, state: &State, commit: u64) -> Option<String> {
-        let matched = context.raft.status.borrow().matched.get(&self.member.id).copied();
+    fn behind(&self, fleet: &FleetHandle, state: &State, commit: u64) -> Option<String> {
+        let matched = fleet.raft.status.borrow().matched.get(&self.member.id).copied();
         if matched.is_none_or(|matched| matched < commit) {
             return Some(format!("its log lags behind entry {commit}"));
         }
@@ -209,13 +210,13 @@ impl Seen {
 }
 
 /// Whether that director has this node's connections, so that a move breaks none.
-async fn knows(context: &Context, with: &Member) -> Result<(), String> {
+async fn knows(fleet: &FleetHandle, with: &Member) -> Result<(), String> {
     let digests = tokio::task::spawn_blocking(established)
         .await
         .map_err(|error| error.to_string())?
         .map_err(|error| format!("the holder's connections cannot be read: {}", chain(&error)))?;
     let asked = digests.len();
-    let mut peer = context.channels.peer(with.grpc);
+    let mut peer = fleet.channels.peer(with.grpc);
     let answer = match timeout(COMPARISON, peer.compare(CompareRequest { digests })).await {
         Ok(Ok(answer)) => answer.into_inner(),
         Ok(Err(status)) => {

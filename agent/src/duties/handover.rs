@@ -17,14 +17,18 @@ use lvsmesh_core::ranking::{self, Criterion, Deficit, Fitness};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_proto::internal::v1::{AnnounceRequest, SelfResponse, SyncLogRequest};
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::Code;
 
 use crate::fleet::answers::heard;
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::failback::FailbackHandle;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
 use crate::lease::Tenure;
+use crate::node::tracked::Tracked;
+use crate::reconcile::NodeReport;
 use crate::wire::channels::one_line;
 
 /// The target may take this long to catch up with the log: it cannot be elected before.
@@ -43,6 +47,15 @@ const POLL: Duration = Duration::from_millis(50);
 const REPORT: Duration = Duration::from_millis(1500);
 /// The part of it that is left for the answer to reach the caller.
 const WAY_BACK: Duration = Duration::from_millis(250);
+
+/// What a planned failover needs.
+#[derive(Clone, Debug)]
+pub struct Handover {
+    pub(crate) fleet: FleetHandle,
+    pub(crate) report: watch::Receiver<NodeReport>,
+    pub(crate) tracked: watch::Sender<Tracked>,
+    pub(crate) failback: FailbackHandle,
+}
 
 /// What was moved.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,76 +99,76 @@ impl Wish<'_> {
 ///
 /// If this node does not lead, there is no such node, it cannot hold the VIPs (then nothing was changed), or it does not hold them in time.
 pub async fn to(
-    context: &Context,
+    handover: &Handover,
     name: &str,
     deadline: Instant,
     wish: Wish<'_>,
 ) -> Result<Moved, CallError> {
-    if !context.raft.status.borrow().leading {
+    if !handover.fleet.raft.status.borrow().leading {
         return Err(CallError::NotLeader);
     }
     let started = Instant::now();
-    let from = match *context.lease.tenure.borrow() {
-        Tenure::Holding { .. } | Tenure::Preparing { .. } => context.identity.name.clone(),
+    let from = match *handover.fleet.lease.tenure.borrow() {
+        Tenure::Holding { .. } | Tenure::Preparing { .. } => handover.fleet.identity.name.clone(),
         Tenure::None => String::new(),
     };
     let target = match name {
-        "" => named(context, &best(context).await?.name).await?,
-        name => named(context, name).await?,
+        "" => named(handover, &best(&handover.fleet).await?.name).await?,
+        name => named(handover, name).await?,
     };
     if let Wish::Operator(errand) = wish {
-        context.remember(errand, format!("failover --to {}", target.name)).await?;
+        handover.fleet.remember(errand, format!("failover --to {}", target.name)).await?;
     }
     if target.name == from {
-        announce(context, &target, wish).await;
+        announce(handover, &target, wish).await;
         // It may have the lease and not the VIPs yet.
-        return arrived(context, from, &target, started, deadline).await;
+        return arrived(&handover.fleet, from, &target, started, deadline).await;
     }
     // An entry that is committed, and that the target has, shows that the disks would do for an election.
-    let mut explained = pin!(explain(context, wish.why(&target.name)).fuse());
+    let mut explained = pin!(explain(&handover.fleet, wish.why(&target.name)).fuse());
     let mut slow = Duration::ZERO;
     if timeout(EXPLANATION, &mut explained).await != Ok(true) && !from.is_empty() {
         let asked = Instant::now();
-        electable(context, &target, deadline.min(asked + SYNC)).await?;
+        electable(&handover.fleet, &target, deadline.min(asked + SYNC)).await?;
         // Raft does not hand over while the entry is on its way to a slow disk.
         slow = asked.elapsed() * 2;
         let _committed = timeout(slow, explained).await;
     }
-    catch_up(context, &target, deadline.min(Instant::now() + CATCH_UP + slow)).await?;
-    announce(context, &target, wish).await;
-    if target.id == context.identity.id {
+    catch_up(&handover.fleet, &target, deadline.min(Instant::now() + CATCH_UP + slow)).await?;
+    announce(handover, &target, wish).await;
+    if target.id == handover.fleet.identity.id {
         // This node leads and does not hold yet: the lease follows by itself.
-        return arrived(context, from, &target, started, deadline).await;
+        return arrived(&handover.fleet, from, &target, started, deadline).await;
     }
-    stand_down(context, target.id).await;
-    arrived(context, from, &target, started, deadline).await
+    stand_down(&handover.fleet, target.id).await;
+    arrived(&handover.fleet, from, &target, started, deadline).await
 }
 
 /// Hands leadership and lease over before this agent stops. Gives up at `deadline`: the process ends in either case, and the lease runs out by itself.
-pub async fn before_stop(context: &Context, deadline: Instant) {
-    if !context.raft.status.borrow().leading {
+pub async fn before_stop(handover: &Handover, deadline: Instant) {
+    if !handover.fleet.raft.status.borrow().leading {
         return;
     }
-    let successor = match timeout_at(deadline, best(context)).await {
+    let successor = match timeout_at(deadline, best(&handover.fleet)).await {
         Ok(Ok(member)) => Some(member),
         // No other director can hold the VIPs, but another voter can still lead.
-        Ok(Err(_)) | Err(_) => voter(context),
+        Ok(Err(_)) | Err(_) => voter(&handover.fleet),
     };
     let Some(successor) = successor else { return };
     tracing::info!(to = successor.name, "handing over before stopping");
-    let held = !context.report.borrow().vips_attached.is_empty();
-    let name = &context.identity.name;
-    let explained = explain(context, format!("the agent of {name} was stopped"));
+    let held = !handover.report.borrow().vips_attached.is_empty();
+    let name = &handover.fleet.identity.name;
+    let explained = explain(&handover.fleet, format!("the agent of {name} was stopped"));
     let _committed = timeout_at(deadline.min(Instant::now() + EXPLANATION), explained).await;
     let handover = async {
-        if catch_up(context, &successor, deadline).await.is_ok() {
-            stand_down(context, successor.id).await;
-            let mut status = context.raft.status.clone();
+        if catch_up(&handover.fleet, &successor, deadline).await.is_ok() {
+            stand_down(&handover.fleet, successor.id).await;
+            let mut status = handover.fleet.raft.status.clone();
             // An error says that the raft thread is gone, and leads no more.
             drop(status.wait_for(|status| !status.leading).await);
             let pair = status.borrow().voters.len() == 2;
             if pair && held && successor.is_director() {
-                until_serving(context, &successor).await;
+                until_serving(&handover.fleet, &successor).await;
             }
         }
     };
@@ -166,9 +179,9 @@ pub async fn before_stop(context: &Context, deadline: Instant) {
 
 /// The other one of a pair needs this node's promise for its first lease. Once it has claimed, `no_quorum` lets it go on; before, it would have to
 /// wait for two missed adverts.
-async fn until_serving(context: &Context, successor: &Member) {
+async fn until_serving(fleet: &FleetHandle, successor: &Member) {
     loop {
-        let answers = context.answers_of([successor.clone()]).await;
+        let answers = fleet.answers_of([successor.clone()]).await;
         if heard(&answers)
             .all(|(_, it)| !it.eligible || (it.holding && !it.vips_attached.is_empty()))
         {
@@ -179,21 +192,21 @@ async fn until_serving(context: &Context, successor: &Member) {
 }
 
 /// Says in the log why this node is about to give the VIPs away, for everybody to be told. Returns whether the entry was committed.
-async fn explain(context: &Context, why: String) -> bool {
-    let holds = *context.lease.tenure.borrow() != Tenure::None;
-    holds && context.applied().allows(Feature::Events) && {
-        context.raft.propose(Command::Seen(vec![Fact::Yields { why }])).await.is_ok()
+async fn explain(fleet: &FleetHandle, why: String) -> bool {
+    let holds = *fleet.lease.tenure.borrow() != Tenure::None;
+    holds && fleet.applied().allows(Feature::Events) && {
+        fleet.raft.propose(Command::Seen(vec![Fact::Yields { why }])).await.is_ok()
     }
 }
 
 /// Has the voters write to their logs, until the target and a majority have. A frozen disk shows no fault before that.
-async fn electable(context: &Context, target: &Member, until: Instant) -> Result<(), CallError> {
-    let (state, voters) = (context.applied(), context.raft.status.borrow().voters.clone());
+async fn electable(fleet: &FleetHandle, target: &Member, until: Instant) -> Result<(), CallError> {
+    let (state, voters) = (fleet.applied(), fleet.raft.status.borrow().voters.clone());
     let writes = async |member: &Member| {
-        if member.id == context.identity.id {
-            return context.raft.sync().await;
+        if member.id == fleet.identity.id {
+            return fleet.raft.sync().await;
         }
-        match context.channels.peer(member.grpc).sync_log(SyncLogRequest {}).await {
+        match fleet.channels.peer(member.grpc).sync_log(SyncLogRequest {}).await {
             Ok(answer) => answer.into_inner().written,
             // An older agent cannot be asked.
             Err(status) => status.code() == Code::Unimplemented,
@@ -216,9 +229,9 @@ async fn electable(context: &Context, target: &Member, until: Instant) -> Result
 
 /// Gives up the lease, and hands Raft's leadership to that voter. The lease thread does both, in this order: it stops emitting, sends RELINQUISH, and
 /// tells Raft to hand over, which only a node that still leads can do.
-pub(crate) async fn stand_down(context: &Context, successor: NodeId) {
-    context.lease.inputs.send(Input::Abdicate { successor: Some(successor) });
-    let mut tenure = context.lease.tenure.clone();
+pub(crate) async fn stand_down(fleet: &FleetHandle, successor: NodeId) {
+    fleet.lease.inputs.send(Input::Abdicate { successor: Some(successor) });
+    let mut tenure = fleet.lease.tenure.clone();
     let silent = tenure.wait_for(|tenure| *tenure == Tenure::None);
     if timeout_at(Instant::now() + ABDICATION, silent).await.is_err() {
         tracing::warn!("the lease was not given up in time; it runs out by itself");
@@ -226,16 +239,16 @@ pub(crate) async fn stand_down(context: &Context, successor: NodeId) {
 }
 
 /// Tells the target that an operator wants it to hold. A target that does not get the message also holds, but may give the VIPs back.
-async fn announce(context: &Context, target: &Member, wish: Wish<'_>) {
+async fn announce(handover: &Handover, target: &Member, wish: Wish<'_>) {
     if matches!(wish, Wish::Failback | Wish::Ranking(_)) {
         return;
     }
-    if target.id == context.identity.id {
-        context.failback.announce();
+    if target.id == handover.fleet.identity.id {
+        handover.failback.announce();
         return;
     }
-    let mut peer = context.channels.peer(target.grpc);
-    let told = timeout(context.pace.answer, peer.announce(AnnounceRequest {})).await;
+    let mut peer = handover.fleet.channels.peer(target.grpc);
+    let told = timeout(handover.fleet.pace.answer, peer.announce(AnnounceRequest {})).await;
     let reason = match told {
         Ok(Ok(_)) => return,
         Ok(Err(status)) => one_line(&status),
@@ -249,8 +262,9 @@ async fn announce(context: &Context, target: &Member, wish: Wish<'_>) {
 }
 
 /// The director of that name, if it could hold.
-async fn named(context: &Context, name: &str) -> Result<Member, CallError> {
-    let member = context
+async fn named(handover: &Handover, name: &str) -> Result<Member, CallError> {
+    let member = handover
+        .fleet
         .raft
         .state
         .borrow()
@@ -259,12 +273,12 @@ async fn named(context: &Context, name: &str) -> Result<Member, CallError> {
         .cloned()
         .ok_or_else(|| CallError::UnknownNode { name: name.to_owned() })?;
     let unfit = |reason| CallError::Unfit { name: name.to_owned(), reason };
-    let answer = fit(context, &member).await.map_err(unfit)?;
+    let answer = fit(&handover.fleet, &member).await.map_err(unfit)?;
     // It would give them back at once.
-    if !answer.doubt.is_empty() && context.tracked.borrow().doubt().is_none() {
+    if !answer.doubt.is_empty() && handover.tracked.borrow().doubt().is_none() {
         return Err(unfit(answer.doubt));
     }
-    match deficit(context, &answer) {
+    match deficit(&handover.fleet, &answer) {
         // An operator may know that the real servers are about to be reachable from there.
         Some(it) if it.criterion != Criterion::RealServers => Err(unfit(it.reason)),
         Some(_) | None => Ok(member),
@@ -272,11 +286,11 @@ async fn named(context: &Context, name: &str) -> Result<Member, CallError> {
 }
 
 /// The best other director that could hold.
-async fn best(context: &Context) -> Result<Member, CallError> {
-    let state = context.applied();
+async fn best(fleet: &FleetHandle) -> Result<Member, CallError> {
+    let state = fleet.applied();
     let others =
-        state.members().filter(|member| member.is_director() && member.id != context.identity.id);
-    let answers = join_all(others.map(async |member| (member, fit(context, member).await))).await;
+        state.members().filter(|member| member.is_director() && member.id != fleet.identity.id);
+    let answers = join_all(others.map(async |member| (member, fit(fleet, member).await))).await;
     let able = answers.iter().filter_map(|(member, answer)| Some((*member, answer.as_ref().ok()?)));
     if let Some((member, _)) = ranked(&state, able).first() {
         return Ok((*member).clone());
@@ -302,21 +316,21 @@ pub(crate) fn ranked<'a, 'b>(
 }
 
 /// Why that director is worse than this node, if this node holds.
-fn deficit(context: &Context, answer: &SelfResponse) -> Option<Deficit> {
-    let holds = *context.lease.tenure.borrow() != Tenure::None;
-    let groups = context.applied().document().vips.len();
-    Fitness::from(answer).deficit(&context.fitness(), groups).filter(|_| holds)
+fn deficit(fleet: &FleetHandle, answer: &SelfResponse) -> Option<Deficit> {
+    let holds = *fleet.lease.tenure.borrow() != Tenure::None;
+    let groups = fleet.applied().document().vips.len();
+    Fitness::from(answer).deficit(&fleet.local.fitness(), groups).filter(|_| holds)
 }
 
 /// A voter with the newest log, whether it may hold or not.
-fn voter(context: &Context) -> Option<Member> {
-    let status = context.raft.status.borrow().clone();
+fn voter(fleet: &FleetHandle) -> Option<Member> {
+    let status = fleet.raft.status.borrow().clone();
     let newest = status
         .voters
         .iter()
         .filter(|id| **id != status.id && status.heard.contains(id))
         .max_by_key(|id| status.matched.get(id).copied().unwrap_or(0))?;
-    context.raft.state.borrow().state.member(*newest).cloned()
+    fleet.raft.state.borrow().state.member(*newest).cloned()
 }
 
 /// The status of that member, if it could hold the VIPs.
@@ -324,15 +338,15 @@ fn voter(context: &Context) -> Option<Member> {
 /// # Errors
 ///
 /// Why it could not.
-pub(crate) async fn fit(context: &Context, member: &Member) -> Result<SelfResponse, String> {
+pub(crate) async fn fit(fleet: &FleetHandle, member: &Member) -> Result<SelfResponse, String> {
     if !member.is_director() {
         return Err("it is no director".to_owned());
     }
-    if !context.raft.status.borrow().voters.contains(&member.id) {
+    if !fleet.raft.status.borrow().voters.contains(&member.id) {
         return Err("it does not vote (yet)".to_owned());
     }
     let answer =
-        context.ask(member).await.map_err(|reason| format!("it does not answer: {reason}"))?;
+        fleet.ask(member).await.map_err(|reason| format!("it does not answer: {reason}"))?;
     match answer {
         SelfResponse { eligible: true, .. } => Ok(answer),
         SelfResponse { ineligible_reason, .. } => Err(ineligible_reason),
@@ -344,20 +358,20 @@ pub(crate) async fn fit(context: &Context, member: &Member) -> Result<SelfRespon
 /// # Errors
 ///
 /// What speaks against it.
-pub(crate) fn sound(context: &Context, answer: &SelfResponse) -> Result<(), String> {
+pub(crate) fn sound(fleet: &FleetHandle, answer: &SelfResponse) -> Result<(), String> {
     if !answer.doubt.is_empty() {
         return Err(answer.doubt.clone());
     }
-    deficit(context, answer).map_or(Ok(()), |deficit| Err(deficit.reason))
+    deficit(fleet, answer).map_or(Ok(()), |deficit| Err(deficit.reason))
 }
 
 /// Waits until the target's log has everything that is committed. It could not be elected before, and nobody would hold meanwhile.
-async fn catch_up(context: &Context, target: &Member, until: Instant) -> Result<(), CallError> {
-    if context.raft.fault().is_some() {
+async fn catch_up(fleet: &FleetHandle, target: &Member, until: Instant) -> Result<(), CallError> {
+    if fleet.raft.fault().is_some() {
         // This node sends no entries, and what it knows of the target's log is old.
         return Ok(());
     }
-    let mut status = context.raft.status.clone();
+    let mut status = fleet.raft.status.clone();
     let goal = status.borrow().commit;
     let caught_up = status.wait_for(|status| {
         status.id == target.id || status.matched.get(&target.id).is_some_and(|at| *at >= goal)
@@ -379,7 +393,7 @@ fn patience(started: Instant, deadline: Instant) -> Instant {
 }
 
 async fn arrived(
-    context: &Context,
+    fleet: &FleetHandle,
     from: String,
     target: &Member,
     started: Instant,
@@ -389,7 +403,7 @@ async fn arrived(
     let moved = |epoch| Moved { from: from.clone(), to: target.name.clone(), epoch };
     loop {
         // A target that does not answer must not use up the time that is kept for finding out who holds.
-        let asked = timeout_at(until, holding(context, target)).await;
+        let asked = timeout_at(until, holding(fleet, target)).await;
         if let Ok(Some(epoch)) = asked {
             return Ok(moved(epoch));
         }
@@ -398,14 +412,14 @@ async fn arrived(
             sleep_until(next).await;
             continue;
         }
-        let holder = match timeout_at(deadline - WAY_BACK, context.answers()).await {
+        let holder = match timeout_at(deadline - WAY_BACK, fleet.answers()).await {
             Err(_) => "nobody has said in time that it holds them".to_owned(),
             Ok(answers) => {
                 let mut holders = answers.iter().filter_map(|(id, answer)| {
                     let said = answer.as_ref().ok().filter(|answer| answer.holding)?;
                     Some((*id, said.epoch))
                 });
-                let state = context.raft.state.borrow().state.clone();
+                let state = fleet.raft.state.borrow().state.clone();
                 match holders.next() {
                     // On a busy machine this answer may be the first that came in time.
                     Some((id, epoch)) if id == target.id => return Ok(moved(epoch)),
@@ -423,8 +437,8 @@ async fn arrived(
 }
 
 /// The member's tenure, if it says that it holds.
-async fn holding(context: &Context, member: &Member) -> Option<u64> {
-    context.ask(member).await.ok().filter(|answer| answer.holding).map(|answer| answer.epoch)
+async fn holding(fleet: &FleetHandle, member: &Member) -> Option<u64> {
+    fleet.ask(member).await.ok().filter(|answer| answer.holding).map(|answer| answer.epoch)
 }
 
 #[cfg(test)]

@@ -26,6 +26,7 @@ use lvsmesh_core::probing::{Change, Rounds};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 
 use self::checks::Checks;
 pub use self::checks::Means;
@@ -46,13 +47,13 @@ const SHOW: Duration = Duration::from_millis(250);
 /// After a proposal that was not accepted.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// Probes the pools that ask for it while this node leads or holds, and proposes what changed, until `shutdown` turns true. `progress` says
+/// Probes the pools that ask for it while this node leads or holds, and proposes what changed, until `shutdown` is cancelled. `progress` says
 /// which checks have no result.
 pub async fn run(
     serving: Serving,
     means: Means,
     progress: watch::Sender<CheckProgress>,
-    shutdown: watch::Receiver<bool>,
+    shutdown: CancellationToken,
 ) {
     leading::serve(serving, shutdown, |proposer, state| {
         let rounds = Rounds::with_room(means.most());

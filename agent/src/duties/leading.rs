@@ -4,6 +4,7 @@ use std::future::Future;
 
 use lvsmesh_core::command::Command;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::fleet::serving::Serving;
 use crate::raft::{Applied, RaftHandle, RaftStatus};
@@ -27,10 +28,10 @@ impl Proposer for Serving {
     }
 }
 
-/// Runs `duty` on the served state while this node leads or holds, until `shutdown` turns true. A holder that gains or loses its quorum goes on.
+/// Runs `duty` on the served state while this node leads or holds, until `shutdown` is cancelled. A holder that gains or loses its quorum goes on.
 pub(super) async fn serve<F: Future<Output = ()>>(
     serving: Serving,
-    mut shutdown: watch::Receiver<bool>,
+    shutdown: CancellationToken,
     duty: impl Fn(Serving, watch::Receiver<Applied>) -> F,
 ) {
     let work = async {
@@ -44,25 +45,17 @@ pub(super) async fn serve<F: Future<Output = ()>>(
             }
         }
     };
-    tokio::select! {
-        biased;
-        _ = shutdown.wait_for(|stop| *stop) => {}
-        () = work => {}
-    }
+    shutdown.run_until_cancelled(work).await;
 }
 
-/// Runs `duty` as [`while_leading`] does, until `shutdown` turns true.
+/// Runs `duty` as [`while_leading`] does, until `shutdown` is cancelled.
 pub(super) async fn run<F: Future<Output = ()>>(
     raft: RaftHandle,
-    mut shutdown: watch::Receiver<bool>,
+    shutdown: CancellationToken,
     duty: impl Fn(RaftHandle, watch::Receiver<Applied>) -> F,
 ) {
     let (state, status) = (raft.state.clone(), raft.status.clone());
-    tokio::select! {
-        biased;
-        _ = shutdown.wait_for(|stop| *stop) => {}
-        () = while_leading(raft, state, status, duty) => {}
-    }
+    shutdown.run_until_cancelled(while_leading(raft, state, status, duty)).await;
 }
 
 /// Returns when this node no longer leads, or when Raft has ended. Lets go of the status before it does: while somebody looks at it, the Raft thread cannot

@@ -6,11 +6,11 @@ use lvsmesh_core::lease_keys::KeyName;
 use lvsmesh_core::model::Member;
 use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::FetchLeaseKeyRequest;
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use tonic::Request;
 
-use crate::fleet::context::Context;
+use crate::fleet::pki::Pki;
 use crate::lease::Order;
 use crate::node::lease_ring::digest;
 use crate::wire::channels::one_line;
@@ -19,18 +19,14 @@ use crate::wire::seal::LeaseKey;
 /// Between two attempts to get a key.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Runs until `shutdown` turns true.
-pub async fn run(context: Context, mut shutdown: watch::Receiver<bool>) {
-    tokio::select! {
-        biased;
-        _ = shutdown.wait_for(|stop| *stop) => {}
-        () = follow(&context) => {}
-    }
+/// Runs until `shutdown` is cancelled.
+pub async fn run(pki: Pki, shutdown: CancellationToken) {
+    shutdown.run_until_cancelled(follow(&pki)).await;
 }
 
-async fn follow(context: &Context) {
-    let ring = &context.lease_ring;
-    let mut applied = context.raft.state.clone();
+async fn follow(pki: &Pki) {
+    let ring = &pki.lease_ring;
+    let mut applied = pki.fleet.raft.state.clone();
     let mut said = None;
     loop {
         let agreed = *applied.borrow_and_update().state.lease_keys();
@@ -38,13 +34,13 @@ async fn follow(context: &Context) {
         let keys = ring.arranged(&agreed);
         if ring.told(&keys) {
             tracing::info!(?keys, "going by these keys of lease datagrams");
-            context.lease.inputs.order(Order::Keys(keys));
+            pki.fleet.lease.inputs.order(Order::Keys(keys));
         }
         // Ids rise: a node does not need an older key than those that it has.
         let newest = ring.ids().into_iter().max().unwrap_or(0);
         let lacks = agreed.named().find(|key| key.id > newest);
         let done = match lacks {
-            Some(key) => match fetch(context, key).await {
+            Some(key) => match fetch(pki, key).await {
                 Ok(()) => continue,
                 Err(error) => Err(error),
             },
@@ -69,17 +65,17 @@ async fn follow(context: &Context) {
 }
 
 /// Asks the leader, then the others.
-async fn fetch(context: &Context, wanted: KeyName) -> Result<(), String> {
-    let state = context.applied();
-    let leader = context.raft.status.borrow().leader;
+async fn fetch(pki: &Pki, wanted: KeyName) -> Result<(), String> {
+    let state = pki.fleet.applied();
+    let leader = pki.fleet.raft.status.borrow().leader;
     let mut others: Vec<&Member> =
-        state.members().filter(|member| member.id != context.identity.id).collect();
+        state.members().filter(|member| member.id != pki.fleet.identity.id).collect();
     others.sort_by_key(|member| Some(member.id) != leader);
     let mut failure = "there is no other member".to_owned();
     for member in others {
-        let mut peer = context.channels.peer(member.grpc);
+        let mut peer = pki.fleet.channels.peer(member.grpc);
         let request = Request::new(FetchLeaseKeyRequest { id: wanted.id });
-        let answer = match timeout(context.pace.answer, peer.fetch_lease_key(request)).await {
+        let answer = match timeout(pki.fleet.pace.answer, peer.fetch_lease_key(request)).await {
             Ok(Ok(answer)) => answer.into_inner().key,
             Ok(Err(status)) => {
                 failure = format!("{}: {}", member.name, one_line(&status));
@@ -94,7 +90,7 @@ async fn fetch(context: &Context, wanted: KeyName) -> Result<(), String> {
         match secret.filter(|secret| digest(secret) == wanted.digest) {
             Some(secret) => {
                 let key = LeaseKey { id: wanted.id, secret };
-                return context.lease_ring.add(key).map_err(|error| chain(&error));
+                return pki.lease_ring.add(key).map_err(|error| chain(&error));
             }
             None => failure = format!("{}: its key is another one", member.name),
         }

@@ -14,10 +14,11 @@ use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use lvsmesh_proto::internal::v1::SelfResponse;
-use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
 
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::undelivered::Undelivered;
 use crate::lease::Tenure;
 use crate::raft::RaftStatus;
 
@@ -25,18 +26,22 @@ use crate::raft::RaftStatus;
 const LOOK: Duration = Duration::from_secs(1);
 /// Between two questions to every node.
 const ASK: Duration = Duration::from_secs(10);
-/// Runs until `shutdown` turns true.
-pub async fn run(context: Context, mut shutdown: watch::Receiver<bool>) {
-    tokio::select! {
-        biased;
-        _ = shutdown.wait_for(|stop| *stop) => {}
-        () = keep(&context) => {}
-    }
+/// What the event monitor watches.
+#[derive(Clone, Debug)]
+pub struct EventMonitor {
+    pub(crate) fleet: FleetHandle,
+    pub(crate) undelivered: Undelivered,
+    pub(crate) unpublished: Undelivered,
 }
 
-async fn keep(context: &Context) {
-    let mut lookout = Lookout::new(context.identity.id, context.pace.leader);
-    let mut tenure = context.lease.tenure.clone();
+/// Runs until `shutdown` is cancelled.
+pub async fn run(monitor: EventMonitor, shutdown: CancellationToken) {
+    shutdown.run_until_cancelled(keep(&monitor)).await;
+}
+
+async fn keep(monitor: &EventMonitor) {
+    let mut lookout = Lookout::new(monitor.fleet.identity.id, monitor.fleet.pace.leader);
+    let mut tenure = monitor.fleet.lease.tenure.clone();
     let mut looks = interval(LOOK);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut asked = Instant::now();
@@ -46,10 +51,11 @@ async fn keep(context: &Context) {
             changed = tenure.changed() => if changed.is_err() { return },
             _ = looks.tick() => {}
         }
-        let status = context.raft.status.borrow().clone();
+        let status = monitor.fleet.raft.status.borrow().clone();
         let holds = matches!(*tenure.borrow_and_update(), Tenure::Holding { .. });
         // The status of a node that cannot write does not change, though another may lead by now.
-        let leads = if context.raft.fault().is_some() { Leads::Other } else { leads(&status) };
+        let leads =
+            if monitor.fleet.raft.fault().is_some() { Leads::Other } else { leads(&status) };
         let facts = lookout.look(&Look {
             now: raw_now(),
             unix_ms: unix_ms(),
@@ -58,11 +64,12 @@ async fn keep(context: &Context) {
             nodes: &status.voters.union(&status.learners).copied().collect(),
             heard: &status.heard,
         });
-        tell(context, facts).await;
-        let state = context.serving.state();
-        if context.serving.is_in_charge() && state.allows(Feature::FailureEvents) {
+        tell(&monitor.fleet, facts).await;
+        let state = monitor.fleet.serving.state();
+        if monitor.fleet.serving.is_in_charge() && state.allows(Feature::FailureEvents) {
             let recorded = &state.events().known().failing;
-            tell(context, partners.look(raw_now(), &failing(context, &state), recorded)).await;
+            tell(&monitor.fleet, partners.look(raw_now(), &failing(monitor, &state), recorded))
+                .await;
         } else {
             partners = Partners::default();
         }
@@ -71,39 +78,39 @@ async fn keep(context: &Context) {
             if ask {
                 asked = Instant::now();
             }
-            without_quorum(context, ask).await;
+            without_quorum(&monitor.fleet, ask).await;
         }
         if leads == Leads::Own && asked.elapsed() >= ASK {
             asked = Instant::now();
-            let answers = context.answers().await;
+            let answers = monitor.fleet.answers().await;
             let answers = answers.into_iter().filter_map(|(id, answer)| Some((id, answer.ok()?)));
-            tell(context, answers.flat_map(|(id, answer)| said(id, answer)).collect()).await;
+            tell(&monitor.fleet, answers.flat_map(|(id, answer)| said(id, answer)).collect()).await;
         }
     }
 }
 
 /// What a holder without a quorum reports: that it holds, and with `ask`, which nodes answer.
-async fn without_quorum(context: &Context, ask: bool) {
-    tell(context, vec![Fact::Holds { node: context.identity.id, why: String::new() }]).await;
+async fn without_quorum(fleet: &FleetHandle, ask: bool) {
+    tell(fleet, vec![Fact::Holds { node: fleet.identity.id, why: String::new() }]).await;
     if ask {
-        let answers = context.answers().await.into_iter();
+        let answers = fleet.answers().await.into_iter();
         let facts = answers
             .map(|(id, answer)| if answer.is_ok() { Fact::Answers(id) } else { Fact::Silent(id) });
-        tell(context, facts.collect()).await;
+        tell(fleet, facts.collect()).await;
     }
 }
 
 /// Puts what is news into the log. What is not committed is news the next time as well.
-async fn tell(context: &Context, mut facts: Vec<Fact>) {
-    let state = context.serving.state();
+async fn tell(fleet: &FleetHandle, mut facts: Vec<Fact>) {
+    let state = fleet.serving.state();
     facts.retain(|fact| state.is_news(fact));
     if facts.is_empty() || !state.allows(Feature::Events) {
         return;
     }
     for fact in &mut facts {
         match fact {
-            Fact::Holds { why, .. } => *why = why_moved(context, &state).await,
-            Fact::Unheld { why } => *why = why_unheld(context, &state).await,
+            Fact::Holds { why, .. } => *why = why_moved(fleet, &state).await,
+            Fact::Unheld { why } => *why = why_unheld(fleet, &state).await,
             Fact::Yields { .. }
             | Fact::Silent(_)
             | Fact::Answers(_)
@@ -118,13 +125,13 @@ async fn tell(context: &Context, mut facts: Vec<Fact>) {
             | Fact::Sent { .. } => {}
         }
     }
-    if let Err(error) = context.serving.submit(Command::Seen(facts)).await {
+    if let Err(error) = fleet.serving.submit(Command::Seen(facts)).await {
         tracing::debug!(%error, "what this leader sees was not committed, trying again");
     }
 }
 
 /// The discovery sources, registries and notification targets that fail, each with the reason.
-fn failing(context: &Context, state: &State) -> BTreeMap<Partner, String> {
+fn failing(monitor: &EventMonitor, state: &State) -> BTreeMap<Partner, String> {
     let sources = state.document().pools.iter().filter_map(|pool| {
         match &state.discovered(&pool.name)?.status {
             SourceStatus::Stale(why) | SourceStatus::Lost(why) => {
@@ -134,8 +141,8 @@ fn failing(context: &Context, state: &State) -> BTreeMap<Partner, String> {
         }
     });
     let registries =
-        context.unpublished.all().into_iter().map(|(place, why)| (Partner::Registry(place), why));
-    let targets = context
+        monitor.unpublished.all().into_iter().map(|(place, why)| (Partner::Registry(place), why));
+    let targets = monitor
         .undelivered
         .all()
         .into_iter()
@@ -171,27 +178,27 @@ fn said(node: NodeId, answer: SelfResponse) -> Vec<Fact> {
 }
 
 /// Why the last holder holds no longer, as far as it shows; else nothing.
-async fn why_moved(context: &Context, state: &State) -> String {
+async fn why_moved(fleet: &FleetHandle, state: &State) -> String {
     let last = state.member_by_name(&state.events().known().holder);
-    match last.filter(|last| last.id != context.identity.id) {
-        Some(last) => trouble(context, last).await.unwrap_or_default(),
+    match last.filter(|last| last.id != fleet.identity.id) {
+        Some(last) => trouble(fleet, last).await.unwrap_or_default(),
         None => String::new(),
     }
 }
 
 /// Why each director cannot hold.
-async fn why_unheld(context: &Context, state: &State) -> String {
+async fn why_unheld(fleet: &FleetHandle, state: &State) -> String {
     let mut reasons = Vec::new();
     for director in state.members().filter(|member| member.is_director()) {
-        reasons.extend(trouble(context, director).await);
+        reasons.extend(trouble(fleet, director).await);
     }
     reasons.join("; ")
 }
 
 /// Why that director cannot hold the VIPs; `None`: it says that it can.
-async fn trouble(context: &Context, director: &Member) -> Option<String> {
+async fn trouble(fleet: &FleetHandle, director: &Member) -> Option<String> {
     let name = &director.name;
-    match context.ask(director).await {
+    match fleet.ask(director).await {
         Err(reason) => Some(format!("{name} does not answer: {reason}")),
         Ok(SelfResponse { eligible: false, ineligible_reason, .. }) => {
             Some(format!("{name} cannot hold them: {ineligible_reason}"))

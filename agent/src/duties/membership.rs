@@ -6,11 +6,12 @@ use std::time::Duration;
 use lvsmesh_core::membership::{self, Away, Change};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_kernel::chain;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 use super::handover;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::resignations::Resignations;
 use crate::raft::RaftStatus;
 
 /// After a refused change, and while a learner catches up without the status changing.
@@ -19,21 +20,25 @@ const RETRY: Duration = Duration::from_millis(500);
 /// A voter that the leader has not heard from for so long may lose its vote to another member. Longer than a restart of its agent.
 const SILENCE: Duration = Duration::from_secs(10);
 
-/// Runs until `shutdown` turns true.
-pub async fn run(context: Context, mut shutdown: watch::Receiver<bool>) {
-    tokio::select! {
-        biased;
-        _ = shutdown.wait_for(|stop| *stop) => {}
-        () = keep(&context) => {}
-    }
+/// What the membership controller needs.
+#[derive(Clone, Debug)]
+pub struct Membership {
+    pub(crate) fleet: FleetHandle,
+    pub(crate) resignations: Resignations,
 }
 
-async fn keep(context: &Context) {
-    let (mut statuses, mut applied) = (context.raft.status.clone(), context.raft.state.clone());
-    let mut resignations = context.resignations.subscribe();
+/// Runs until `shutdown` is cancelled.
+pub async fn run(task: Membership, shutdown: CancellationToken) {
+    shutdown.run_until_cancelled(keep(&task)).await;
+}
+
+async fn keep(task: &Membership) {
+    let (mut statuses, mut applied) =
+        (task.fleet.raft.status.clone(), task.fleet.raft.state.clone());
+    let mut resignations = task.resignations.subscribe();
     let mut silent_since = BTreeMap::new();
     loop {
-        forget_returned(context).await;
+        forget_returned(task).await;
         // What changes from here on wakes the wait below.
         let status = statuses.borrow_and_update().clone();
         let state = applied.borrow_and_update().state.clone();
@@ -44,12 +49,12 @@ async fn keep(context: &Context) {
             .settled
             .then(|| membership::next_change(state.members(), status.configuration(), &away));
         if let Some(change) = due.flatten() {
-            if !perform(context, change).await {
+            if !perform(&task.fleet, change).await {
                 sleep(RETRY).await;
             }
             continue;
         }
-        context.resignations.send_if_modified(|all| {
+        task.resignations.send_if_modified(|all| {
             let gone = all
                 .iter_mut()
                 .filter(|(id, it)| !it.done && status.settled && !status.voters.contains(id));
@@ -76,35 +81,37 @@ fn silent(status: &RaftStatus, since: &mut BTreeMap<NodeId, Instant>) -> BTreeSe
 }
 
 /// Forgets the resignations of nodes whose agents have been restarted, or that have left.
-async fn forget_returned(context: &Context) {
-    let resigned = context.resignations.borrow().clone();
+async fn forget_returned(task: &Membership) {
+    let resigned = task.resignations.borrow().clone();
     for (id, resignation) in resigned.into_iter().filter(|(_, it)| it.done) {
-        let heard = context.raft.status.borrow().heard.contains(&id);
-        let over = match context.applied().member(id) {
-            Some(member) if heard => {
-                context.ask(member).await.is_ok_and(|it| it.incarnation != resignation.incarnation)
-            }
+        let heard = task.fleet.raft.status.borrow().heard.contains(&id);
+        let over = match task.fleet.applied().member(id) {
+            Some(member) if heard => task
+                .fleet
+                .ask(member)
+                .await
+                .is_ok_and(|it| it.incarnation != resignation.incarnation),
             Some(_) => false,
             None => true,
         };
-        context.resignations.send_if_modified(|all| {
+        task.resignations.send_if_modified(|all| {
             over && all.get(&id) == Some(&resignation) && all.remove(&id).is_some()
         });
     }
 }
 
-async fn perform(context: &Context, change: Change) -> bool {
+async fn perform(fleet: &FleetHandle, change: Change) -> bool {
     tracing::info!(%change, "changing voters and learners");
     if let Change::HandOver(successor) = change {
         // A leader that is to be removed gives up the lease first.
-        handover::stand_down(context, successor).await;
+        handover::stand_down(fleet, successor).await;
         return false;
     }
-    match context.raft.change(change).await {
+    match fleet.raft.change(change).await {
         Ok(()) => {
             // Learners have no vote, so the lease need not be renewed before the next change.
             if !matches!(change, Change::AddLearner(_)) {
-                sleep(context.pace.settle).await;
+                sleep(fleet.pace.settle).await;
             }
             true
         }

@@ -9,6 +9,7 @@ mod fifo;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitStatus;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -17,11 +18,15 @@ use lvsmesh_core::notices::{Part, Quorum, Standing, Told, ToldQuorums, ToldStand
 use lvsmesh_core::placement;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
 
 use self::fifo::Fifo;
+use crate::config::Config;
 use crate::config::NotifyScript;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::lease::Tenure;
+use crate::node::tracked::Tracked;
+use crate::reconcile::NodeReport;
 use crate::scripts::program::{Running, prepare};
 use crate::scripts::{Request, Runner};
 
@@ -31,6 +36,15 @@ const LIMIT: Duration = Duration::from_secs(60);
 const START: Duration = Duration::from_secs(3);
 /// All of them together when the agent stops.
 const FAREWELL: Duration = Duration::from_secs(2);
+
+/// What notify hooks are called about.
+#[derive(Clone, Debug)]
+pub struct Hooks {
+    pub(crate) fleet: FleetHandle,
+    pub(crate) config: Arc<Config>,
+    pub(crate) report: watch::Receiver<NodeReport>,
+    pub(crate) tracked: watch::Sender<Tracked>,
+}
 
 /// Who hears what, and how.
 #[derive(Clone, Debug)]
@@ -78,8 +92,8 @@ enum Teller {
     Scripts(BTreeMap<String, NotifyScript>),
 }
 
-/// Runs until `shutdown` turns true, and says `STOP` then.
-pub async fn run(ear: Ear, context: Context, mut shutdown: watch::Receiver<bool>) {
+/// Runs until `shutdown` is cancelled, and says `STOP` then.
+pub async fn run(ear: Ear, hooks: Hooks, shutdown: CancellationToken) {
     let mut told = Told::default();
     let teller = match &ear.way {
         Way::Command(command) if command.is_empty() => None,
@@ -95,28 +109,25 @@ pub async fn run(ear: Ear, context: Context, mut shutdown: watch::Receiver<bool>
         },
     };
     let Some(mut teller) = teller else {
-        let _stopped = shutdown.wait_for(|stop| *stop).await;
+        shutdown.cancelled().await;
         return;
     };
-    tokio::select! {
-        biased;
-        _ = shutdown.wait_for(|stop| *stop) => {}
-        () = follow(&mut teller, &ear, &context, &mut told) => {}
-    }
+    shutdown.run_until_cancelled(follow(&mut teller, &ear, &hooks, &mut told)).await;
     let end = Instant::now() + FAREWELL;
-    let vips = vips(&context);
+    let vips = vips(&hooks.fleet);
     while let Some(notice) = told.next(&vips, |_| Part::Stop) {
-        teller.tell(&context, &notice.arguments(), end).await;
+        teller.tell(&hooks, &notice.arguments(), end).await;
     }
 }
 
-async fn follow(teller: &mut Teller, ear: &Ear, context: &Context, told: &mut Told) {
+async fn follow(teller: &mut Teller, ear: &Ear, hooks: &Hooks, told: &mut Told) {
     let mut told_quorums = ToldQuorums::default();
     // What is left to tell of real servers, the next one last, until the state changes.
     let (mut told_standings, mut standings) = (ToldStandings::default(), None);
-    let (mut tenure, mut outlook) = (context.lease.tenure.clone(), context.lease.outlook.clone());
-    let (mut state, mut report) = (context.serving.subscribe(), context.report.clone());
-    let mut tracked = context.tracked.subscribe();
+    let (mut tenure, mut outlook) =
+        (hooks.fleet.lease.tenure.clone(), hooks.fleet.lease.outlook.clone());
+    let (mut state, mut report) = (hooks.fleet.serving.subscribe(), hooks.report.clone());
+    let mut tracked = hooks.tracked.subscribe();
     // Until the kernel was looked at, a node that could hold looks like one that could not.
     drop(timeout(START, report.wait_for(|report| report.ineligible.is_none())).await);
     loop {
@@ -143,24 +154,24 @@ async fn follow(teller: &mut Teller, ear: &Ear, context: &Context, told: &mut To
             standings = None;
         }
         state.mark_unchanged();
-        if let Some(notice) = told.next(&vips(context), part) {
-            teller.tell(context, &notice.arguments(), Instant::now() + LIMIT).await;
+        if let Some(notice) = told.next(&vips(&hooks.fleet), part) {
+            teller.tell(hooks, &notice.arguments(), Instant::now() + LIMIT).await;
             continue;
         }
         if ear.pools
-            && let Some(quorum) = told_quorums.next(&quorums(context))
+            && let Some(quorum) = told_quorums.next(&quorums(&hooks.fleet))
         {
-            teller.tell(context, &quorum.arguments(), Instant::now() + LIMIT).await;
+            teller.tell(hooks, &quorum.arguments(), Instant::now() + LIMIT).await;
             continue;
         }
         if ear.real_servers {
             let rest = standings.get_or_insert_with(|| {
-                let mut news = told_standings.news(real_servers(context));
+                let mut news = told_standings.news(real_servers(&hooks.fleet));
                 news.reverse();
                 news
             });
             if let Some(standing) = rest.pop() {
-                teller.tell(context, &standing.arguments(), Instant::now() + LIMIT).await;
+                teller.tell(hooks, &standing.arguments(), Instant::now() + LIMIT).await;
                 told_standings.told(&standing);
                 continue;
             }
@@ -180,36 +191,36 @@ async fn follow(teller: &mut Teller, ear: &Ear, context: &Context, told: &mut To
 }
 
 /// The groups that this machine may hold.
-fn vips(context: &Context) -> Vec<Vip> {
-    let state = context.serving.state();
-    let director = state.member(context.identity.id).is_some_and(Member::is_director);
+fn vips(fleet: &FleetHandle) -> Vec<Vip> {
+    let state = fleet.serving.state();
+    let director = state.member(fleet.identity.id).is_some_and(Member::is_director);
     if director { state.document().vips.clone() } else { Vec::new() }
 }
 
 /// The services that this machine may forward.
-fn quorums(context: &Context) -> Vec<Quorum> {
-    let state = context.serving.state();
-    let director = state.member(context.identity.id).is_some_and(Member::is_director);
+fn quorums(fleet: &FleetHandle) -> Vec<Quorum> {
+    let state = fleet.serving.state();
+    let director = state.member(fleet.identity.id).is_some_and(Member::is_director);
     if director { placement::quorums(&state) } else { Vec::new() }
 }
 
 /// The real servers that this machine may forward to.
-fn real_servers(context: &Context) -> Vec<Standing> {
-    let state = context.serving.state();
-    let director = state.member(context.identity.id).is_some_and(Member::is_director);
+fn real_servers(fleet: &FleetHandle) -> Vec<Standing> {
+    let state = fleet.serving.state();
+    let director = state.member(fleet.identity.id).is_some_and(Member::is_director);
     if director { placement::standings(&state) } else { Vec::new() }
 }
 
 impl Teller {
     /// Tells one thing, in keepalived's words, until `end` at the latest.
-    async fn tell(&mut self, context: &Context, words: &[String], end: Instant) {
-        let config = &context.config;
+    async fn tell(&mut self, hooks: &Hooks, words: &[String], end: Instant) {
+        let config = &hooks.config;
         let mut told = words.to_vec();
         if let [kind, group, _, priority] = told.as_mut_slice()
             && kind == "INSTANCE"
         {
             *group = config.instance(group).to_owned();
-            if let Some(own) = context.tracked.borrow().score(config.track.priority).effective() {
+            if let Some(own) = hooks.tracked.borrow().score(config.track.priority).effective() {
                 *priority = own.to_string();
             }
         }

@@ -18,11 +18,12 @@ use lvsmesh_kernel::clock::raw_now;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
 use self::message::{Delivery, Message};
 use super::leading::{self, Proposer};
-use crate::fleet::context::Context;
 use crate::fleet::observer::Observer;
+use crate::fleet::serving::Serving;
 use crate::fleet::undelivered::{Forgetful, Undelivered};
 use crate::raft::Applied;
 use crate::wire::secrets::Secrets;
@@ -30,12 +31,16 @@ use crate::wire::secrets::Secrets;
 /// After a proposal that was not accepted.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// Runs until `shutdown` turns true.
-pub async fn run(context: Context, shutdown: watch::Receiver<bool>) {
-    let undelivered = &context.undelivered;
-    let secrets = Secrets::below(&context.config.secrets);
-    leading::serve(context.serving.clone(), shutdown, |serving, state| {
-        lead(serving, state, undelivered.clone(), secrets.clone(), context.observer.clone())
+/// Runs until `shutdown` is cancelled.
+pub async fn run(
+    serving: Serving,
+    observer: Observer,
+    undelivered: Undelivered,
+    secrets: Secrets,
+    shutdown: CancellationToken,
+) {
+    leading::serve(serving, shutdown, |serving, state| {
+        lead(serving, state, undelivered.clone(), secrets.clone(), observer.clone())
     })
     .await;
 }

@@ -15,10 +15,12 @@ use lvsmesh_kernel::{KernelError, chain};
 use lvsmesh_proto::internal::v1::{OrderRequest, OrderResponse, OrderedService};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::lease::Tenure;
+use crate::reconcile::NodeReport;
 use crate::reconcile::PutBack;
 use crate::wire::channels::one_line;
 
@@ -28,40 +30,40 @@ const PAUSE: Duration = Duration::from_secs(10);
 /// The real servers of services, in the kernel's order.
 type Orders = BTreeMap<ServiceKey, Vec<SocketAddr>>;
 
-/// Has the reconciler put back what is out of order, until `shutdown` turns true.
-pub async fn run(
-    context: Context,
-    out: mpsc::Sender<PutBack>,
-    mut shutdown: watch::Receiver<bool>,
-) {
+/// What the comparison with the holder needs.
+#[derive(Clone, Debug)]
+pub struct HashOrder {
+    pub(crate) fleet: FleetHandle,
+    pub(crate) report: watch::Receiver<NodeReport>,
+}
+
+/// Has the reconciler put back what is out of order, until `shutdown` is cancelled.
+pub async fn run(task: HashOrder, out: mpsc::Sender<PutBack>, shutdown: CancellationToken) {
     let follow = async {
         loop {
             sleep(PAUSE).await;
-            if let Err(fault) = compare(&context, &out).await {
+            if let Err(fault) = compare(&task, &out).await {
                 tracing::warn!(%fault, "the order of real servers cannot be compared with the holder's; a failover may move some connections");
             }
         }
     };
-    tokio::select! {
-        biased;
-        _ = shutdown.wait_for(|stop| *stop) => {}
-        () = follow => {}
-    }
+    shutdown.run_until_cancelled(follow).await;
 }
 
 /// Compares this kernel's order with the holder's once.
-async fn compare(context: &Context, out: &mpsc::Sender<PutBack>) -> Result<(), String> {
-    if *context.lease.tenure.borrow() != Tenure::None {
+async fn compare(task: &HashOrder, out: &mpsc::Sender<PutBack>) -> Result<(), String> {
+    if *task.fleet.lease.tenure.borrow() != Tenure::None {
         return Ok(());
     }
-    let Some(leader) = leader(context) else { return Ok(()) };
-    let own = orders(context).await.map_err(|error| chain(&error))?;
+    let Some(leader) = leader(&task.fleet) else { return Ok(()) };
+    let own = orders(task).await.map_err(|error| chain(&error))?;
     if own.is_empty() {
         return Ok(());
     }
     let services = own.iter().map(|(key, order)| described(key, order, false)).collect();
-    let mut peer = context.channels.peer(leader.grpc);
-    let answer = match timeout(context.pace.answer, peer.order(OrderRequest { services })).await {
+    let mut peer = task.fleet.channels.peer(leader.grpc);
+    let answer = match timeout(task.fleet.pace.answer, peer.order(OrderRequest { services })).await
+    {
         Ok(Ok(answer)) => answer.into_inner(),
         // Its version is older; that ends with the upgrade.
         Ok(Err(status)) if status.code() == Code::Unimplemented => return Ok(()),
@@ -80,9 +82,9 @@ async fn compare(context: &Context, out: &mpsc::Sender<PutBack>) -> Result<(), S
 }
 
 /// The node that should hold, unless it is this one.
-fn leader(context: &Context) -> Option<Member> {
-    let leader = context.raft.status.borrow().leader?;
-    context.applied().member(leader).filter(|member| member.id != context.identity.id).cloned()
+fn leader(fleet: &FleetHandle) -> Option<Member> {
+    let leader = fleet.raft.status.borrow().leader?;
+    fleet.applied().member(leader).filter(|member| member.id != fleet.identity.id).cloned()
 }
 
 /// What to put back, by service.
@@ -104,11 +106,11 @@ fn differing(own: &Orders, holders: &[OrderedService]) -> Vec<(ServiceKey, Vec<S
 /// # Errors
 ///
 /// If the kernel does not say.
-pub async fn told(context: &Context, request: &OrderRequest) -> Result<OrderResponse, KernelError> {
-    if !matches!(*context.lease.tenure.borrow(), Tenure::Holding { .. }) {
+pub async fn told(task: &HashOrder, request: &OrderRequest) -> Result<OrderResponse, KernelError> {
+    if !matches!(*task.fleet.lease.tenure.borrow(), Tenure::Holding { .. }) {
         return Ok(OrderResponse::default());
     }
-    Ok(OrderResponse { holding: true, services: others(&orders(context).await?, request) })
+    Ok(OrderResponse { holding: true, services: others(&orders(task).await?, request) })
 }
 
 /// The services that the caller has in another order.
@@ -129,8 +131,8 @@ fn described(key: &ServiceKey, order: &[SocketAddr], whole: bool) -> OrderedServ
 }
 
 /// The order in this kernel, of services that this agent made and whose schedulers hash.
-async fn orders(context: &Context) -> Result<Orders, KernelError> {
-    let keys: Vec<ServiceKey> = context.report.borrow().hashed.keys().copied().collect();
+async fn orders(task: &HashOrder) -> Result<Orders, KernelError> {
+    let keys: Vec<ServiceKey> = task.report.borrow().hashed.keys().copied().collect();
     let mut orders = Orders::new();
     if keys.is_empty() {
         return Ok(orders);

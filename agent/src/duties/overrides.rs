@@ -9,6 +9,7 @@ use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::unix_ms;
 use tokio::sync::watch;
 use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
 use super::leading::{self, Proposer};
 use crate::fleet::serving::Serving;
@@ -20,8 +21,8 @@ const LOOK: Duration = Duration::from_secs(5);
 /// After a proposal that was not accepted.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// Works while this node, which has that name, leads; until `shutdown` turns true.
-pub async fn run(serving: Serving, node: String, shutdown: watch::Receiver<bool>) {
+/// Works while this node, which has that name, leads; until `shutdown` is cancelled.
+pub async fn run(serving: Serving, node: String, shutdown: CancellationToken) {
     leading::serve(serving, shutdown, |proposer, state| {
         lead(proposer, state, node.clone(), unix_ms)
     })

@@ -21,12 +21,13 @@ use lvsmesh_core::state::State;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
 
 use self::consul::Consul;
 use self::dns::Dns;
 use self::etcd::Etcd;
 use self::registry::Registry;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::observer::Observer;
 use crate::fleet::undelivered::{Forgetful, Undelivered};
 use crate::lease::Outlook;
@@ -43,20 +44,20 @@ const MOST_REST: Duration = Duration::from_secs(60);
 /// How long a registry that the document names no more is asked to forget the fleet.
 const FAREWELL: Duration = Duration::from_secs(600);
 
-/// Runs until `shutdown` turns true. What is published then stays: another leader goes on with it.
-pub async fn run(context: Context, mut shutdown: watch::Receiver<bool>) {
-    let means = Means {
-        observer: context.observer.clone(),
-        troubles: context.unpublished.clone(),
-        secrets: Secrets::below(&context.config.secrets),
-    };
-    let (status, outlook) = (context.raft.status.clone(), context.lease.outlook.clone());
-    let state = context.serving.subscribe();
-    tokio::select! {
-        biased;
-        _ = shutdown.wait_for(|stop| *stop) => {}
-        () = while_speaking(status, outlook, || lead(state.clone(), means.clone())) => {}
-    }
+/// Runs until `shutdown` is cancelled. What is published then stays: another leader goes on with it.
+pub async fn run(
+    fleet: FleetHandle,
+    observer: Observer,
+    troubles: Undelivered,
+    secrets: Secrets,
+    shutdown: CancellationToken,
+) {
+    let means = Means { observer, troubles, secrets };
+    let (status, outlook) = (fleet.raft.status.clone(), fleet.lease.outlook.clone());
+    let state = fleet.serving.subscribe();
+    shutdown
+        .run_until_cancelled(while_speaking(status, outlook, || lead(state.clone(), means.clone())))
+        .await;
 }
 
 /// What every registry's task needs beside the state.

@@ -10,38 +10,47 @@ use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::ReportRequest;
 use tokio::sync::watch;
 use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
+use crate::reconcile::NodeReport;
 use crate::telemetry::propagate;
 
 /// Between attempts, while no leader takes the report.
 const RETRY: Duration = Duration::from_millis(500);
 
-/// Runs until `shutdown` turns true.
-pub async fn run(context: Context, mut shutdown: watch::Receiver<bool>) {
-    let mut reports = context.report.clone();
-    let mut applied = context.raft.state.clone();
+/// What the readiness report is made of.
+#[derive(Clone, Debug)]
+pub struct ReadinessReporter {
+    pub(crate) fleet: FleetHandle,
+    pub(crate) report: watch::Receiver<NodeReport>,
+}
+
+/// Runs until `shutdown` is cancelled.
+pub async fn run(task: ReadinessReporter, shutdown: CancellationToken) {
+    let mut reports = task.report.clone();
+    let mut applied = task.fleet.raft.state.clone();
     loop {
         // What changes from here on wakes the wait below.
         reports.mark_unchanged();
         applied.mark_unchanged();
-        let due = due(&context);
+        let due = due(&task);
         let sent = match &due {
             None => true,
             Some(readiness) => {
                 tokio::select! {
                     biased;
-                    _ = shutdown.wait_for(|stop| *stop) => return,
-                    sent = send(&context, readiness) => sent,
+                    () = shutdown.cancelled() => return,
+                    sent = send(&task.fleet, readiness) => sent,
                 }
             }
         };
         tokio::select! {
             biased;
-            _ = shutdown.wait_for(|stop| *stop) => return,
+            () = shutdown.cancelled() => return,
             () = sleep(RETRY), if !sent => {}
             changed = reports.changed() => if changed.is_err() { return },
             changed = applied.changed() => if changed.is_err() { return },
@@ -50,17 +59,17 @@ pub async fn run(context: Context, mut shutdown: watch::Receiver<bool>) {
 }
 
 /// The readiness to report; `None` if the replicated state has it already, or this node is no real server.
-fn due(context: &Context) -> Option<Readiness> {
+fn due(task: &ReadinessReporter) -> Option<Readiness> {
     // Others refuse the report of a machine that is not a member.
-    if context.belonging.outcast().is_some() {
+    if task.fleet.belonging.outcast().is_some() {
         return None;
     }
-    let node = context.identity.id;
-    let state = context.raft.state.borrow().state.clone();
+    let node = task.fleet.identity.id;
+    let state = task.fleet.raft.state.borrow().state.clone();
     if !state.member(node)?.is_real_server() {
         return None;
     }
-    let report = context.report.borrow();
+    let report = task.report.borrow();
     // Before its first round the reconciler knows nothing: its report is the default one.
     if report.digest == 0 {
         return None;
@@ -75,21 +84,21 @@ fn due(context: &Context) -> Option<Readiness> {
     (state.readiness(node) != Some(&readiness)).then_some(readiness)
 }
 
-async fn send(context: &Context, readiness: &Readiness) -> bool {
+async fn send(fleet: &FleetHandle, readiness: &Readiness) -> bool {
     let span = tracing::info_span!("report.ready", otel.kind = "client");
-    propagate::set_parent(&span, &context.raft.state.borrow().traceparent);
-    let errand = Errand::own(&context.identity.name);
+    propagate::set_parent(&span, &fleet.raft.state.borrow().traceparent);
+    let errand = Errand::own(&fleet.identity.name);
     let answer = async {
         let request = ReportRequest {
             readiness: Some(readiness.into()),
             traceparent: propagate::current_traceparent(),
         };
-        context
+        fleet
             .leader
             .call(
                 &errand,
                 || async {
-                    context.leader.propose(Command::Ready(readiness.clone())).await.map(drop)
+                    fleet.leader.propose(Command::Ready(readiness.clone())).await.map(drop)
                 },
                 async |channels, address| {
                     channels.peer(address).report(errand.request(request.clone())).await.map(drop)

@@ -13,11 +13,13 @@ use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::chain;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 
 use super::leading;
 use crate::fleet::answers::Answers;
 use crate::fleet::authorities::{begin, said};
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::pki::Pki;
 use crate::node::identity::random_key;
 use crate::node::lease_ring::digest;
 use crate::raft::Applied;
@@ -30,12 +32,12 @@ const LONGEST: Duration = Duration::from_secs(5);
 /// A new lease key waits for silent members for so long. When they are back, they fetch it.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Runs until `shutdown` turns true.
-pub async fn run(context: Context, shutdown: watch::Receiver<bool>) {
-    leading::run(context.raft.clone(), shutdown, |_, applied| lead(context.clone(), applied)).await;
+/// Runs until `shutdown` is cancelled.
+pub async fn run(pki: Pki, shutdown: CancellationToken) {
+    leading::run(pki.fleet.raft.clone(), shutdown, |_, applied| lead(pki.clone(), applied)).await;
 }
 
-async fn lead(context: Context, mut applied: watch::Receiver<Applied>) {
+async fn lead(pki: Pki, mut applied: watch::Receiver<Applied>) {
     let mut known = None;
     let (mut since, mut pause) = (Instant::now(), SHORTEST);
     loop {
@@ -50,10 +52,10 @@ async fn lead(context: Context, mut applied: watch::Receiver<Applied>) {
         if known.as_ref() != Some(&step) {
             (known, since, pause) = (Some(step), Instant::now(), SHORTEST);
         }
-        let answers = context.answers().await;
+        let answers = pki.fleet.answers().await;
         let done = async {
-            replace_authority(&context, &state, &answers).await?;
-            replace_lease_key(&context, &state, &answers, since.elapsed() < PATIENCE).await
+            replace_authority(&pki, &state, &answers).await?;
+            replace_lease_key(&pki, &state, &answers, since.elapsed() < PATIENCE).await
         };
         if let Err(error) = done.await {
             tracing::warn!(error, "a key of the fleet is not replaced yet, trying again");
@@ -70,11 +72,7 @@ fn is_due(state: &State) -> bool {
         || key != NextStep::Nothing && state.allows(Feature::LeaseKeyRotation)
 }
 
-async fn replace_authority(
-    context: &Context,
-    state: &State,
-    answers: &Answers,
-) -> Result<(), String> {
+async fn replace_authority(pki: &Pki, state: &State, answers: &Answers) -> Result<(), String> {
     match state.authorities().next(said(state, answers)) {
         Next::Nothing | Next::Wait(_) => Ok(()),
         Next::Take(turn) => {
@@ -89,19 +87,19 @@ async fn replace_authority(
                 }
                 Turn::Begin { .. } | Turn::Without(_) => {}
             }
-            propose(context, Command::Authority(turn)).await
+            propose(&pki.fleet, Command::Authority(turn)).await
         }
         Next::Again => {
             tracing::warn!("no director has the new authority's key; making another authority");
             let author = state.authorities().rotation.as_ref().map(|rotation| &rotation.author);
-            let begun = begin(context, author.cloned().unwrap_or_default()).await;
+            let begun = begin(pki, author.cloned().unwrap_or_default()).await;
             begun.map(drop).map_err(|error| chain(&error))
         }
     }
 }
 
 async fn replace_lease_key(
-    context: &Context,
+    pki: &Pki,
     state: &State,
     answers: &Answers,
     patient: bool,
@@ -114,7 +112,7 @@ async fn replace_lease_key(
         NextStep::Nothing | NextStep::Wait => return Ok(()),
         NextStep::Take(step) => step,
         NextStep::Make if !state.allows(Feature::LeaseKeyRotation) => return Ok(()),
-        NextStep::Make => KeyStep::Offer(make(context, state)?),
+        NextStep::Make => KeyStep::Offer(make(pki, state)?),
     };
     match step {
         KeyStep::Offer(KeyName { id, .. }) => {
@@ -128,20 +126,20 @@ async fn replace_lease_key(
             tracing::info!(id, "no key of lease datagrams counts but the new one");
         }
     }
-    propose(context, Command::LeaseKey(step)).await
+    propose(&pki.fleet, Command::LeaseKey(step)).await
 }
 
 /// Makes a key, and keeps it here, from where the others fetch it.
-fn make(context: &Context, state: &State) -> Result<KeyName, String> {
+fn make(pki: &Pki, state: &State) -> Result<KeyName, String> {
     let named = state.lease_keys().named().map(|key| key.id);
-    let newest = context.lease_ring.ids().into_iter().chain(named).max().unwrap_or(0);
+    let newest = pki.lease_ring.ids().into_iter().chain(named).max().unwrap_or(0);
     let LeaseKey { secret, .. } = random_key().map_err(|error| error.to_string())?;
     let key = LeaseKey { id: newest + 1, secret };
     let name = KeyName { id: key.id, digest: digest(&key.secret) };
-    context.lease_ring.add(key).map_err(|error| chain(&error))?;
+    pki.lease_ring.add(key).map_err(|error| chain(&error))?;
     Ok(name)
 }
 
-async fn propose(context: &Context, command: Command) -> Result<(), String> {
-    context.leader.propose(command).await.map(drop).map_err(|error| chain(&error))
+async fn propose(fleet: &FleetHandle, command: Command) -> Result<(), String> {
+    fleet.leader.propose(command).await.map(drop).map_err(|error| chain(&error))
 }

@@ -9,13 +9,14 @@ use lvsmesh_core::probing::Easing;
 use lvsmesh_core::time::{Mono, nanos};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 
 use super::leading::{self, Proposer};
 use crate::fleet::serving::Serving;
 use crate::raft::Applied;
 
-/// Runs while this node leads or holds, until `shutdown` turns true.
-pub async fn run(serving: Serving, shutdown: watch::Receiver<bool>) {
+/// Runs while this node leads or holds, until `shutdown` is cancelled.
+pub async fn run(serving: Serving, shutdown: CancellationToken) {
     leading::serve(serving, shutdown, lead).await;
 }
 

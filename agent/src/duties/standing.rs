@@ -11,6 +11,7 @@ use lvsmesh_core::placement::{Interfaces, standing};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::fallback::Policy;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::lease::{LeaseHandle, LeaseInputs, Order, Outlook, WithoutQuorum};
 use crate::raft::{RaftHandle, RaftStatus};
@@ -42,7 +43,7 @@ struct View {
     without: WithoutQuorum,
 }
 
-/// Keeps the lease thread's and Raft's idea of this node up to date until `shutdown` turns true.
+/// Keeps the lease thread's and Raft's idea of this node up to date until `shutdown` is cancelled.
 ///
 /// The lease thread gets the standing, the VIP groups and the members' addresses; Raft gets the priority.
 pub async fn run(
@@ -51,18 +52,14 @@ pub async fn run(
     raft: RaftHandle,
     report: watch::Receiver<NodeReport>,
     lease: LeaseHandle,
-    mut shutdown: watch::Receiver<bool>,
+    shutdown: CancellationToken,
 ) {
     let (state, status) = (raft.state.clone(), raft.status.clone());
     let LeaseHandle { inputs, outlook, .. } = lease;
     let follow = follow((own, &interfaces), state, status, report, outlook, inputs, |priority| {
         raft.set_priority(priority);
     });
-    tokio::select! {
-        biased;
-        _ = shutdown.wait_for(|stop| *stop) => {}
-        () = follow => {}
-    }
+    shutdown.run_until_cancelled(follow).await;
 }
 
 async fn follow(

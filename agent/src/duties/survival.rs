@@ -5,15 +5,20 @@
 mod links;
 mod needs;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use self::links::Tester;
-use crate::fleet::context::Context;
+use crate::config::Config;
+use crate::doctor::Doctor;
+use crate::fleet::handle::FleetHandle;
 use crate::fleet::risks::Risks;
+use crate::fleet::survival::Survival;
 use crate::scripts::Runner;
 
 /// Between two tests of the links.
@@ -22,48 +27,58 @@ const ROUND: Duration = Duration::from_secs(1);
 /// Between two looks at files, and at the other voters.
 const LOOK: Duration = Duration::from_secs(5);
 
-/// Runs until `shutdown` turns true.
-pub async fn run(context: Context, mut shutdown: watch::Receiver<bool>) {
+/// What the readiness checks need.
+#[derive(Clone, Debug)]
+pub struct Prober {
+    pub(crate) fleet: FleetHandle,
+    pub(crate) config: Arc<Config>,
+    pub(crate) survival: watch::Sender<Survival>,
+    pub(crate) doctor: Doctor,
+}
+
+/// Runs until `shutdown` is cancelled.
+pub async fn run(task: Prober, shutdown: CancellationToken) {
     tokio::select! {
         biased;
-        _ = shutdown.wait_for(|stop| *stop) => {}
-        () = test_links(&context) => {}
-        () = look_at_machine(&context) => {}
-        () = verify_scripts(&context) => {}
-        () = count_single_points(&context) => {}
+        () = shutdown.cancelled() => {}
+        () = test_links(&task) => {}
+        () = look_at_machine(&task) => {}
+        () = verify_scripts(&task) => {}
+        () = count_single_points(&task) => {}
     }
 }
 
-async fn test_links(context: &Context) {
-    let mut status = context.raft.status.clone();
+async fn test_links(task: &Prober) {
+    let mut status = task.fleet.raft.status.clone();
     while status.wait_for(|status| status.votes()).await.is_ok() {
         let mut tester = Tester::default();
         while status.borrow().votes() {
-            let (links, ()) = tokio::join!(tester.round(context), sleep(ROUND));
-            context.survival.send_modify(|found| found.links = links);
+            let (links, ()) = tokio::join!(tester.round(&task.fleet), sleep(ROUND));
+            task.survival.send_modify(|found| found.links = links);
         }
-        context.survival.send_modify(|found| found.links = None);
+        task.survival.send_modify(|found| found.links = None);
     }
     std::future::pending::<()>().await;
 }
 
-async fn look_at_machine(context: &Context) {
-    let mut applied = context.raft.state.clone();
+async fn look_at_machine(task: &Prober) {
+    let mut applied = task.fleet.raft.state.clone();
     let mut modules_of = None;
     loop {
-        let state = context.applied();
+        let state = task.fleet.applied();
         let revision = state.revision();
-        if let Some(own) = state.member(context.identity.id).filter(|own| own.is_director()) {
+        if let Some(own) = state.member(task.fleet.identity.id).filter(|own| own.is_director()) {
             // The kernel of a director that is no real server has the table already.
             let known = modules_of.replace(revision) == Some(revision)
-                && context.survival.borrow().missing_modules.is_empty();
-            let needed = (own.is_real_server() && !known).then(|| context.needed_modules(&state));
-            let (config, document) = (context.config.clone(), state.document().clone());
+                && task.survival.borrow().missing_modules.is_empty();
+            let needed =
+                (own.is_real_server() && !known).then(|| task.doctor.needed_modules(&state));
+            let (config, document) = (task.config.clone(), state.document().clone());
             let found = spawn_blocking(move || {
                 (needs::lacks(&config, &document), needed.map(needs::missing))
             });
             if let Ok((lacks, modules)) = found.await {
-                context.survival.send_modify(|found| {
+                task.survival.send_modify(|found| {
                     (found.lacks, found.missing_modules) = (lacks, modules.unwrap_or_default());
                 });
             }
@@ -75,8 +90,8 @@ async fn look_at_machine(context: &Context) {
     }
 }
 
-async fn verify_scripts(context: &Context) {
-    let (config, runner) = (&context.config, Runner::below(&context.config.run_dir));
+async fn verify_scripts(task: &Prober) {
+    let (config, runner) = (&task.config, Runner::below(&task.config.run_dir));
     if config.notify.is_empty() && config.scripts().next().is_none() {
         return std::future::pending().await;
     }
@@ -86,23 +101,26 @@ async fn verify_scripts(context: &Context) {
             let stuck = |_| Some("the script runner does not answer".to_owned());
             scripts.extend(timeout(LOOK, runner.fault()).await.unwrap_or_else(stuck));
         }
-        context.survival.send_modify(|found| found.scripts = scripts);
+        task.survival.send_modify(|found| found.scripts = scripts);
         sleep(LOOK).await;
     }
 }
 
-async fn count_single_points(context: &Context) {
+async fn count_single_points(task: &Prober) {
     loop {
         sleep(LOOK).await;
         let mut count = None;
-        if context.serving.is_in_charge() {
-            let (state, voters) = (context.applied(), context.raft.status.borrow().voters.clone());
-            let answers =
-                context.answers_of(voters.iter().filter_map(|id| state.member(*id).cloned())).await;
+        if task.fleet.serving.is_in_charge() {
+            let (state, voters) =
+                (task.fleet.applied(), task.fleet.raft.status.borrow().voters.clone());
+            let answers = task
+                .fleet
+                .answers_of(voters.iter().filter_map(|id| state.member(*id).cloned()))
+                .await;
             count = Some(
                 Risks::of(&state, &voters, &answers).single_points().values().map(Vec::len).sum(),
             );
         }
-        context.survival.send_modify(|found| found.single_points = count);
+        task.survival.send_modify(|found| found.single_points = count);
     }
 }

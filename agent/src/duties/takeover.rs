@@ -7,36 +7,35 @@ use lvsmesh_kernel::clock::raw_now;
 use opentelemetry::KeyValue;
 use opentelemetry::trace::{Span as _, TraceContextExt as _, Tracer as _};
 use opentelemetry_sdk::trace::SdkTracer;
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::lease::Takeover;
 
-/// Runs until `shutdown` turns true.
-pub async fn run(context: Context, tracer: SdkTracer, mut shutdown: watch::Receiver<bool>) {
-    let mut takeovers = context.lease.takeover.clone();
+/// Runs until `shutdown` is cancelled.
+pub async fn run(fleet: FleetHandle, tracer: SdkTracer, shutdown: CancellationToken) {
+    let mut takeovers = fleet.lease.takeover.clone();
     loop {
         tokio::select! {
             biased;
-            _ = shutdown.wait_for(|stop| *stop) => return,
+            () = shutdown.cancelled() => return,
             Ok(()) = takeovers.changed() => {}
         }
         let takeover = *takeovers.borrow_and_update();
         if let Some(takeover) = takeover {
-            trace(&context, &tracer, takeover);
+            trace(&fleet, &tracer, takeover);
         }
     }
 }
 
-fn trace(context: &Context, tracer: &SdkTracer, takeover: Takeover) {
+fn trace(fleet: &FleetHandle, tracer: &SdkTracer, takeover: Takeover) {
     let Takeover { from, released, beat, free, won, claimed, announced } = takeover;
     let (now, wall) = (raw_now(), SystemTime::now());
     let time = |moment: Mono| wall - now.since(moment);
-    let from =
-        context.applied().member(from).map_or_else(|| from.to_string(), |it| it.name.clone());
+    let from = fleet.applied().member(from).map_or_else(|| from.to_string(), |it| it.name.clone());
     let about = [
         KeyValue::new("from", from.clone()),
-        KeyValue::new("to", context.identity.name.clone()),
+        KeyValue::new("to", fleet.identity.name.clone()),
         KeyValue::new("cause", if released { "released" } else { "silent" }),
     ];
     let root = tracer.span_builder("failover").with_start_time(time(beat)).with_attributes(about);

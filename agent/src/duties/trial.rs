@@ -11,6 +11,7 @@ use lvsmesh_core::trial::{Countdown, shortage};
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use tokio::sync::watch;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use super::leading::Proposer;
 use crate::fleet::observer::Observer;
@@ -19,24 +20,15 @@ use crate::raft::{Applied, RaftHandle};
 /// Between two looks at a change on trial.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Works on every node, so that each knows how much time is left when it comes to lead; until `shutdown` turns true. The node has that name.
-pub async fn run(
-    raft: RaftHandle,
-    observer: Observer,
-    node: String,
-    mut shutdown: watch::Receiver<bool>,
-) {
+/// Works on every node, so that each knows how much time is left when it comes to lead; until `shutdown` is cancelled. The node has that name.
+pub async fn run(raft: RaftHandle, observer: Observer, node: String, shutdown: CancellationToken) {
     let (state, status) = (raft.state.clone(), raft.status.clone());
     let leads = move || {
         let status = status.borrow();
         status.settled && status.backed
     };
     let lack = |state: &State| shortage(state, &observer.facts(state));
-    tokio::select! {
-        biased;
-        _ = shutdown.wait_for(|stop| *stop) => {}
-        () = keep(raft, state, leads, lack, &node, raw_now) => {}
-    }
+    shutdown.run_until_cancelled(keep(raft, state, leads, lack, &node, raw_now)).await;
 }
 
 /// Returns when the state will never change again.

@@ -11,12 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::model::Vip;
+use lvsmesh_core::placement::Interfaces;
 use lvsmesh_kernel::gateway::gateways;
-use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
 
 use self::probe::{Probe, Target};
-use crate::fleet::context::Context;
+use crate::fleet::observer::Observer;
+use crate::raft::RaftHandle;
 
 /// Between two requests. Shorter than [`lvsmesh_core::ranking::CONFIRM`], so that all directors notice a dead gateway before one of them acts.
 const INTERVAL: Duration = Duration::from_millis(400);
@@ -24,35 +26,32 @@ const INTERVAL: Duration = Duration::from_millis(400);
 /// Between two looks at routes and addresses.
 const RESOLVE: Duration = Duration::from_secs(5);
 
-/// Runs until `shutdown` turns true.
-pub async fn run(context: Context, mut shutdown: watch::Receiver<bool>) {
-    tokio::select! {
-        biased;
-        _ = shutdown.wait_for(|stop| *stop) => {}
-        () = keep(&context) => {}
-    }
+/// Runs until `shutdown` is cancelled.
+pub async fn run(
+    raft: RaftHandle,
+    interfaces: Interfaces,
+    observer: Observer,
+    shutdown: CancellationToken,
+) {
+    shutdown.run_until_cancelled(keep(&raft, &interfaces, &observer)).await;
 }
 
-async fn keep(context: &Context) {
+async fn keep(raft: &RaftHandle, interfaces: &Interfaces, observer: &Observer) {
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut uplinks = Uplinks::default();
     let (mut document, mut resolved) = (Arc::default(), Instant::now());
     loop {
         ticks.tick().await;
-        let state = context.applied();
+        let state = Arc::clone(&raft.state.borrow().state);
         if !Arc::ptr_eq(&document, state.document()) || resolved.elapsed() >= RESOLVE {
             (document, resolved) = (Arc::clone(state.document()), Instant::now());
             // A lone director has nobody to be compared with.
             let compared = state.members().filter(|member| member.is_director()).count() > 1;
-            uplinks.resolve(&context.config.interfaces.vips(if compared {
-                &document.vips
-            } else {
-                &[]
-            }));
+            uplinks.resolve(&interfaces.vips(if compared { &document.vips } else { &[] }));
         }
         let connected = uplinks.step();
-        context.observer.connected.send_if_modified(|known| {
+        observer.connected.send_if_modified(|known| {
             *known != connected && {
                 *known = connected;
                 true

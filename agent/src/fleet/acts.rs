@@ -5,10 +5,10 @@ use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 
 use super::call_error::CallError;
-use super::context::Context;
+use super::handle::FleetHandle;
 use super::leader::Errand;
 
-impl Context {
+impl FleetHandle {
     /// Proposes what an operator asked for. `what`: the command of `lvsctl` that does it, without `lvsctl`.
     ///
     /// # Errors

@@ -10,7 +10,7 @@ use lvsmesh_kernel::chain;
 
 use super::answers::Answers;
 use super::call_error::CallError;
-use super::context::Context;
+use crate::fleet::pki::Pki;
 use crate::wire::issuer::Issuer;
 use crate::wire::token::Pin;
 
@@ -41,18 +41,18 @@ pub fn said<'a>(
 /// # Errors
 ///
 /// If this node does not lead, is no director, or its disk does not take the key.
-pub async fn begin(context: &Context, author: String) -> Result<Authority, CallError> {
-    let keys = context.keys.as_ref().ok_or(CallError::NoAuthority)?;
-    let current = context.issuer(keys).await?.public();
+pub async fn begin(pki: &Pki, author: String) -> Result<Authority, CallError> {
+    let keys = pki.keys.as_ref().ok_or(CallError::NoAuthority)?;
+    let current = pki.issuer(keys).await?.public();
     let failed =
         |doing, error: &dyn std::error::Error| CallError::Internal { doing, reason: chain(error) };
-    let issuer = Issuer::found(&context.identity.fleet)
+    let issuer = Issuer::found(&pki.fleet.identity.fleet)
         .map_err(|error| failed("make an authority", &error))?;
     let next = issuer.public();
     keys.entrust(issuer).map_err(|error| failed("keep the authority's key", &error))?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
     let turn = Turn::Begin { current, next: next.clone(), author, unix_ms };
-    context.leader.propose(Command::Authority(turn)).await?;
+    pki.fleet.leader.propose(Command::Authority(turn)).await?;
     Ok(next)
 }

@@ -17,6 +17,7 @@ use lvsmesh_proto::internal::v1::{GreetRequest, SelfRequest, Verdict};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, timeout};
+use tokio_util::sync::CancellationToken;
 
 use crate::node::identity::Identity;
 use crate::raft::{RaftHandle, RaftStatus};
@@ -166,8 +167,8 @@ pub struct Inquiry {
     pub belonging: Belonging,
 }
 
-/// Asks while no leader is heard, until `shutdown` turns true or this node turns out not to be a member.
-pub async fn run(inquiry: Inquiry, mut shutdown: watch::Receiver<bool>) {
+/// Asks while no leader is heard, until `shutdown` is cancelled or this node turns out not to be a member.
+pub async fn run(inquiry: Inquiry, shutdown: CancellationToken) {
     let mut heard = None;
     let mut interval = tokio::time::interval(ASK_EVERY);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -175,7 +176,7 @@ pub async fn run(inquiry: Inquiry, mut shutdown: watch::Receiver<bool>) {
         let mut doubted = false;
         tokio::select! {
             biased;
-            _ = shutdown.wait_for(|stop| *stop) => return,
+            () = shutdown.cancelled() => return,
             // Not more often than streams are opened again, which has pauses.
             () = inquiry.raft.doubted() => doubted = true,
             _ = interval.tick() => {}
@@ -188,13 +189,12 @@ pub async fn run(inquiry: Inquiry, mut shutdown: watch::Receiver<bool>) {
         } else if doubted || (silent && !leads(&inquiry)) {
             tokio::select! {
                 biased;
-                _ = shutdown.wait_for(|stop| *stop) => return,
+                () = shutdown.cancelled() => return,
                 told = ask(&inquiry) => if let Some(outcast) = told { inquiry.belonging.cast_out(&outcast) },
             }
         }
     }
-    // An error means that the sender is gone, which also asks us to stop.
-    drop(shutdown.wait_for(|stop| *stop).await);
+    shutdown.cancelled().await;
 }
 
 fn leads(inquiry: &Inquiry) -> bool {

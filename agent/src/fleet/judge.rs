@@ -6,8 +6,8 @@ use lvsmesh_core::model::{Member, NodeId};
 
 use super::belonging::{self, Outcast};
 use super::call_error::CallError;
-use super::context::Context;
-use super::roster::Claimant;
+use super::handle::FleetHandle;
+use super::roster::{Claimant, Roster};
 use crate::wire::peer::Caller;
 
 /// Whether a caller that claims to be a node is a member.
@@ -21,9 +21,15 @@ pub enum Judgement {
     Mine(Outcast),
 }
 
-impl Context {
+impl FleetHandle {
     /// Judges a caller. If its incarnation is new, asks at the address that the fleet knows for that node.
-    pub(crate) async fn judge(&self, id: NodeId, incarnation: u64, epoch: u64) -> Judgement {
+    pub(crate) async fn judge(
+        &self,
+        roster: &Roster,
+        id: NodeId,
+        incarnation: u64,
+        epoch: u64,
+    ) -> Judgement {
         let identity = &self.identity;
         if epoch > identity.epoch {
             let outcast = Outcast::superseded(identity.id, &identity.fleet, identity.epoch, epoch);
@@ -44,11 +50,11 @@ impl Context {
         let Some(member) = state.member(id).filter(|_| incarnation != 0) else {
             return Judgement::Member;
         };
-        let claimant = match self.roster.claimant(id, incarnation, Instant::now()) {
+        let claimant = match roster.claimant(id, incarnation, Instant::now()) {
             Some(claimant) => claimant,
             None => {
                 let claimant = self.look_up(member, incarnation).await;
-                self.roster.note(id, incarnation, claimant, Instant::now());
+                roster.note(id, incarnation, claimant, Instant::now());
                 claimant
             }
         };

@@ -6,11 +6,11 @@ use lvsmesh_proto::internal::v1::ResignRequest;
 use tokio::time::{Instant, timeout_at};
 
 use super::call_error::CallError;
-use super::context::Context;
+use super::handle::FleetHandle;
 use super::leader::Errand;
-use super::resignations::Resignation;
+use super::resignations::{Resignation, Resignations};
 
-impl Context {
+impl FleetHandle {
     /// Before a clean stop: gives up this node's vote if the other of two voters would lose its majority and the VIPs with it. Under `vrrp-fallback`
     /// it keeps the vote, which it needs to take the VIPs if it comes back alone.
     pub(crate) async fn resign(&self, deadline: Instant) {
@@ -46,6 +46,7 @@ impl Context {
     /// On the leader: returns once that node has no vote.
     pub(crate) async fn accept_resignation(
         &self,
+        resignations: &Resignations,
         request: ResignRequest,
         deadline: Instant,
     ) -> Result<(), CallError> {
@@ -53,10 +54,10 @@ impl Context {
             return Err(CallError::NotLeader);
         }
         let (id, incarnation) = (NodeId(request.id), request.incarnation);
-        self.resignations.send_modify(|all| {
+        resignations.send_modify(|all| {
             all.insert(id, Resignation { incarnation, done: false });
         });
-        let mut all = self.resignations.subscribe();
+        let mut all = resignations.subscribe();
         let done = timeout_at(deadline, all.wait_for(|all| all.get(&id).is_some_and(|it| it.done)));
         match done.await {
             Ok(Ok(_)) => Ok(()),

@@ -10,11 +10,11 @@ use tonic::Status;
 use super::acts::act;
 use super::answers::{Answers, uncommitted};
 use super::call_error::CallError;
-use super::context::Context;
+use super::handle::FleetHandle;
 use super::leader::{Errand, refusal};
 use crate::wire::channels::Channels;
 
-impl Context {
+impl FleetHandle {
     /// As [`super::leader::Leader::call`], but while the log commits nothing the holder takes the call.
     pub(crate) async fn call_steering<T, L, R>(
         &self,

@@ -11,7 +11,7 @@ use tokio::sync::RwLockReadGuard;
 use super::acts::act;
 use super::answers::Answers;
 use super::call_error::CallError;
-use super::context::Context;
+use super::handle::FleetHandle;
 use super::leader::Errand;
 
 /// What a command of `lvsctl` needs.
@@ -19,7 +19,7 @@ pub(crate) fn command(words: &str, feature: Feature) -> Need {
     Need { path: "lvsctl".to_owned(), word: words.to_owned(), level: feature.level() }
 }
 
-impl Context {
+impl FleetHandle {
     /// Checks that every member reads what is needed, the leader among them. They are asked only if the cluster version is too low.
     ///
     /// # Errors

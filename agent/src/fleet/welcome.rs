@@ -5,19 +5,19 @@ use lvsmesh_core::model::{NoQuorum, NodeId};
 use lvsmesh_proto::internal::v1::{JoinResponse, LeaseKey};
 
 use super::call_error::CallError;
-use super::context::Context;
+use super::pki::Pki;
 
-impl Context {
+impl Pki {
     /// Waits until this node has applied the admission. The answer has the fleet's lease key.
     pub(crate) async fn welcome(&self, id: NodeId) -> Result<JoinResponse, CallError> {
-        let mut state = self.raft.state.clone();
+        let mut state = self.fleet.raft.state.clone();
         let applied = state
             .wait_for(|applied| applied.state.next_id() > id)
             .await
             .map_err(|_| CallError::Stopping)?
             .state
             .clone();
-        let identity = &self.identity;
+        let identity = &self.fleet.identity;
         let keys = self.lease_ring.arranged(applied.lease_keys());
         let key = keys.into_iter().next().ok_or(CallError::NotLeader)?;
         let strict_pair =

@@ -9,7 +9,7 @@ use std::time::Duration;
 use lvsmesh_core::doctor::process::PRIORITY as PRIORITY_REMEDY;
 use lvsmesh_kernel::raw::{RealTimeThread, favour, lock_memory, real_time};
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use super::counters::Counters;
 
@@ -62,16 +62,16 @@ impl Demotion {
         signal(SignalKind::from_raw(nix::libc::SIGXCPU)).map(Self)
     }
 
-    /// Takes the lease thread's real-time priority away when SIGXCPU comes, until `shutdown` turns true.
+    /// Takes the lease thread's real-time priority away when SIGXCPU comes, until `shutdown` is cancelled.
     pub async fn run(
         mut self,
         favoured: Favoured,
         counters: Arc<Counters>,
-        mut shutdown: watch::Receiver<bool>,
+        shutdown: CancellationToken,
     ) {
         loop {
             tokio::select! {
-                _ = shutdown.wait_for(|stop| *stop) => return,
+                () = shutdown.cancelled() => return,
                 heard = self.0.recv() => if heard.is_none() {
                     return;
                 },
@@ -104,7 +104,8 @@ mod tests {
     async fn a_thread_that_never_pauses_loses_its_priority_and_the_process_lives() {
         let demotion = Demotion::register().unwrap();
         let (favoured, counters) = (Favoured::default(), Arc::new(Counters::default()));
-        let (stop, stopped) = watch::channel(false);
+        let stop = CancellationToken::new();
+        let stopped = stop.clone();
         let run = tokio::spawn(demotion.run(favoured.clone(), Arc::clone(&counters), stopped));
         let (own, count) = (favoured.clone(), Arc::clone(&counters));
         let spins = std::thread::spawn(move || {
@@ -119,7 +120,7 @@ mod tests {
         let favoured = tokio::task::spawn_blocking(|| spins.join().unwrap()).await.unwrap();
         assert!(favoured, "this test needs CAP_SYS_NICE");
         assert_eq!(counters.demotions.get(), 1);
-        stop.send_replace(true);
+        stop.cancel();
         run.await.unwrap();
     }
 }

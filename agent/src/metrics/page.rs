@@ -17,7 +17,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::exemplar::CounterWithExemplar;
 use prometheus_client::registry::{Registry, Unit};
 use tokio::net::TcpListener;
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use super::{Kind, Sample, Sources, all};
 
@@ -59,12 +59,11 @@ impl Page {
         self.address
     }
 
-    /// Serves the page until `shutdown` turns true.
-    pub async fn serve(self, sources: Sources, mut shutdown: watch::Receiver<bool>) {
+    /// Serves the page until `shutdown` is cancelled.
+    pub async fn serve(self, sources: Sources, shutdown: CancellationToken) {
         let router = router(sources);
         let stop = async move {
-            // An error means that the sender is gone, which also asks us to stop.
-            drop(shutdown.wait_for(|stop| *stop).await);
+            shutdown.cancelled().await;
         };
         if let Err(error) = axum::serve(self.listener, router).with_graceful_shutdown(stop).await {
             tracing::error!(%error, "the metrics page is gone");

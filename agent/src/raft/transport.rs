@@ -19,9 +19,10 @@ use lvsmesh_proto::internal::v1::RaftBatch;
 use lvsmesh_proto::internal::v1::peer_client::PeerClient;
 use prost::Message as _;
 use raft::eraftpb::Message;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::transport::Channel;
 
@@ -133,8 +134,8 @@ impl Outbound for Outbox {
 }
 
 impl Transport {
-    /// Follows the members of the applied state until `shutdown` turns true.
-    pub async fn run(self, raft: RaftHandle, mut shutdown: watch::Receiver<bool>) {
+    /// Follows the members of the applied state until `shutdown` is cancelled.
+    pub async fn run(self, raft: RaftHandle, shutdown: CancellationToken) {
         let mut links: BTreeMap<NodeId, Link> = BTreeMap::new();
         let (mut state, mut status) = (raft.state.clone(), raft.status.clone());
         let mut introduced = raft.introduced();
@@ -147,8 +148,7 @@ impl Transport {
             self.follow(&members, &mut links, &raft);
             tokio::select! {
                 biased;
-                // An error means that the sender is gone, which also asks us to stop.
-                _ = shutdown.wait_for(|stop| *stop) => break,
+                () = shutdown.cancelled() => break,
                 changed = state.changed() => if changed.is_err() { break },
                 changed = status.changed() => if changed.is_err() { break },
                 changed = introduced.changed() => if changed.is_err() { break },

@@ -7,6 +7,7 @@ use lvsmesh_kernel::address::{Addresses, Event, Events, Link};
 use lvsmesh_kernel::{KernelError, chain};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
 /// Links by name.
 pub type Links = BTreeMap<String, Link>;
@@ -14,16 +15,16 @@ pub type Links = BTreeMap<String, Link>;
 /// After a failure, before the next try.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Follows the kernel's links and addresses until `shutdown` turns true.
+/// Follows the kernel's links and addresses until `shutdown` is cancelled.
 pub async fn monitor(
     links: watch::Sender<Links>,
     news: mpsc::Sender<Event>,
-    mut shutdown: watch::Receiver<bool>,
+    shutdown: CancellationToken,
 ) {
     loop {
         let failure = tokio::select! {
             biased;
-            _ = shutdown.wait_for(|stop| *stop) => return,
+            () = shutdown.cancelled() => return,
             failure = follow(&links, &news) => failure,
         };
         if let Err(error) = failure {
@@ -31,7 +32,7 @@ pub async fn monitor(
         }
         tokio::select! {
             biased;
-            _ = shutdown.wait_for(|stop| *stop) => return,
+            () = shutdown.cancelled() => return,
             () = sleep(AGAIN) => {}
         }
     }

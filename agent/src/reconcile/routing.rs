@@ -15,6 +15,7 @@ use lvsmesh_kernel::macvlan::{self, Device};
 use lvsmesh_kernel::{Errno, KernelError, chain, routing};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 
 use super::monitor::Links;
 use crate::guard::Guard;
@@ -61,15 +62,15 @@ struct Installed {
 }
 
 impl Routing {
-    /// Runs until `shutdown` turns true, and then removes everything.
-    pub async fn run(mut self, mut shutdown: watch::Receiver<bool>) {
+    /// Runs until `shutdown` is cancelled, and then removes everything.
+    pub async fn run(mut self, shutdown: CancellationToken) {
         let mut installed = Installed::default();
         let (mut wanted, mut due) = (Vec::new(), Instant::now());
         loop {
             let mut verify = false;
             tokio::select! {
                 biased;
-                _ = shutdown.wait_for(|stop| *stop) => break,
+                () = shutdown.cancelled() => break,
                 Ok(()) = self.outlook.changed() => {}
                 Ok(()) = self.applied.changed() => {}
                 // A link that goes down takes its routes with it.

@@ -15,6 +15,7 @@ use std::path::Path;
 use lvsmesh_core::lease::wire::fleet_hash;
 use lvsmesh_core::model::NodeId;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::raft::Applied;
 
@@ -74,12 +75,12 @@ fn parse(text: &str, of: &str) -> Option<u64> {
     (line(of, index) == text).then_some(index)
 }
 
-/// Passes on each applied state after it is on record, until `shutdown` turns true.
+/// Passes on each applied state after it is on record, until `shutdown` is cancelled.
 pub async fn run(
     seen: Seen,
     mut applied: watch::Receiver<Applied>,
     onward: watch::Sender<Applied>,
-    mut shutdown: watch::Receiver<bool>,
+    shutdown: CancellationToken,
 ) {
     let mut told = false;
     loop {
@@ -98,12 +99,12 @@ pub async fn run(
         }
         let over = tokio::select! {
             biased;
-            _ = shutdown.wait_for(|stop| *stop) => return,
+            () = shutdown.cancelled() => return,
             changed = applied.changed() => changed.is_err(),
         };
         if over {
             // Raft has ended and the state will never change. Dropping the sender here would end the reconciler too early.
-            drop(shutdown.wait_for(|stop| *stop).await);
+            shutdown.cancelled().await;
             return;
         }
     }
@@ -150,7 +151,8 @@ mod tests {
 
         let (state, applied) = watch::channel(fleet.applied());
         let (onward, mut handed) = watch::channel(Applied::default());
-        let (stop, shutdown) = watch::channel(false);
+        let stop = CancellationToken::new();
+        let shutdown = stop.clone();
         let task = tokio::spawn(run(open(dir.path()), applied, onward, shutdown));
         let remove = || Command::Remove { name: "web-1".into(), vacates: true };
         tokio::task::yield_now().await;
@@ -167,7 +169,7 @@ mod tests {
         state.send_replace(fleet.applied());
         handed.changed().await.unwrap();
         assert_eq!(open(dir.path()).floor, before + 3, "on record before it is handed on");
-        stop.send_replace(true);
+        stop.cancel();
         task.await.unwrap();
     }
 }

@@ -14,6 +14,7 @@ use lvsmesh_kernel::fake::{FakeKernel, FakeState};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, document, ip, links};
@@ -423,7 +424,7 @@ struct Loop {
     _links: watch::Sender<Links>,
     news: mpsc::Sender<Event>,
     report: watch::Receiver<NodeReport>,
-    shutdown: watch::Sender<bool>,
+    shutdown: CancellationToken,
     task: JoinHandle<Result<(), OwnedError>>,
 }
 
@@ -442,7 +443,8 @@ impl Loop {
         let (links, links_seen) = watch::channel(links());
         let (news, news_seen) = mpsc::channel(NEWS);
         let (report, report_seen) = watch::channel(NodeReport::default());
-        let (shutdown, shutdown_seen) = watch::channel(false);
+        let shutdown = CancellationToken::new();
+        let shutdown_seen = shutdown.clone();
         let reconciler = Reconciler {
             routing: watch::channel(routing::Faults::default()).1,
             interfaces: Interfaces::default(),
@@ -519,7 +521,7 @@ async fn the_loop_follows_the_state_and_the_tenure_and_clears_up_at_the_end() {
 
     // The lease thread ends first.
     fixture.tenure.send_replace(Tenure::None);
-    fixture.shutdown.send_replace(true);
+    fixture.shutdown.cancel();
     fixture.task.await.unwrap().unwrap();
     assert_eq!(fixture.kernel.state().table.as_ref().unwrap().len(), 0);
 }
@@ -528,7 +530,7 @@ async fn the_loop_follows_the_state_and_the_tenure_and_clears_up_at_the_end() {
 async fn stopping_a_pure_director_leaves_its_table() {
     let mut fixture = Loop::start(LVS_1);
     fixture.until("the first round", |report| report.converged).await;
-    fixture.shutdown.send_replace(true);
+    fixture.shutdown.cancel();
     fixture.task.await.unwrap().unwrap();
     assert_eq!(fixture.kernel.state().table.as_ref().unwrap().len(), 1);
 }

@@ -16,9 +16,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
+use super::site::WebUi;
 use super::{From, router};
-use crate::fleet::context::Context;
-use crate::wire::browsers::Shown;
 
 /// Browsers at once. Each follows the stream over one connection, and has up to five more for a moment.
 const CONNECTIONS: usize = 256;
@@ -52,16 +51,16 @@ impl Page {
     }
 
     /// Serves the page until the agent stops; without a certificate in clear.
-    pub async fn serve(self, context: Context, shown: Option<Arc<Shown>>) {
-        let mut stopping = context.stopping();
-        let router = router(context.clone());
+    pub async fn serve(self, ui: WebUi) {
+        let shown = ui.door.as_ref().and_then(|door| door.shown.clone());
+        let router = router(ui.clone());
         let slots = Arc::new(Semaphore::new(CONNECTIONS));
         let mut browsers = JoinSet::new();
         loop {
             let accepted = tokio::select! {
                 accepted = self.0.accept() => accepted,
                 Some(_) = browsers.join_next() => continue,
-                () = &mut stopping => break,
+                () = ui.shutdown.cancelled() => break,
             };
             let Ok((connection, from)) = accepted else {
                 sleep(PAUSE).await;
@@ -70,7 +69,8 @@ impl Page {
             // Whoever comes now is one too many.
             let Ok(slot) = Arc::clone(&slots).try_acquire_owned() else { continue };
             let router = router.clone().layer(Extension(From(from.ip().to_canonical())));
-            let (shown, stopping) = (shown.clone(), context.stopping());
+            let (shown, stopping) =
+                (shown.clone(), Box::pin(ui.shutdown.clone().cancelled_owned()));
             browsers.spawn(async move {
                 match shown {
                     Some(shown) => {

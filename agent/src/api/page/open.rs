@@ -8,8 +8,8 @@ use lvsmesh_proto::v1;
 use tonic::Request;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
+use super::site::WebUi;
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
 use crate::fleet::door::{PATIENCE, Visitor};
 use crate::fleet::leader::Errand;
 use crate::wire::browsers::Shown;
@@ -20,22 +20,22 @@ use crate::wire::peer::Caller;
 const WITHOUT_CERTIFICATE: Duration = Duration::from_secs(24 * 60 * 60);
 
 pub(in crate::api) async fn open(
-    context: &Context,
+    ui: &WebUi,
     request: Request<v1::OpenPageRequest>,
 ) -> Result<v1::OpenPageResponse, CallError> {
     let errand = Errand::from_call(&request, "", true);
     let visitor = visitor(&request, &errand);
     let node = match request.into_inner().node {
-        name if name.is_empty() => nearest(context).await?,
+        name if name.is_empty() => nearest(ui).await?,
         name => name,
     };
     let key = visitor.key.map(Vec::from).unwrap_or_default();
     let end_unix_ms = visitor.end_ms;
-    context
+    ui.fleet
         .at_node(
             &errand,
             &node,
-            async || here(context, visitor),
+            async || here(ui, visitor),
             async |mut control, node| {
                 let message = v1::OpenPageRequest { node, key, end_unix_ms };
                 control.open_page(errand.request(message)).await
@@ -71,28 +71,27 @@ fn visitor(request: &Request<v1::OpenPageRequest>, errand: &Errand) -> Visitor {
 }
 
 /// This node if it serves the page, or else the first that does.
-async fn nearest(context: &Context) -> Result<String, CallError> {
-    if context.door.is_some() {
-        return Ok(context.identity.name.clone());
+async fn nearest(ui: &WebUi) -> Result<String, CallError> {
+    if ui.door.is_some() {
+        return Ok(ui.fleet.identity.name.clone());
     }
-    let answers = context.answers().await;
+    let answers = ui.fleet.answers().await;
     let serves = answers.iter().find(|(_, said)| said.as_ref().is_ok_and(|it| !it.page.is_empty()));
-    let state = context.applied();
+    let state = ui.fleet.applied();
     let member = serves.and_then(|(id, _)| state.member(*id));
     member.map(|member| member.name.clone()).ok_or(CallError::NoPage { name: None })
 }
 
-fn here(context: &Context, visitor: Visitor) -> Result<v1::OpenPageResponse, CallError> {
-    let name = &context.identity.name;
-    let door =
-        context.door.as_ref().ok_or_else(|| CallError::NoPage { name: Some(name.clone()) })?;
+fn here(ui: &WebUi, visitor: Visitor) -> Result<v1::OpenPageResponse, CallError> {
+    let name = &ui.fleet.identity.name;
+    let door = ui.door.as_ref().ok_or_else(|| CallError::NoPage { name: Some(name.clone()) })?;
     let mut answer = v1::OpenPageResponse {
         node: name.clone(),
         link: format!("{}/", door.origin),
         ..v1::OpenPageResponse::default()
     };
     // Without certificates there is nobody to tell from others.
-    if context.credentials.is_some() {
+    if ui.authenticated {
         let failed = |error: std::io::Error| CallError::Internal {
             doing: "draw a token",
             reason: error.to_string(),

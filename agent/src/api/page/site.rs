@@ -3,18 +3,35 @@
 use axum::http::HeaderMap;
 use axum::http::header::COOKIE;
 use lvsmesh_kernel::clock::unix_ms;
+use tokio_util::sync::CancellationToken;
 
+use crate::api::table::KernelReader;
 use crate::api::{traffic, watch};
-use crate::fleet::context::Context;
+use crate::fleet::door::Door;
 use crate::fleet::door::Visitor;
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::tries::Tries;
 
 /// Browsers send it back to this machine alone, over TLS alone.
 pub(super) const PASS: &str = "__Host-lvsmesh";
 
+/// What the web UI needs of the agent.
+#[derive(Clone, Debug)]
+pub struct WebUi {
+    pub(crate) fleet: FleetHandle,
+    pub(crate) kernel: KernelReader,
+    /// `None`: this node does not serve the web UI.
+    pub(crate) door: Option<Door>,
+    /// Whether the fleet has certificates, and so browsers must log in.
+    pub(crate) authenticated: bool,
+    pub(crate) tries: Tries,
+    pub(crate) shutdown: CancellationToken,
+}
+
 /// What the handlers need.
 #[derive(Clone, Debug)]
 pub(super) struct Site {
-    pub(super) context: Context,
+    pub(super) ui: WebUi,
     pub(super) status: watch::Picture,
     pub(super) figures: traffic::Figures,
 }
@@ -22,8 +39,8 @@ pub(super) struct Site {
 impl Site {
     /// Who asks; `None`: somebody who has to log in. Where there are no certificates, everybody may do everything.
     pub(super) fn visitor(&self, headers: &HeaderMap) -> Option<Visitor> {
-        let Some(door) = &self.context.door else { return Some(anybody()) };
-        if self.context.credentials.is_none() {
+        let Some(door) = &self.ui.door else { return Some(anybody()) };
+        if !self.ui.authenticated {
             return Some(anybody());
         }
         let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
@@ -34,7 +51,7 @@ impl Site {
     }
 
     pub(super) fn may_look(&self, visitor: &Visitor) -> bool {
-        visitor.may_look(&self.context.applied(), unix_ms())
+        visitor.may_look(&self.ui.fleet.applied(), unix_ms())
     }
 }
 

@@ -26,7 +26,7 @@ pub(super) async fn follow(State(site): State<Site>, headers: HeaderMap) -> Resp
     let Some(visitor) = site.visitor(&headers) else {
         return StatusCode::UNAUTHORIZED.into_response();
     };
-    let stopping = site.context.stopping();
+    let stopping = site.ui.shutdown.clone().cancelled_owned();
     let now = Instant::now();
     let reader = Reader {
         site,
@@ -70,9 +70,9 @@ impl Reader {
     }
 
     async fn look(&mut self) {
-        let context = &self.site.context;
-        let status = self.site.status.show(context).await;
-        let state = context.applied();
+        let ui = &self.site.ui;
+        let status = self.site.status.show(&ui.fleet).await;
+        let state = ui.fleet.applied();
         let telling = watch::telling(&status);
         if self.seen.as_ref() != Some(&telling) {
             let revision = state.history().summaries().next_back();
@@ -82,7 +82,7 @@ impl Reader {
         self.ready.extend(picture::past(&state, &mut self.told).map(|past| ("past", past)));
         if Instant::now() >= self.figures {
             self.figures = Instant::now() + traffic::INTERVAL;
-            let figures = self.site.figures.show(context).await;
+            let figures = self.site.figures.show(&ui.kernel).await;
             self.ready.push_back(("traffic", picture::traffic(&figures)));
         }
     }

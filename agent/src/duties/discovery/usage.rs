@@ -9,7 +9,7 @@ use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::ipvs::Ipvs;
 
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::lease::Tenure;
 
 /// Knows who has connections.
@@ -19,7 +19,7 @@ pub(super) trait Usage: Clone + Send + Sync + 'static {
 }
 
 /// The leader holds the VIPs, so that its own table has all connections. While it does not, nobody knows.
-impl Usage for Context {
+impl Usage for FleetHandle {
     async fn in_use(&self) -> Option<BTreeSet<SocketAddr>> {
         let holds = matches!(*self.lease.tenure.borrow(), Tenure::Holding { .. });
         let listing = match Ipvs::open().await {

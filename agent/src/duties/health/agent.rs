@@ -10,20 +10,20 @@ use super::command::Allowed;
 use super::connect::Found;
 use super::probe::{How, Probe, made};
 use crate::fleet::call_error::CallError;
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 
 /// Of the time that a probe may take, the agent has so many quarters: it is to say itself that it got no answer.
 const QUARTERS: u32 = 3;
 
 /// Makes the probe that another agent asks for, if it goes to this machine.
 pub async fn answer(
-    context: &Context,
+    fleet: &FleetHandle,
     allowed: &Arc<Allowed>,
     request: ProbeRequest,
 ) -> Result<ProbeResponse, CallError> {
-    let (check, real_server) = read(&context.identity.fleet, request)?;
-    let state = context.applied();
-    let own = state.member(context.identity.id).map_or(&[][..], |own| &own.addresses);
+    let (check, real_server) = read(&fleet.identity.fleet, request)?;
+    let state = fleet.applied();
+    let own = state.member(fleet.identity.id).map_or(&[][..], |own| &own.addresses);
     if !own.contains(&real_server.address) {
         return Err(wrong(format!("{} is no address of this node", real_server.address)));
     }

@@ -9,6 +9,7 @@ use lvsmesh_core::model::Member;
 use lvsmesh_core::probing::{Opinion, Opinions, Rounds};
 use tokio::sync::watch;
 use tokio::time::interval;
+use tokio_util::sync::CancellationToken;
 
 use super::checks::{Checks, Means};
 use super::under_way::UnderWay;
@@ -18,12 +19,12 @@ use crate::raft::Applied;
 /// How often what was found is compared with what the fleet knows.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Probes while this node neither leads nor holds, until `shutdown` turns true.
+/// Probes while this node neither leads nor holds, until `shutdown` is cancelled.
 pub async fn run(
     serving: Serving,
     means: Means,
     shown: Arc<watch::Sender<Opinion>>,
-    mut shutdown: watch::Receiver<bool>,
+    shutdown: CancellationToken,
 ) {
     let watch = async {
         loop {
@@ -37,11 +38,7 @@ pub async fn run(
             shown.send_replace(Opinion::default());
         }
     };
-    tokio::select! {
-        biased;
-        _ = shutdown.wait_for(|stop| *stop) => {}
-        () = watch => {}
-    }
+    shutdown.run_until_cancelled(watch).await;
 }
 
 /// Returns when the state will never change again.

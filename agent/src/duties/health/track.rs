@@ -12,30 +12,34 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::command::{Allowed, found};
 use super::connect::{Found, reason};
 use super::probe::file;
+use crate::config::Config;
 use crate::config::{Target, Tracker};
-use crate::fleet::context::Context;
 use crate::node::tracked::Reading;
+use crate::node::tracked::Tracked;
 use crate::reconcile::Links;
 use crate::scripts::{Request, Runner};
 
 /// A file whose weighted number is this low is a fault, as in keepalived.
 const LOWEST: i32 = -254;
 
-/// Runs until `shutdown` turns true.
+/// Runs until `shutdown` is cancelled.
 pub async fn run(
-    context: Context,
+    config: Arc<Config>,
+    tracked: watch::Sender<Tracked>,
     links: watch::Receiver<Links>,
-    mut shutdown: watch::Receiver<bool>,
+    shutdown: CancellationToken,
 ) {
-    let track = &context.config.track;
+    let track = &config.track;
     let allowed = Allowed::of("track", &track.programs);
     let runs = track.items.iter().map(|(name, tracker)| {
         Follower {
-            context: &context,
+            config: &config,
+            tracked: &tracked,
             allowed: &allowed,
             links: &links,
             name,
@@ -47,13 +51,14 @@ pub async fn run(
     });
     tokio::select! {
         biased;
-        _ = shutdown.wait_for(|stop| *stop) => {}
+        () = shutdown.cancelled() => {}
         _ = join_all(runs), if !track.items.is_empty() => {}
     }
 }
 
 struct Follower<'a> {
-    context: &'a Context,
+    config: &'a Config,
+    tracked: &'a watch::Sender<Tracked>,
     allowed: &'a Allowed,
     links: &'a watch::Receiver<Links>,
     name: &'a str,
@@ -94,9 +99,7 @@ impl Follower<'_> {
                     }
                 }
                 before = reading.clone();
-                self.context
-                    .tracked
-                    .send_modify(|all| drop(all.0.insert(name.to_owned(), reading)));
+                self.tracked.send_modify(|all| drop(all.0.insert(name.to_owned(), reading)));
             }
             sleep(interval).await;
         }
@@ -141,7 +144,7 @@ impl Follower<'_> {
         match &self.tracker.target {
             Target::Command => passed(self.allowed.run(name, &[], false).await),
             Target::Script(_) => {
-                let runner = Runner::below(&self.context.config.run_dir);
+                let runner = Runner::below(&self.config.run_dir);
                 passed(found(
                     name,
                     runner.run(&Request::Track { name: name.to_owned() }).await,

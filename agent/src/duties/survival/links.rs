@@ -9,7 +9,7 @@ use lvsmesh_proto::internal::v1::{Links, PingRequest};
 use tokio::time::timeout;
 use tonic::Code;
 
-use crate::fleet::context::Context;
+use crate::fleet::handle::FleetHandle;
 use crate::lease::Order;
 
 /// A link is broken after so many failures in a row.
@@ -30,19 +30,17 @@ struct Failures {
 
 impl Tester {
     /// Tests each link once. `None` until a broken one would have shown.
-    pub(super) async fn round(&mut self, context: &Context) -> Option<Links> {
-        let (state, voters) = (context.applied(), context.raft.status.borrow().voters.clone());
+    pub(super) async fn round(&mut self, fleet: &FleetHandle) -> Option<Links> {
+        let (state, voters) = (fleet.applied(), fleet.raft.status.borrow().voters.clone());
         let probes = state.allows(Feature::LinkProbes);
         if probes {
-            context.lease.inputs.order(Order::Probe);
+            fleet.lease.inputs.order(Order::Probe);
         }
-        let others = voters
-            .iter()
-            .filter(|id| **id != context.identity.id)
-            .filter_map(|id| state.member(*id));
+        let others =
+            voters.iter().filter(|id| **id != fleet.identity.id).filter_map(|id| state.member(*id));
         let called =
-            join_all(others.map(async |member| (member.id, answers(context, member).await))).await;
-        let heard = context.lease.counters.probes.take();
+            join_all(others.map(async |member| (member.id, answers(fleet, member).await))).await;
+        let heard = fleet.lease.counters.probes.take();
         let before = std::mem::take(&mut self.failures);
         for (id, answered) in called {
             let Failures { calls, datagrams } = before.get(&id).copied().unwrap_or_default();
@@ -67,9 +65,9 @@ impl Tester {
     }
 }
 
-async fn answers(context: &Context, member: &Member) -> bool {
-    let mut peer = context.channels.peer(member.grpc);
-    match timeout(context.pace.answer, peer.ping(PingRequest {})).await {
+async fn answers(fleet: &FleetHandle, member: &Member) -> bool {
+    let mut peer = fleet.channels.peer(member.grpc);
+    match timeout(fleet.pace.answer, peer.ping(PingRequest {})).await {
         Ok(Ok(_)) => true,
         // An older agent does not know the call.
         Ok(Err(status)) => matches!(status.code(), Code::Unimplemented | Code::PermissionDenied),

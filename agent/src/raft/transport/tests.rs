@@ -11,6 +11,7 @@ use lvsmesh_proto::internal::v1::peer_server::{Peer, PeerServer};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio_stream::wrappers::TcpListenerStream;
+use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::super::driver::{self, Compaction};
@@ -200,7 +201,7 @@ struct Host {
     batches: mpsc::UnboundedReceiver<(String, u64, u64)>,
     address: SocketAddr,
     server: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
-    stop: watch::Sender<bool>,
+    stop: CancellationToken,
     transport: JoinHandle<()>,
 }
 
@@ -243,7 +244,8 @@ impl Host {
         });
         let (sender, batches) = mpsc::unbounded_channel();
         let sink = Sink { raft: raft.clone(), batches: sender };
-        let (stop, stopped) = watch::channel(false);
+        let stop = CancellationToken::new();
+        let stopped = stop.clone();
         let transport = tokio::spawn(transport.run(raft.clone(), stopped));
         let mut host = Self { raft, outbox, sink, batches, address, server: None, stop, transport };
         host.serve(listener);
@@ -283,7 +285,7 @@ impl Host {
     }
 
     async fn end(self) {
-        self.stop.send_replace(true);
+        self.stop.cancel();
         self.transport.await.unwrap();
         assert!(self.outbox.shared.queues().open.is_empty());
         self.raft.shutdown();

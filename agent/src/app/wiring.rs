@@ -1,0 +1,359 @@
+//! Gives each task the handles that it needs, and starts it.
+
+use std::sync::Arc;
+
+use lvsmesh_core::model::Role;
+use lvsmesh_kernel::Linux;
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::host::open_files;
+use super::spawner::Spawner;
+use crate::api::page::WebUi;
+use crate::api::table::KernelReader;
+use crate::api::{self, Api};
+use crate::api::{Changes, Handles, PoolSync, Traces};
+use crate::doctor::Doctor;
+use crate::duties::survival;
+use crate::duties::{
+    certificate, discovery, failback, handover, health, lease_key, lookout, membership, merge,
+    notices, notifications, order, overrides, publishing, ranking, report, rotation, slow_start,
+    standing, takeover, trial, uplinks,
+};
+use crate::fleet::belonging::{self, Inquiry};
+use crate::fleet::door::Door;
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::local::LocalNode;
+use crate::fleet::pki::Pki;
+use crate::fleet::portrait::Portrait;
+use crate::fleet::pushed::Pushed;
+use crate::fleet::tries::Tries;
+use crate::guard::Guard;
+use crate::metrics::page::Page;
+use crate::metrics::{self, Sources, Traffic};
+use crate::node::owned::OwnerRecord;
+use crate::raft::Applied;
+use crate::reconcile::seen::{self, Seen};
+use crate::reconcile::{self, NodeReport, Reconciler};
+use crate::telemetry::Telemetry;
+use crate::wire::secrets::Secrets;
+
+pub(super) struct Wiring {
+    pub(super) handles: Handles,
+    local: Arc<LocalNode>,
+    metrics: Sources,
+}
+
+impl Wiring {
+    pub(super) fn new(
+        fleet: FleetHandle,
+        local: Arc<LocalNode>,
+        door: Option<Door>,
+        telemetry: &Telemetry,
+    ) -> Self {
+        let config = &local.config;
+        let metrics = Sources {
+            served: fleet.serving.subscribe(),
+            observer: local.observer.clone(),
+            survival: local.survival.clone(),
+            raft: fleet.raft.clone(),
+            lease: fleet.lease.clone(),
+            report: local.report.clone(),
+            belonging: fleet.belonging.clone(),
+            credentials: local.credentials.clone(),
+            traffic: Traffic::new(config.telemetry.real_servers),
+            exemplars: telemetry.exemplars(),
+            undelivered: local.undelivered.clone(),
+            unpublished: local.unpublished.clone(),
+            node: config.name.clone(),
+        };
+        let sources = metrics.clone();
+        let portrait = Portrait::new(telemetry.recent(), move || {
+            let sources = sources.clone();
+            async move { metrics::page::text(&sources).await }
+        });
+        let (shutdown, tries) = (CancellationToken::new(), Tries::default());
+        let owned = OwnerRecord::below(&config.data_dir).or_below(&config.run_dir);
+        let kernel = KernelReader { fleet: fleet.clone(), owned };
+        let handles = Handles {
+            pki: Pki {
+                fleet: fleet.clone(),
+                credentials: local.credentials.clone(),
+                keys: local.keys.clone(),
+                lease_ring: local.lease_ring.clone(),
+                certificate_lifetime: config.certificate_lifetime,
+                tries: tries.clone(),
+            },
+            changes: Changes { fleet: fleet.clone(), observer: local.observer.clone() },
+            handover: handover::Handover {
+                fleet: fleet.clone(),
+                report: local.report.clone(),
+                tracked: local.tracked.clone(),
+                failback: local.failback.clone(),
+            },
+            hash_order: order::HashOrder { fleet: fleet.clone(), report: local.report.clone() },
+            pools: PoolSync { fleet: fleet.clone(), pushed: Pushed::default() },
+            traces: Traces { fleet: fleet.clone(), memory: telemetry.memory() },
+            doctor: Doctor {
+                fleet: fleet.clone(),
+                config: Arc::clone(config),
+                differences: Arc::clone(&local.differences),
+                credentials: local.credentials.clone(),
+                report: local.report.clone(),
+                observer: local.observer.clone(),
+                survival: local.survival.clone(),
+            },
+            ui: WebUi {
+                fleet: fleet.clone(),
+                kernel: kernel.clone(),
+                door,
+                authenticated: local.credentials.is_some(),
+                tries,
+                shutdown: shutdown.clone(),
+            },
+            roster: local.roster.clone(),
+            resignations: watch::Sender::default(),
+            programs: Arc::new(health::Allowed::with_scripts(config)),
+            fleet,
+            kernel,
+            portrait,
+            shutdown,
+        };
+        Self { handles, local, metrics }
+    }
+
+    fn fleet(&self) -> FleetHandle {
+        self.handles.fleet.clone()
+    }
+
+    fn stop(&self) -> CancellationToken {
+        self.handles.shutdown.clone()
+    }
+
+    fn is_director(&self) -> bool {
+        self.local.config.roles.contains(&Role::Director)
+    }
+
+    /// Starts what programs the kernel. Returns the state of the links.
+    pub(super) fn reconciler(
+        &self,
+        spawn: &mut Spawner<'_>,
+        kernel: Linux,
+        report: watch::Sender<NodeReport>,
+        seen: Seen,
+        guard: Option<Guard>,
+    ) -> watch::Receiver<reconcile::Links> {
+        let (fleet, interfaces) = (&self.handles.fleet, &self.local.config.interfaces);
+        let (links_sender, links) = watch::channel(reconcile::Links::default());
+        let (news_sender, news) = mpsc::channel(reconcile::NEWS);
+        let (unordered, out_of_order) = mpsc::channel(1);
+        let (applied_sender, applied) = watch::channel(Applied::default());
+        let (faults, routing_faults) = watch::channel(reconcile::routing::Faults::default());
+        if self.is_director() {
+            let routing = reconcile::routing::Routing {
+                interfaces: interfaces.clone(),
+                applied: applied.clone(),
+                outlook: fleet.lease.outlook.clone(),
+                links: links.clone(),
+                guard: guard.clone(),
+                faults,
+            };
+            spawn.part("VIP routes", routing.run(self.stop()));
+        }
+        let reconciler = Reconciler {
+            routing: routing_faults,
+            own: fleet.identity.id,
+            interfaces: interfaces.clone(),
+            kernel,
+            record: self.handles.kernel.owned.clone(),
+            applied,
+            links: links.clone(),
+            news,
+            out_of_order,
+            lease: fleet.lease.clone(),
+            guard,
+            report,
+        };
+        spawn.part(
+            "applied index",
+            seen::run(seen, fleet.serving.subscribe(), applied_sender, self.stop()),
+        );
+        spawn.part("kernel monitor", reconcile::monitor(links_sender, news_sender, self.stop()));
+        spawn.fallible("reconciler", reconcile::run(reconciler, self.stop()));
+        spawn.part(
+            "hash order",
+            order::run(self.handles.hash_order.clone(), unordered, self.stop()),
+        );
+        links
+    }
+
+    pub(super) fn health_checks(
+        &self,
+        spawn: &mut Spawner<'_>,
+        links: watch::Receiver<reconcile::Links>,
+    ) {
+        let LocalNode { config, serving, observer, opinion, tracked, .. } = &*self.local;
+        let means = health::Means {
+            own: self.local.identity.id,
+            files: open_files(),
+            programs: Arc::new(health::Allowed::with_scripts(config)),
+            channels: self.handles.fleet.channels.clone(),
+        };
+        let standby =
+            health::opinion::run(serving.clone(), means.clone(), Arc::clone(opinion), self.stop());
+        let probes = health::run(serving.clone(), means, observer.checks.clone(), self.stop());
+        spawn.apart("health checks", async { ((), ()) = tokio::join!(probes, standby) });
+        spawn.part("slow start", slow_start::run(serving.clone(), self.stop()));
+        spawn.part(
+            "tracking",
+            health::track::run(Arc::clone(config), tracked.clone(), links, self.stop()),
+        );
+    }
+
+    /// Starts discovery, publishing and notifications. `stopping` turns true before the handover of a clean stop.
+    pub(super) fn integrations(&self, spawn: &mut Spawner<'_>, stopping: &watch::Receiver<bool>) {
+        let LocalNode { config, serving, observer, remarks, undelivered, unpublished, .. } =
+            &*self.local;
+        let secrets = || Secrets::below(&config.secrets);
+        let pushed = self.handles.pools.pushed.clone();
+        spawn.part(
+            "discovery",
+            discovery::run(self.fleet(), remarks.clone(), pushed, secrets(), self.stop()),
+        );
+        spawn.part(
+            "publishing",
+            publishing::run(
+                self.fleet(),
+                observer.clone(),
+                unpublished.clone(),
+                secrets(),
+                self.stop(),
+            ),
+        );
+        spawn.part(
+            "notifications",
+            notifications::run(
+                serving.clone(),
+                observer.clone(),
+                undelivered.clone(),
+                secrets(),
+                self.stop(),
+            ),
+        );
+
+        let hooks = notices::Hooks {
+            fleet: self.fleet(),
+            config: Arc::clone(config),
+            report: self.local.report.clone(),
+            tracked: self.local.tracked.clone(),
+        };
+        let command = notices::Ear {
+            way: notices::Way::Command(config.notify.clone()),
+            pools: config.notify_pools,
+            real_servers: config.notify_real_servers,
+        };
+        let fifo = config.notify_fifo.clone().map(|path| notices::Ear {
+            way: notices::Way::Fifo(path),
+            pools: true,
+            real_servers: true,
+        });
+        let scripts = notices::Ear::of_scripts(&config.notify_scripts, stopping);
+        for subscriber in [command].into_iter().chain(fifo).chain(scripts) {
+            spawn.part("notify hooks", notices::run(subscriber, hooks.clone(), self.stop()));
+        }
+    }
+
+    pub(super) fn pki(&self, spawn: &mut Spawner<'_>) {
+        let pki = || self.handles.pki.clone();
+        spawn.part("certificate renewal", certificate::run(pki(), self.stop()));
+        spawn.part("lease keys", lease_key::run(pki(), self.stop()));
+        spawn.part("key rotation", rotation::run(pki(), self.stop()));
+    }
+
+    pub(super) fn controllers(&self, spawn: &mut Spawner<'_>, telemetry: &Telemetry) {
+        let LocalNode { identity, config, raft, serving, lease, report, observer, .. } =
+            &*self.local;
+        let (handles, stop) = (&self.handles, || self.stop());
+        let (own, name, interfaces) = (identity.id, &identity.name, &config.interfaces);
+        spawn.part(
+            "election priority",
+            standing::run(
+                own,
+                interfaces.clone(),
+                raft.clone(),
+                report.clone(),
+                lease.clone(),
+                stop(),
+            ),
+        );
+        let membership = membership::Membership {
+            fleet: self.fleet(),
+            resignations: handles.resignations.clone(),
+        };
+        spawn.part("membership", membership::run(membership, stop()));
+        let inquiry = Inquiry {
+            identity: Arc::clone(identity),
+            incarnation: handles.fleet.incarnation,
+            raft: raft.clone(),
+            channels: handles.fleet.channels.clone(),
+            patience: handles.fleet.pace.answer,
+            belonging: handles.fleet.belonging.clone(),
+        };
+        spawn.part("membership check", belonging::run(inquiry, stop()));
+        spawn.part("commit of local changes", merge::run(self.fleet(), stop()));
+        spawn.part("override expiry", overrides::run(serving.clone(), name.clone(), stop()));
+        spawn.part(
+            "automatic rollback",
+            trial::run(raft.clone(), observer.clone(), name.clone(), stop()),
+        );
+        let reporter = report::ReadinessReporter { fleet: self.fleet(), report: report.clone() };
+        spawn.part("readiness report", report::run(reporter, stop()));
+        let monitor = lookout::EventMonitor {
+            fleet: self.fleet(),
+            undelivered: self.local.undelivered.clone(),
+            unpublished: self.local.unpublished.clone(),
+        };
+        spawn.part("event monitor", lookout::run(monitor, stop()));
+        spawn.part("failback", failback::run(handles.handover.clone(), stop()));
+        spawn
+            .part("ranking", ranking::run(handles.handover.clone(), config.track.interval, stop()));
+        spawn.part("failover traces", takeover::run(self.fleet(), telemetry.tracer(), stop()));
+        let prober = survival::Prober {
+            fleet: self.fleet(),
+            config: Arc::clone(config),
+            survival: self.local.survival.clone(),
+            doctor: handles.doctor.clone(),
+        };
+        spawn.part("failover readiness", survival::run(prober, stop()));
+        if self.is_director() {
+            // Listing routes and addresses blocks.
+            spawn.apart(
+                "uplink probes",
+                uplinks::run(raft.clone(), interfaces.clone(), observer.clone(), stop()),
+            );
+        }
+    }
+
+    /// Starts the gRPC server, the metrics endpoint and exporter, and the web UI.
+    pub(super) fn servers(
+        &self,
+        spawn: &mut Spawner<'_>,
+        api: Api,
+        endpoint: Page,
+        ui: Option<api::page::Page>,
+        telemetry: &Telemetry,
+    ) {
+        let sources = || self.metrics.clone();
+        if let Some(meter) = telemetry.meter() {
+            metrics::export(&meter, &self.metrics);
+            spawn.part("IPVS counters", sources().keep_counting(self.stop()));
+        }
+        if let Some(ui) = ui {
+            spawn.part("web UI", ui.serve(self.handles.ui.clone()));
+        }
+        spawn.part("metrics endpoint", endpoint.serve(sources(), self.stop()));
+        let targets = metrics::targets::router(self.handles.fleet.raft.clone());
+        let routes = metrics::page::router(sources()).merge(targets);
+        spawn.fallible("gRPC server", api.serve(self.handles.clone(), routes));
+    }
+}
