@@ -1,41 +1,36 @@
 //! The gRPC server: one port for operators and agents, one table for who may call what.
 
 mod apply;
-pub mod authority;
+pub mod authorization;
 mod backup;
-mod certificates;
+mod ca;
+mod confirm;
 pub mod control;
-mod describe;
+mod diagnostics;
 mod drain;
-mod enrol;
+mod dry_run;
+mod enrolment;
 mod events;
 mod explain;
 mod failover;
-mod foresee;
+mod grpc_health;
 mod handles;
-mod interfaces;
+mod interface_check;
 mod ipvs;
-mod on_trial;
 mod operators;
-mod overrule;
-pub mod page;
+mod overrides;
 pub mod peer;
+mod pending_change;
 mod plan;
 mod read;
+mod readiness;
 mod reflection;
 mod rejoin;
-mod remove;
-mod reports;
-mod serving;
-pub mod status;
+mod remove_node;
 mod sync_pool;
-pub mod table;
 mod tokens;
 mod trace;
-mod traffic;
-mod trial;
 mod upgrade;
-mod watch;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -48,18 +43,25 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic_health::pb::health_server::HealthServer;
 
-use authority::Authority;
+use authorization::Authority;
 use control::ControlService;
+use grpc_health::HealthService;
 pub use handles::Handles;
-pub(crate) use on_trial::Changes;
 use peer::PeerService;
-use serving::HealthService;
+pub(crate) use pending_change::Changes;
 pub(crate) use sync_pool::PoolSync;
 pub(crate) use trace::Traces;
 
 use crate::raft::transport::MAX_BATCH_BYTES;
-use crate::wire::incoming;
-use crate::wire::local::LocalSocket;
+use crate::transport::incoming;
+use crate::transport::unix_socket::LocalSocket;
+
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use {
+    crate::api::authorization as authority, crate::status, crate::status::ipvs_table as table,
+    crate::ui as page,
+};
 
 /// A request longer than this is refused. A Raft message may carry a snapshot with 200 documents.
 const LONGEST_RAFT_BATCH: usize = MAX_BATCH_BYTES + (1 << 20);

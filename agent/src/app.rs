@@ -4,11 +4,11 @@
 //! kernel, except what a lease that is given up takes with it.
 
 mod error;
-mod front;
-mod host;
-mod renewal;
-mod spawner;
+mod preflight;
+mod reload;
 mod systemd;
+mod tasks;
+mod web_ui;
 mod wiring;
 
 use std::io;
@@ -27,45 +27,45 @@ use tokio_util::sync::CancellationToken;
 
 pub use error::AppError;
 use error::system;
-use host::{make_run_dir, warn_without_ipvs};
-use renewal::Renewal;
-use spawner::{Ended, Spawner, why_ended};
+use preflight::{make_run_dir, warn_without_ipvs};
+use reload::Renewal;
 use systemd::{Signals, notify, watchdog};
+use tasks::{Ended, Spawner, why_ended};
 use wiring::Wiring;
 
-use crate::api::{self, Api};
+use crate::api::Api;
+use crate::clients::failures::Undelivered;
 use crate::config::Config;
-use crate::duties::handover;
-use crate::duties::handover::Handover;
-use crate::fleet::belonging::{self, Belonging};
-use crate::fleet::failback::FailbackHandle;
+use crate::controllers::handover;
+use crate::controllers::handover::Handover;
+use crate::discovery::warnings::Remarks;
+use crate::fleet::clone_detection::Roster;
+use crate::fleet::failback_handle::FailbackHandle;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Leader;
-use crate::fleet::local::LocalNode;
-use crate::fleet::observer::Observer;
-use crate::fleet::pace::Pace;
-use crate::fleet::remarks::Remarks;
-use crate::fleet::roster::Roster;
-use crate::fleet::serving::Serving;
-use crate::fleet::undelivered::Undelivered;
+use crate::fleet::membership_check::{self, Belonging};
+use crate::fleet::served_state::Serving;
+use crate::fleet::timeouts::Pace;
+use crate::fleet::verdict_inputs::Observer;
 use crate::guard::{self, Guard};
+use crate::health::track::results::Tracked;
 use crate::lease::{self, Demotion, LeaseThreadConfig, Order};
-use crate::metrics::page::Page;
+use crate::metrics::endpoint::Page;
 use crate::node::identity::Identity;
-use crate::node::keys::Keys;
-use crate::node::lease_ring::LeaseRing;
-use crate::node::listeners::Listeners;
-use crate::node::tracked::Tracked;
+use crate::node::listening_sockets::Listeners;
+use crate::pki::key_store::Keys;
+use crate::pki::lease_keyring::LeaseRing;
 use crate::raft::transport::Origin;
 use crate::raft::{self, RaftConfig, RaftError};
 use crate::reconcile::NodeReport;
-use crate::reconcile::seen::Seen;
+use crate::reconcile::applied_index::Seen;
 use crate::setup::bootstrap::{self, BootstrapError};
 use crate::setup::rejoin;
+use crate::status::local_node::LocalNode;
 use crate::telemetry::Telemetry;
-use crate::wire::channels::Channels;
-use crate::wire::dial::Connector;
-use crate::wire::tls::Credentials;
+use crate::tls::credentials::Credentials;
+use crate::transport::channels::Channels;
+use crate::transport::dial::Connector;
 
 /// A guard of an earlier agent has this long to finish.
 const OLD_GUARD: Duration = Duration::from_secs(5);
@@ -136,10 +136,10 @@ impl Parts {
         let api = Api::bind(config.listen.grpc).await?;
         let page = Page::bind(config.listen.metrics).await?;
         let front = match config.listen.page {
-            Some(address) => Some(api::page::Page::bind(address).await?),
+            Some(address) => Some(crate::ui::Page::bind(address).await?),
             None => None,
         };
-        let door = front::door(config, &identity.fleet, credentials.is_some())?;
+        let door = web_ui::door(config, &identity.fleet, credentials.is_some())?;
         let kernel = Linux::open()?;
         if config.roles.contains(&Role::Director) {
             warn_without_ipvs().await;
@@ -173,8 +173,14 @@ impl Parts {
         let state = raft.state.borrow().state.clone();
         credentials.iter().for_each(|credentials| credentials.know_members(state.doors()));
         let place = config.advertise.grpc;
-        let copy =
-            belonging::precheck(&channels, &identity, incarnation, &state, place, pace.answer);
+        let copy = membership_check::precheck(
+            &channels,
+            &identity,
+            incarnation,
+            &state,
+            place,
+            pace.answer,
+        );
         if let Some(outcast) = copy.await {
             belonging.cast_out(&outcast);
         }

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use crate::config;
-use crate::setup::machine::Said;
+use crate::setup::machine_config::Said;
 
 /// The agent of an lvsmesh fleet: one runs on every director and realserver.
 #[derive(Debug, Parser)]

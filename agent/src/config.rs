@@ -2,37 +2,37 @@
 //!
 //! *In*: the file. *Out*: a [`Config`] in which every value is usable as it stands, or every fault of the file with its key and its limit.
 
-mod beat;
 mod checks;
 mod interfaces;
+mod lease_timing;
 mod log;
 mod notify;
-mod page;
+mod parsers;
 mod script;
-mod section;
 mod telemetry;
+mod toml_reader;
 mod track;
-mod value;
+mod web_ui;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use lvsmesh_common::text::{NOT_UTF_8, Text, Unreadable, file};
 use lvsmesh_core::model::{NodeName, Role, text as words};
 use lvsmesh_core::placement::Interfaces;
-use lvsmesh_proto::text::{NOT_UTF_8, Text, Unreadable, file};
 
-pub use beat::Beat;
 pub use checks::Checks;
+pub use lease_timing::Beat;
 pub use notify::NotifyScript;
-pub use page::PageNames;
+use parsers::{absolute, command, list, name};
 pub use script::Script;
-pub use section::Fault;
-use section::{Section, boolean, text};
 pub use telemetry::{LogFormat, Telemetry};
+pub use toml_reader::Fault;
+use toml_reader::{Section, boolean, text};
 pub use track::{Process, Target, Track, Tracker};
-use value::{absolute, command, list, name};
+pub use web_ui::PageNames;
 
 /// The commented file that `--print-default-config` prints.
 pub const DEFAULT: &str = include_str!("../../deploy/config/agent.toml");
@@ -286,9 +286,9 @@ impl Config {
             Some(TlsFiles { ca: ca?, cert: cert?, key: key? })
         });
 
-        let page = page::read(root.section("page"), listen_page.is_some());
+        let page = web_ui::read(root.section("page"), listen_page.is_some());
 
-        let beat = beat::read(root.section("beat"));
+        let beat = lease_timing::read(root.section("beat"));
 
         let mut section = root.section("notify");
         let notify = section.optional("command", command).unwrap_or_default();

@@ -3,14 +3,14 @@
 //! *In*: the agent's configuration, and what the machine is for. *Out*: what was read; what cannot be read is left out. `own.rs` is for the running agent,
 //! `lvs-agent doctor` ([`crate::setup::doctor`]) for a machine without one.
 
+mod capabilities;
 pub mod disk;
 pub mod listen;
-mod own;
 pub(crate) mod replicas;
-mod rights;
-mod settings;
+mod running_agent;
+mod sysctl_files;
 
-pub use own::Doctor;
+pub use running_agent::Doctor;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,9 +65,9 @@ pub async fn read(config: &Config, needed: BTreeSet<String>, now: bool) -> Machi
         filters: filters.filter_map(filter).collect::<BTreeMap<_, _>>(),
         interfaces,
         addresses,
-        settings: settings::read(),
+        settings: sysctl_files::read(),
         programs: sockets::vrrp_speakers().into_iter().map(|who| Program { who }).collect(),
-        process: rights::read(),
+        process: capabilities::read(),
         disk: disk.unwrap_or_default(),
         ..Machine::default()
     }

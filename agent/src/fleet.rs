@@ -1,31 +1,35 @@
 //! This node among the others: who is a member, who leads, how each of them is, and why a call to them fails.
 
-pub mod acts;
-pub mod answers;
-pub mod authorities;
-pub mod belonging;
+pub mod audit;
 pub mod call_error;
-pub mod door;
-pub mod facts;
-pub mod failback;
+pub mod clone_detection;
+pub(crate) mod cluster_version;
+pub(crate) mod drains_and_overrides;
+pub mod failback_handle;
+pub mod failover_readiness;
+pub mod failure_impact;
 pub mod handle;
-pub mod judge;
 pub mod leader;
-pub(crate) mod local;
-pub mod observer;
-pub mod pace;
-pub mod pki;
-pub mod portrait;
-pub mod pushed;
-pub mod remarks;
-mod resign;
+pub(crate) mod leader_task;
+pub mod membership_check;
+mod node_call;
+pub mod node_status;
+pub mod peer_check;
 pub mod resignations;
-pub mod risks;
-pub mod roster;
-pub mod serving;
-pub(crate) mod steering;
-pub mod survival;
-pub mod tries;
-pub mod undelivered;
-pub(crate) mod versions;
-mod welcome;
+pub mod served_state;
+pub mod timeouts;
+pub mod verdict_facts;
+pub mod verdict_inputs;
+mod vote_resignation;
+
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use {
+    crate::clients::failures as undelivered, crate::discovery::push_queue as pushed,
+    crate::discovery::warnings as remarks, crate::fleet::audit as acts,
+    crate::fleet::clone_detection as roster, crate::fleet::membership_check as belonging,
+    crate::fleet::node_status as answers, crate::fleet::peer_check as judge,
+    crate::fleet::timeouts as pace, crate::pki::new_ca as authorities,
+    crate::status::diagnostics as portrait, crate::transport::rate_limit as tries,
+    crate::ui::sessions as door,
+};

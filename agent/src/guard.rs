@@ -7,14 +7,14 @@
 //! exits. Nothing that it sends can make anybody a holder: see `docs/adr/0006-fences.md`. It never restarts the agent.
 
 mod lock;
-mod page;
 mod process;
 mod protocol;
+mod shared_memory;
 
 pub use lock::LOCK;
-pub use page::Page;
 pub use process::{GuardFault, main};
 pub use protocol::{Credentials, Goodbye, Line, Vip};
+pub use shared_memory::Page;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

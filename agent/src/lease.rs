@@ -12,34 +12,34 @@
 //! | `takeover.rs` | the moments of a failover, for its trace |
 //! | `schedule.rs`, `clock.rs`, `promise.rs`, `realtime.rs` | when to emit; time; promises on record; priority |
 
+mod advert_mismatch;
+mod advert_schedule;
+mod arp_responder;
 mod clock;
+mod commands;
 mod config;
 mod counters;
-mod gate;
+mod egress_filter;
+mod failover_timing;
 mod group;
 mod handle;
-mod heard;
 mod interface;
-mod orders;
-mod outlook;
-mod promise;
+mod promise_record;
 mod realtime;
-mod responder;
-mod schedule;
-mod segment;
-mod takeover;
+mod sockets;
+mod status;
 #[cfg(test)]
 #[cfg(feature = "privileged")]
 mod tests;
 mod thread;
 
+pub use advert_mismatch::Reason;
+pub use commands::{LeaseInputs, LeaseReceiver, Order, WithoutQuorum, queue};
 pub use config::{LeaseStartError, LeaseThreadConfig};
 pub use counters::Counters;
-pub use gate::remove_gates;
+pub use egress_filter::remove_gates;
+pub use failover_timing::Takeover;
 pub use handle::LeaseHandle;
-pub use heard::Reason;
-pub use orders::{LeaseInputs, LeaseReceiver, Order, WithoutQuorum, queue};
-pub use outlook::{Foreign, Outlook, Tenure, Ungated, Unleased};
 pub use realtime::{Demotion, Favoured};
-pub use takeover::Takeover;
+pub use status::{Foreign, Outlook, Tenure, Ungated, Unleased};
 pub use thread::spawn;

@@ -1,57 +1,80 @@
-//! The daemon: owns every socket, clock, task and file; decides as little as it can.
+//! The daemon: owns every socket, clock, task and file, and leaves decisions to `core`.
 //!
 //! ```text
-//!   peers ══ api/peer ══▶ raft::transport ─▶ ┌──────────────┐  gate, view, voters   ┌───────────────┐
+//!   peers ══ api/peer ══▶ raft::transport ─▶ ┌──────────────┐  vote gate, voters    ┌───────────────┐
 //!   lvsctl ═ api/control ▶ fleet/leader ───▶ │ raft thread  │ ────────────────────▶ │ lease thread  │══ UDP, ARP, VRRP
-//!                                            │ node, driver │ ◀──────────────────── │ core::lease   │── own netlink: VIP
-//!   duties (leader only):                    └──────┬───────┘  pass, campaign, down └──────┬────────┘
-//!    health, discovery, membership ─ propose ▲      │ watch<Arc<State>>        watch<Tenure>│   ▲ TableReady, Standing
+//!                                            │ node, driver │ ◀──────────────────── │ core::lease   │── netlink: VIPs
+//!   health, discovery, controllers ─ propose └──────┬───────┘  campaign, step down  └──────┬────────┘
+//!                                                   │ watch<Arc<State>>       watch<Tenure>│   ▲ table ready
 //!                                                   ▼                                      ▼   │
-//!                                            ┌─────────────────────────────────────────────────────┐
-//!                                            │ reconcile: observe ─▶ core::plan ─▶ perform ─▶ record │─▶ watch<NodeReport>
-//!                                            └─────────────────────────────────────────────────────┘        │
-//!                                             report: readiness transitions to the leader ◀─────────────────┘
+//!                                            ┌───────────────────────────────────────────────────────┐
+//!                                            │ reconcile: observe ─▶ core::plan ─▶ execute ─▶ record │─▶ watch<NodeReport>
+//!                                            └───────────────────────────────────────────────────────┘
 //! ```
 //!
-//! Every task has one owner ([`app`]) that joins it; every channel says its depth and what happens when it is full.
+//! [`app`] owns and joins every task. Every channel documents its capacity and what happens when it is full.
 //!
-//! Each room below imports only rooms that stand under it:
+//! Each module imports only modules below it in this table:
 //!
-//! | room | what |
+//! | module | purpose |
 //! |---|---|
 //! | [`arguments`] | the command line |
-//! | [`app`] | starts the parts, joins them, and stops them |
+//! | [`app`] | starts and stops all tasks |
 //! | [`setup`] | `lvs-agent init`, `join`, `leave`, `recover`, `doctor` |
-//! | [`metrics`] | the table of metrics, and Prometheus' page |
-//! | [`api`] | the gRPC server: who may call what, and one file for each thing that `lvsctl` asks |
-//! | [`duties`] | tasks that watch and act: health checks, discovery, voters, failback |
-//! | [`doctor`] | reads this machine, for what is wrong with it |
-//! | [`fleet`] | this node among the others: members, the way to the leader, why a call fails |
-//! | [`reconcile`] | makes the kernel match the plan |
+//! | [`metrics`] | metric definitions and the Prometheus endpoint |
+//! | [`api`] | the gRPC server: authorization, and one file for each request |
+//! | [`ui`] | the web UI |
+//! | [`status`] | the status of this node and of the fleet |
+//! | [`controllers`] | background tasks: failover, failback, membership, rollback |
+//! | [`doctor`] | diagnoses this machine |
+//! | [`notify`] | mail, webhooks and notify scripts |
+//! | [`publishing`] | publishes services in Consul, DNS and etcd |
+//! | [`discovery`] | service discovery |
+//! | [`health`] | health checks and tracking |
+//! | [`pki`] | the built-in CA, join tokens, renewal and rotation |
+//! | [`fleet`] | membership, calls to the leader and to other nodes, and their errors |
+//! | [`reconcile`] | programs the kernel |
 //! | [`lease`] | the thread that holds the VIPs |
-//! | [`guard`] | the process that cleans up after a dead agent |
+//! | [`guard`] | the process that cleans up after a crashed agent |
 //! | [`raft`] | the replicated log |
-//! | [`node`] | this machine's identity, and the record of what is ours in its kernel |
-//! | [`wire`] | certificates, channels, and the seal of lease datagrams |
+//! | [`node`] | this machine's identity, and the record of what lvsmesh created in its kernel |
+//! | [`clients`] | HTTP and TLS clients for servers outside the fleet |
+//! | [`transport`] | connections between agents |
+//! | [`tls`] | mTLS credentials and peer identities |
+//! | [`scripts`] | runs scripts |
 //! | [`telemetry`] | logs and traces |
 //! | [`config`] | `agent.toml` |
 
 pub mod api;
 pub mod app;
 pub mod arguments;
+pub mod clients;
 pub mod config;
+pub mod controllers;
+pub mod discovery;
 pub mod doctor;
-pub mod duties;
 #[cfg(test)]
 mod fixtures;
 pub mod fleet;
 pub mod guard;
+pub mod health;
 pub mod lease;
 pub mod metrics;
 pub mod node;
+pub mod notify;
+pub mod pki;
+pub mod publishing;
 pub mod raft;
 pub mod reconcile;
+mod released_paths;
 pub mod scripts;
 pub mod setup;
+pub mod status;
 pub mod telemetry;
-pub mod wire;
+pub mod tls;
+pub mod transport;
+pub mod ui;
+
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use released_paths::{duties, wire};

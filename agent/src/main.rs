@@ -8,15 +8,15 @@ use std::process::ExitCode;
 use clap::Parser as _;
 use lvsmesh_agent::arguments::{Arguments, Command, Recover};
 use lvsmesh_agent::config::{self, Config};
-use lvsmesh_agent::node::hidden;
 use lvsmesh_agent::node::identity::{Identity, IdentityError};
-use lvsmesh_agent::setup::authority::Invitation;
+use lvsmesh_agent::node::sandbox_paths;
+use lvsmesh_agent::pki::join_token::Ticket;
 use lvsmesh_agent::setup::bootstrap::Started;
 use lvsmesh_agent::setup::doctor::Examined;
-use lvsmesh_agent::setup::machine::{Machine, MachineError, Said};
+use lvsmesh_agent::setup::machine_config::{Machine, MachineError, Said};
+use lvsmesh_agent::setup::new_ca::Invitation;
 use lvsmesh_agent::setup::{bootstrap, doctor, enrol, leave, recover};
 use lvsmesh_agent::telemetry::{Telemetry, stderr};
-use lvsmesh_agent::wire::token::Ticket;
 use lvsmesh_agent::{app, guard, scripts};
 use lvsmesh_core::model::Role;
 use lvsmesh_kernel::chain;
@@ -80,7 +80,7 @@ fn in_fleet(config: &Path) -> Result<(), Failure> {
     let Ok(config) = Config::outline(config) else { return Ok(()) };
     match Identity::load(&config.data_dir, &config.name) {
         Err(error @ IdentityError::Absent { .. }) => {
-            let hint = hidden::why(&config.data_dir).or_else(|| error.hint());
+            let hint = sandbox_paths::why(&config.data_dir).or_else(|| error.hint());
             Err(Failure { error: chain(&error), hint })
         }
         Ok(_) | Err(_) => Ok(()),
@@ -152,7 +152,7 @@ fn in_runtime(command: Command) -> Result<(), Failure> {
         telemetry.shut_down().await;
         outcome
     });
-    outcome.map_err(|failure| match files.iter().find_map(|file| hidden::why(file)) {
+    outcome.map_err(|failure| match files.iter().find_map(|file| sandbox_paths::why(file)) {
         Some(why) => Failure { hint: Some(why), ..failure },
         None => failure,
     })

@@ -2,9 +2,9 @@
 //!
 //! *In*: what the agent's parts publish. *Out*: samples, taken when somebody asks for them.
 
-pub mod page;
+pub mod endpoint;
+mod fleet_state;
 mod sample;
-mod state;
 pub mod targets;
 mod traffic;
 
@@ -18,20 +18,24 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use crate::fleet::belonging::Belonging;
-use crate::fleet::observer::Observer;
-use crate::fleet::survival::Survival;
-use crate::fleet::undelivered::Undelivered;
+use crate::clients::failures::Undelivered;
+use crate::fleet::failover_readiness::Survival;
+use crate::fleet::membership_check::Belonging;
+use crate::fleet::verdict_inputs::Observer;
 use crate::lease::{LeaseHandle, Reason, Tenure, Unleased};
 use crate::raft::{RaftHandle, RaftStatus};
 use crate::reconcile::NodeReport;
 use crate::telemetry::{Exemplars, MOST_SERIES};
-use crate::wire::tls::Credentials;
+use crate::tls::credentials::Credentials;
 
+use fleet_state::{nodes, real_servers, services, sorry, sources};
 pub use sample::Sample;
 use sample::{count, flag, labelled, one};
-use state::{nodes, real_servers, services, sorry, sources};
 pub use traffic::Traffic;
+
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use crate::metrics::endpoint as page;
 
 /// What the samples are read from.
 #[derive(Clone, Debug)]

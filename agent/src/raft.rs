@@ -9,14 +9,14 @@
 //!                           └─▶ transport ═ Peer.Raft ═▶ peers
 //! ```
 
-mod disk;
+mod disk_health;
 mod driver;
 mod error;
 mod handle;
 mod inbox;
-mod machine;
+pub mod new_log;
 pub mod node;
-pub mod start;
+mod state_machine;
 mod status;
 pub mod storage;
 pub mod transport;
@@ -24,18 +24,22 @@ pub mod transport;
 use std::path::PathBuf;
 use std::thread::JoinHandle;
 
-pub use disk::clear_regressed;
-pub(crate) use disk::is_regressed;
+pub use disk_health::clear_regressed;
+pub(crate) use disk_health::is_regressed;
 pub use driver::{Outbound, TellLease};
 pub use error::{BadBatch, ProposeError, RaftError};
 pub use handle::RaftHandle;
 pub use inbox::Directive;
 pub use status::{Applied, RaftStatus};
 
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use crate::raft::new_log as start;
+
 /// What Raft needs to start.
 #[derive(Clone, Debug)]
 pub struct RaftConfig {
-    /// The log, made by [`start::found`] or [`start::join`].
+    /// The log, made by [`new_log::found`] or [`new_log::join`].
     pub log: PathBuf,
     /// Voters with a higher priority do not vote for this node unless its log is newer than theirs.
     pub priority: i64,
@@ -55,6 +59,6 @@ pub fn spawn(
     outbound: impl Outbound,
 ) -> Result<(RaftHandle, JoinHandle<Result<(), RaftError>>), RaftError> {
     let store = storage::RedbStore::open_to_serve(&config.log)?;
-    disk::check_not_regressed(&store)?;
+    disk_health::check_not_regressed(&store)?;
     driver::spawn(store, config.priority, driver::Compaction::default(), lease, outbound)
 }

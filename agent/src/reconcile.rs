@@ -6,13 +6,13 @@
 //! A round observes, plans, records, performs and reads back (`round.rs`). `memory.rs` says how much of the table it reads, `perform.rs` carries out the
 //! operations, `monitor.rs` follows the kernel's events, and `seen.rs` keeps a restarted agent from acting on an older state.
 
-mod memory;
+pub mod applied_index;
+mod execute;
 mod monitor;
-mod perform;
 mod report;
 mod round;
 pub mod routing;
-pub mod seen;
+mod table_cache;
 mod teardown;
 #[cfg(test)]
 mod tests;
@@ -22,11 +22,11 @@ use lvsmesh_core::model::NodeId;
 use lvsmesh_core::placement::Interfaces;
 use lvsmesh_kernel::Kernel;
 use lvsmesh_kernel::address::Event;
-use memory::Look;
 pub use monitor::{Links, monitor};
 pub use report::NodeReport;
 pub use round::PutBack;
 use round::Rounds;
+use table_cache::Look;
 pub use teardown::{TeardownError, teardown};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
@@ -35,9 +35,13 @@ use tracing::Instrument as _;
 
 use crate::guard::Guard;
 use crate::lease::{LeaseHandle, Order, Tenure};
-use crate::node::owned::{OwnedError, OwnerRecord};
+use crate::node::owner_record::{OwnedError, OwnerRecord};
 use crate::raft::Applied;
 use crate::telemetry::propagate::set_parent;
+
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use crate::reconcile::applied_index as seen;
 
 /// Depth of the channel of [`Reconciler::news`].
 pub const NEWS: usize = 256;

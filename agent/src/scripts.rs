@@ -4,12 +4,12 @@
 //! values for its placeholders.
 
 mod client;
+mod permissions;
 pub(crate) mod program;
 mod protocol;
 mod runner;
 #[cfg(test)]
 mod tests;
-mod trust;
 
 pub use client::Runner;
 pub use program::Ended;

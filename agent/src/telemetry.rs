@@ -4,19 +4,20 @@
 //! OTLP receiver, if there is one; traces of the last changes also into this agent's [memory]. Which metrics there are is in [`crate::metrics`].
 
 mod exemplars;
-pub mod memory;
-mod one_line;
+mod log_buffer;
+mod log_escaping;
+pub mod peak_gauge;
 pub mod propagate;
-mod recent;
 mod sampler;
 pub mod stderr;
+pub mod trace_buffer;
 
 use std::error::Error;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
+use lvsmesh_common::otlp::{Signal, Unusable, Way};
 use lvsmesh_kernel::chain;
-use lvsmesh_proto::receiver::{Signal, Unusable, Way};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::Meter;
 use opentelemetry::metrics::MeterProvider as _;
@@ -34,12 +35,16 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
-use memory::Memory;
 use sampler::Remembering;
+use trace_buffer::Memory;
 
 use crate::config::{LogFormat, Telemetry as Config};
 pub use exemplars::Exemplars;
-pub use recent::Recent;
+pub use log_buffer::Recent;
+
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use crate::telemetry::trace_buffer as memory;
 
 /// A receiver that takes longer over a batch loses it.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -128,7 +133,7 @@ impl Telemetry {
         let recent = fmt::layer()
             .with_writer(telemetry.recent.clone())
             .with_ansi(false)
-            .fmt_fields(one_line::OneLine);
+            .fmt_fields(log_escaping::OneLine);
         let mut lines = vec![log(config.log_format, writer), recent.boxed()];
         if let Some(logs) = &telemetry.logs {
             let bridge = OpenTelemetryTracingBridge::new(logs).with_filter(filter_fn(of_ours));
@@ -288,7 +293,7 @@ where
 {
     let layer = fmt::layer().with_writer(writer).with_ansi(io::stderr().is_terminal());
     match format {
-        LogFormat::Text => layer.fmt_fields(one_line::OneLine).boxed(),
+        LogFormat::Text => layer.fmt_fields(log_escaping::OneLine).boxed(),
         LogFormat::Json => layer.json().boxed(),
     }
 }

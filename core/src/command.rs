@@ -1,30 +1,30 @@
 //! Everything that a log entry can ask of the replicated state, and every answer.
 
-mod act;
+mod audit;
+mod confirmation;
 mod drain;
-mod overrule;
-mod rating;
-mod share;
-mod trial;
+mod dynamic_weight;
+mod overrides;
+mod slow_start;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-pub use act::Act;
+pub use audit::Act;
+pub use confirmation::Fate;
 pub use drain::{Drain, Place};
-pub use overrule::{Override, Verdict};
-pub use rating::Rating;
-pub use share::{Share, WHOLE};
-pub use trial::Fate;
+pub use dynamic_weight::Rating;
+pub use overrides::{Override, Verdict};
+pub use slow_start::{Share, WHOLE};
 
-use crate::authorities::Turn;
 use crate::document::level::level;
 use crate::events::Fact;
 use crate::health::Unhealthy;
-use crate::lease_keys::KeyStep;
 use crate::model::{Amendment, Document, NodeId, NodeName, RealServer, Role};
-use crate::operators::{MOST_OPERATORS, Operator};
-use crate::tokens::{MOST_TOKENS, Token, TokenRefusal};
+use crate::pki::ca_rotation::Turn;
+use crate::pki::join_tokens::{MOST_TOKENS, Token, TokenRefusal};
+use crate::pki::lease_keys::KeyStep;
+use crate::pki::operators::{MOST_OPERATORS, Operator};
 use crate::version::{Feature, OLDEST};
 
 /// One committed wish. Applying it is total and deterministic; see [`crate::state::State::apply`].

@@ -3,8 +3,8 @@
 //! *In*: a full snapshot or a failure, and the last good set. *Out*: what is replicated. A source that falls silent, breaks or says that
 //! there is nothing never empties a pool that serves: an operator who means it takes the pool out of the document.
 
-mod intake;
-mod targets;
+mod file_sd;
+mod safeguards;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -12,8 +12,8 @@ use std::net::{IpAddr, SocketAddr};
 use crate::command::{Discovered, SourceStatus};
 use crate::model::{Document, RealServer};
 
-pub use intake::{Intake, Taken};
-pub use targets::{Targets, targets};
+pub use file_sd::{Targets, targets};
+pub use safeguards::{Intake, Taken};
 
 /// Takes out of an answer what can be no real server of this document, and says why, a line for each.
 ///

@@ -3,30 +3,34 @@
 //! *In*: what was read of the machine, and what the fleet wants of it. *Out*: [`Finding`]s, each with the values and what to do. Nothing is said about
 //! what was not read. The agent's own refusals use the same words: each file below has those of its subject.
 
+pub mod clocks;
 pub mod disk;
 mod finding;
 pub mod modules;
 pub mod network;
+mod node_roles;
 pub mod ports;
 pub mod process;
-mod purpose;
 pub mod replicas;
 pub mod sysctls;
-pub mod times;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use finding::{Check, Finding, Severity};
-pub use purpose::Purpose;
+pub use node_roles::Purpose;
 
 use crate::plan::Address;
+use clocks::{Drift, Offset};
 use disk::Disk;
 use modules::Presence;
 use network::{Foreign, Interface, Program};
 use ports::Port;
 use process::Process;
 use sysctls::Setting;
-use times::{Drift, Offset};
+
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use crate::doctor::clocks as times;
 
 /// What was read of a machine. What is `None` or empty could not be read, or does not apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -71,7 +75,7 @@ pub fn examine(machine: &Machine, purpose: &Purpose) -> Vec<Finding> {
         sysctls::judge(&machine.settings, purpose),
         machine.process.judge(purpose.probed),
         machine.disk.judge(),
-        times::judge_clock(&machine.clocks).into_iter().collect(),
+        clocks::judge_clock(&machine.clocks).into_iter().collect(),
         machine.drift.iter().filter_map(Drift::judge).collect(),
     ]
     .concat();

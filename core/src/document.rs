@@ -9,7 +9,6 @@
 //! Each file here is one thing that a document names, with all that there is to say about it: its keys, their ranges and defaults, how it is
 //! read, written and checked, and what is said of a change. `grammar/` is what they have in common.
 
-mod advice;
 mod check;
 mod discovery;
 mod fleet;
@@ -23,15 +22,16 @@ mod publishing;
 mod real_server;
 mod routing;
 mod service;
-mod sorry;
+mod sorry_pool;
 mod tls;
 mod vip;
 mod vrrp;
+mod warnings;
 
-pub use advice::{STRICT_PAIR, advice, advice_on_voters, refused_by_dh};
 pub use discovery::is_url;
 use grammar::{At, Difference, Faults, Findings, Map, object, values};
 pub use grammar::{Change, Detail, Effect, Fault, Object, Value};
+pub use warnings::{STRICT_PAIR, advice, advice_on_voters, refused_by_dh};
 
 use crate::model::{Connections, Document};
 

@@ -3,17 +3,16 @@
 //! Most events follow from what the log decides anyway: a real server that is down, a drain. The others are about what only the leader sees, and it
 //! puts [`Fact`]s into the log for them. [`crate::state::Events`] remembers them all.
 
-mod fact;
-mod lookout;
-mod partners;
-mod rhythm;
+mod integration_failures;
+mod node_monitor;
+mod observation;
 
 use std::fmt;
 
-pub use fact::{Fact, Partner};
-pub use lookout::{Leads, Look, Lookout};
-pub use partners::Partners;
-pub use rhythm::{Patience, Rhythm, Turn};
+pub use crate::notify::batching::{Patience, Rhythm, Turn};
+pub use integration_failures::Partners;
+pub use node_monitor::{Leads, Look, Lookout};
+pub use observation::{Fact, Partner};
 
 /// One thing that happened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

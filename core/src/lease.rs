@@ -11,17 +11,17 @@
 //!
 //! One value of [`Lease`] plays all three parts, because a node that promised must know it when it votes: one thread decides both.
 
-mod adapt;
-mod asked;
+mod adaptive_timing;
+mod campaign_timing;
 mod config;
 mod effects;
-mod electorate;
-mod gate;
-mod machine;
-mod memory;
-mod pace;
-pub mod profile;
-mod tenure;
+mod holder;
+mod promise_requests;
+mod state;
+mod state_machine;
+pub mod timing;
+mod vote_gate;
+mod voters;
 pub mod wire;
 
 use std::collections::BTreeSet;
@@ -31,10 +31,14 @@ use crate::model::NodeId;
 use crate::time::Mono;
 pub use config::{Faults, LeaseConfig};
 pub use effects::Effects;
-pub use machine::Status;
-pub use memory::{Lease, Phase, Promise};
-pub use profile::{Adaptive, Profile, RuleBroken, Span, Timing};
+pub use state::{Lease, Phase, Promise};
+pub use state_machine::Status;
+pub use timing::{Adaptive, Profile, RuleBroken, Span, Timing};
 pub use wire::Message;
+
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use crate::lease::timing as profile;
 
 /// The largest configuration under which anybody holds: five voters, and room for changes under way.
 pub const VOTERS_MAX: usize = 9;

@@ -1,51 +1,50 @@
-//! The pure part of lvsmesh: nothing here reads a clock, opens a socket, starts a thread or rolls dice.
+//! The pure part of lvsmesh: no clocks, sockets, threads, randomness, logging or hash maps.
 //!
 //! In the order in which data flows:
 //!
-//! 1. [`model`]: the nouns of the desired state, and [`document`]: a YAML tree becomes them, every fault with its path;
-//! 2. [`command`] and [`state`]: what a log entry can ask, and the only writer of replicated state;
-//! 3. [`placement`]: replicated state and one node give that node's plan;
-//! 4. [`plan`]: the observed kernel and the plan give ordered operations, each with its reason;
-//!    [`foresight`] does 2 to 4 beforehand;
-//! 5. beside them, machines that take `(now, input)` and give effects: [`lease`] (who may hold, until when), [`health`] (up or down),
-//!    [`discovery`] (what a source's answers mean), [`failback`] (when the VIPs move back), [`trial`] (when a change is taken back),
-//!    [`notices`] (what scripts are told), [`events`] (what happened, as everybody is told), [`letter`] (the same by mail),
-//!    [`publishing`] (what others find in registries); and the wire forms of [`vrrp`], [`arp`] and [`ndp`].
-//! 6. who may do what: [`operators`] for people, [`tokens`] for machines.
-//! 7. [`doctor`]: what is wrong with a machine; [`version`]: what a fleet of mixed releases may use.
+//! 1. [`model`] has the types of the desired state, and [`document`] reads them from YAML.
+//! 2. [`command`] defines log entries, and [`state`] applies them.
+//! 3. [`placement`] computes one node's desired kernel state.
+//! 4. [`plan`] compares that with the kernel and orders the operations. [`preview`] does steps 2 to 4 as a dry run.
+//! 5. [`verdict`] and [`fault_tolerance`] judge the result, and [`doctor`] judges a machine.
 //!
-//! What is absent is the point: no tokio, no netlink, no protobuf, no Raft, no logging, no hash maps, no randomness.
+//! State machines that take `(now, input)` and return effects: [`lease`], [`vrrp`], [`health`], [`probing`], [`discovery`], [`failback`], [`ranking`],
+//! [`auto_rollback`], [`events`], [`notify`], [`publishing`] and [`pki`]. [`packet`] has ARP and NDP, and [`version`] the feature levels.
 #![warn(missing_docs)]
 
-pub mod arp;
-pub mod authorities;
+pub mod auto_rollback;
 pub mod command;
 pub mod discovery;
 pub mod doctor;
 pub mod document;
 pub mod events;
 pub mod failback;
-pub mod foresight;
+pub mod fault_tolerance;
 pub mod health;
 pub mod lease;
-pub mod lease_keys;
-pub mod letter;
 pub mod membership;
 pub mod model;
-pub mod ndp;
-pub mod notices;
-pub mod operators;
+pub mod notify;
+pub mod packet;
+pub mod pki;
 pub mod placement;
 pub mod plan;
+pub mod preview;
 pub mod probing;
 pub mod publishing;
 pub mod ranking;
 pub mod state;
-pub mod survival;
 pub mod time;
-pub mod tokens;
 pub mod trace;
-pub mod trial;
 pub mod verdict;
 pub mod version;
 pub mod vrrp;
+
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use {
+    crate::auto_rollback as trial, crate::notify::hooks as notices,
+    crate::notify::mail_text as letter, crate::packet::arp, crate::packet::ndp,
+    crate::pki::ca_rotation as authorities, crate::pki::join_tokens as tokens,
+    crate::pki::lease_keys, crate::pki::operators, crate::preview as foresight,
+};

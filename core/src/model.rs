@@ -1,8 +1,8 @@
 //! The nouns of the desired state, as validated values: a [`Document`] that exists satisfies every rule that can be checked without
 //! knowing the fleet.
 
-mod amendment;
 mod check;
+mod delta;
 mod discovery;
 mod forwarding;
 pub mod ipvs;
@@ -19,8 +19,8 @@ mod vip;
 
 use std::time::Duration;
 
-pub use amendment::*;
 pub use check::*;
+pub use delta::*;
 pub use discovery::*;
 pub use forwarding::*;
 pub use ipvs::{Connections, Ipvs, Sync, SysctlProfile, Sysctls, Timeouts};

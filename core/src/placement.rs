@@ -4,32 +4,33 @@
 //! look like; and [`explain()`] and [`chains()`], the same decisions in words. All ask one function whether a real server gets traffic, so that a status never
 //! says otherwise than the table.
 
-mod chain;
 mod director;
+mod eligibility;
 mod explain;
+mod full_plan;
 mod host;
+mod incremental;
+mod index;
 mod interfaces;
-mod listeners;
-mod lookup;
-mod names;
-mod place;
-mod placer;
+mod ipvs_table;
+mod listen_addresses;
+mod name_index;
 mod preference;
-mod serving;
-mod sides;
-mod table;
+mod real_server_setup;
+mod sorry_pools;
 #[cfg(test)]
 mod tests;
-mod tiers;
+mod weight_chain;
 mod weights;
 
-pub use chain::{Chain, Link, PoolChains, chains, listens, named, wanted};
 pub use director::implied_sysctls;
 pub use explain::{
-    RealServerView, ServiceView, SorryView, explain, listened, on_sorry, quorums, standings,
+    Quorum, RealServerView, ServiceView, SorryView, Standing, explain, listened, on_sorry, quorums,
+    standings,
 };
+pub use full_plan::{needs_table, place};
+pub use incremental::{Change, Placer};
 pub use interfaces::Interfaces;
-pub use listeners::{Door, doors, socket, takes};
-pub use place::{needs_table, place};
-pub use placer::{Change, Placer};
+pub use listen_addresses::{Door, doors, takes};
 pub use preference::{preferred, standing};
+pub use weight_chain::{Chain, Link, PoolChains, chains, listens, named, wanted};

@@ -6,26 +6,33 @@
 //! The files here are the nouns; `diff/` compares them.
 
 pub mod action;
+mod desired;
 mod diff;
-pub mod globals;
-pub mod hashed;
+pub mod forwarding;
+pub mod hash_schedulers;
 mod host;
+pub mod ipvs_settings;
 pub mod marks;
 mod observed;
-pub mod path;
 pub mod restore;
 mod table;
-mod wanted;
 
 pub use action::{Action, GlobalsAction, HostAction, MarksAction, Op, PathAction, TableAction};
+pub use desired::{DirectorSide, NodePlan, RealServerSide};
 pub use diff::{
     Failed, Plan, batches, blocks, diff, diff_within, director_fault, real_server_fault, teardown,
 };
-pub use globals::{Globals, SyncDaemon, SyncRole, Timeout};
 pub(crate) use host::arp_sysctls;
 pub use host::{Address, LOOPBACK, Raised, Sysctl, Want};
+pub use ipvs_settings::{Globals, SyncDaemon, SyncRole, Timeout};
 pub use observed::{Observed, Owned};
 pub use table::{
     Counters, Destination, Extent, Method, ServiceKey, ServiceSpec, Table, VirtualService,
 };
-pub use wanted::{DirectorSide, NodePlan, RealServerSide};
+
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use {
+    crate::plan::forwarding as path, crate::plan::hash_schedulers as hashed,
+    crate::plan::ipvs_settings as globals,
+};

@@ -1,17 +1,17 @@
 //! What the leader does for the checks of all pools: whom it probes when, and what it tells the fleet. And what other directors make of the same real servers.
 
-mod askers;
-mod easing;
-mod opinions;
-mod rounds;
+mod encapsulation;
+mod forwarding_paths;
+mod probers;
+mod scheduler;
+mod slow_start;
+mod standby_results;
 #[cfg(test)]
 mod tests;
-mod ways;
-mod wrap;
 
-pub use askers::Delegate;
-pub use easing::Easing;
-pub use opinions::{Differing, Opinion, Opinions};
-pub use rounds::{Change, Query, Rounds};
-pub use ways::Way;
-pub use wrap::wrap;
+pub use encapsulation::wrap;
+pub use forwarding_paths::Way;
+pub use probers::Delegate;
+pub use scheduler::{Change, Query, Rounds};
+pub use slow_start::Easing;
+pub use standby_results::{Differing, Opinion, Opinions};

@@ -2,52 +2,51 @@
 //!
 //! *In*: committed commands, in the log's order. *Out*: the same state on every node, and the answer that the proposer gets.
 
-mod acts;
-mod answered;
-mod attempt;
+mod apply;
+mod audit_log;
+mod below_quorum;
+mod confirmation;
+mod derive_events;
+mod document_diff;
+mod drains_and_overrides;
+mod dynamic_weights;
 mod events;
 mod history;
-mod inconsistent;
-mod journal;
-mod left;
-mod newcomers;
-mod parts;
-mod past;
-mod perform;
-mod placed;
-mod ratings;
-mod reported;
-mod said;
-mod shares;
-mod short;
-mod step;
-mod tell;
-mod trial;
-mod view;
-mod whole;
+mod idempotency;
+mod local_journal;
+mod new_servers;
+mod override_map;
+mod pending_change;
+mod point_in_time;
+mod queries;
+mod registry_health;
+mod removed_nodes;
+mod slow_start;
+mod snapshot;
+mod snapshot_error;
+mod snapshot_parts;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-pub use acts::{ACTS, Acts};
-pub use answered::{Answer, Answered};
+pub use audit_log::{ACTS, Acts};
+use below_quorum::Short;
+pub(crate) use document_diff::Step;
+use drains_and_overrides::Said;
+use dynamic_weights::Ratings;
 pub use events::{EVENTS, Events, Known, Told};
 pub use history::{Earlier, HISTORY, History, Revision};
-pub use inconsistent::Inconsistent;
-pub use journal::{Journal, Pending, is_operators};
-use left::Left;
-use newcomers::{Before, waits};
-pub use parts::Parts;
-pub use past::Past;
-use ratings::Ratings;
-use said::Said;
-use shares::Shares;
-use short::Short;
-pub(crate) use step::Step;
-pub use trial::Trial;
+pub use idempotency::{Answer, Answered};
+pub use local_journal::{Journal, Pending, is_operators};
+use new_servers::{Before, waits};
+pub use pending_change::Trial;
+pub use point_in_time::Past;
+use removed_nodes::Left;
+use slow_start::Shares;
+pub use snapshot_error::Inconsistent;
+pub use snapshot_parts::Parts;
 
-use crate::authorities::Authorities;
 use crate::command::{
     Amend, Apply, Candidate, Discovered, Enrol, HealthChange, Outcome, Place, Rating, Readiness,
     Rejection, RevisionSummary, SourceStatus,
@@ -55,10 +54,11 @@ use crate::command::{
 use crate::document;
 use crate::events::{Event, Kind};
 use crate::health::Unhealthy;
-use crate::lease_keys::LeaseKeys;
 use crate::model::{Discovery, Document, Member, NodeId, Pool, PoolSource, RealServer, Role};
-use crate::operators::Operators;
-use crate::tokens::{Bearer, Doors};
+use crate::pki::ca_rotation::Authorities;
+use crate::pki::join_tokens::{Bearer, Doors};
+use crate::pki::lease_keys::LeaseKeys;
+use crate::pki::operators::Operators;
 use crate::version::{Feature, LEVEL, OLDEST};
 
 /// How many nodes that are no members any more are remembered.
@@ -429,14 +429,16 @@ impl State {
     #[must_use]
     pub fn fault(&self, pool: &str, real_server: SocketAddr) -> Option<&Unhealthy> {
         self.health_fault(pool, real_server)
-            .or_else(|| reported::fault(self.discovered(pool)?, real_server))
+            .or_else(|| registry_health::fault(self.discovered(pool)?, real_server))
     }
 
     /// Takes a source's answer. A real server that changes its health gets its event and its slow start.
     fn follow_reports(&mut self, next: Discovered) {
         let pool = next.pool.clone();
-        let mut changed =
-            self.discovered(&pool).map(|last| reported::changed(last, &next)).unwrap_or_default();
+        let mut changed = self
+            .discovered(&pool)
+            .map(|last| registry_health::changed(last, &next))
+            .unwrap_or_default();
         changed.retain(|at| self.health_fault(&pool, *at).is_none());
         let rested: Vec<_> = changed.iter().map(|at| self.rests_at(&(pool.clone(), *at))).collect();
         self.discovered.insert(pool.clone(), next);

@@ -44,12 +44,12 @@ mod ca;
 mod change;
 mod completion;
 mod confirm;
-mod confirmation;
 mod context;
 mod debug;
 mod diff;
 mod doctor;
 mod drain;
+mod duration;
 mod edit;
 mod events;
 mod explain;
@@ -65,15 +65,15 @@ mod node;
 mod object;
 mod open;
 mod operator;
-mod overrule;
+mod overrides;
 mod plan;
 mod pool;
+mod prompt;
 mod realserver;
 mod rollback;
 mod service;
 mod simulate;
 mod snapshot;
-mod span;
 mod status;
 mod token;
 mod top;
@@ -90,7 +90,7 @@ commands! {
         Simulate(simulate::Simulate),
         Plan(plan::Plan),
         Apply(apply::Apply),
-        Confirm(confirmation::Confirm),
+        Confirm(confirm::Confirm),
         Get(get::Get),
         Edit(edit::Edit),
         Diff(diff::Diff),
@@ -103,7 +103,7 @@ commands! {
         Realserver(realserver::Realserver),
         Drain(drain::Drain),
         Undrain(drain::Undrain),
-        Override(overrule::Override),
+        Override(overrides::Override),
         Status(status::Status),
         Top(top::Top),
         Open(open::Open),

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use clap::{Arg, Command, ValueHint};
 use clap_complete::engine::{ArgValueCandidates, ArgValueCompleter, CompletionCandidate, complete};
 
-use crate::names::Names;
+use crate::completion_kinds::Names;
 use crate::output::write;
 use line::Line;
 

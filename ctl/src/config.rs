@@ -12,8 +12,8 @@ use std::time::Duration;
 use contexts::Contexts;
 use file::File;
 
+use crate::completion_kinds::Names;
 use crate::failure::Failure;
-use crate::names::Names;
 use crate::tls::Pem;
 
 /// The port of an agent that names none.

@@ -13,20 +13,17 @@ mod args;
 mod client;
 mod command;
 mod completion;
+mod completion_kinds;
 mod config;
-mod disk;
 mod failure;
-mod interchange;
-mod ipvsadm;
 mod manifest;
-mod names;
 mod options;
 mod output;
+mod private_file;
 mod render;
 mod shell;
 mod telemetry;
 mod tls;
-mod tree;
 
 use std::process::ExitCode;
 
@@ -37,8 +34,6 @@ use crate::args::Args;
 use crate::failure::{Exit, Failure};
 use crate::output::Done;
 
-#[doc(hidden)]
-pub use crate::interchange::fuzzing;
 pub use crate::shell::Shell;
 
 /// The command line, of which the manual is made.

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use lvsmesh_common::text::{self, Text};
 use lvsmesh_core::document::{self, Value};
 use lvsmesh_core::model::Document;
-use lvsmesh_proto::text::{self, Text};
 
 use crate::failure::{Exit, Failure};
 

@@ -1,6 +1,6 @@
 //! What a command has to say, in the form that was asked for.
 
-mod path;
+mod jsonpath;
 
 use std::io::IsTerminal as _;
 use std::io::Write as _;
@@ -9,9 +9,9 @@ use clap::ValueEnum as _;
 use lvsmesh_core::document::Value;
 
 use crate::failure::{Exit, Failure};
-use crate::render::paint::printed;
-use crate::tree::Tree;
-use path::JsonPath;
+use crate::render::colour::printed;
+use jsonpath::JsonPath;
+use lvsmesh_common::tree::Tree;
 
 /// Forms of output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -133,7 +133,6 @@ pub(crate) fn json_line(tree: &Value) -> Result<String, Failure> {
 }
 
 pub(crate) fn yaml(tree: &Value) -> Result<String, Failure> {
-    serde_saphyr::to_string(&Tree(tree))
-        .map(|text| if text.ends_with('\n') { text } else { text + "\n" })
+    lvsmesh_common::tree::yaml(tree)
         .map_err(|error| Failure::new(Exit::Failed, format!("cannot write YAML: {error}")))
 }

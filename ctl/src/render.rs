@@ -2,16 +2,16 @@
 
 pub(crate) mod auth;
 pub(crate) mod certificates;
+pub(crate) mod colour;
 pub(crate) mod context;
 pub(crate) mod doctor;
 pub(crate) mod events;
 pub(crate) mod explain;
 pub(crate) mod history;
 mod holder;
-pub(crate) mod ipvs;
 pub(crate) mod node;
 pub(crate) mod operator;
-pub(crate) mod paint;
+pub(crate) mod pending_change;
 pub(crate) mod plan;
 pub(crate) mod simulation;
 pub(crate) mod snapshot;
@@ -19,7 +19,6 @@ pub(crate) mod status;
 pub(crate) mod token;
 pub(crate) mod top;
 pub(crate) mod trace;
-pub(crate) mod trial;
 pub(crate) mod upgrade;
 pub(crate) mod verdict;
 pub(crate) mod vip;

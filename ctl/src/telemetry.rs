@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use lvsmesh_proto::receiver::{Signal, Way};
+use lvsmesh_common::otlp::{Signal, Way};
 use opentelemetry::propagation::TextMapPropagator as _;
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_sdk::Resource;

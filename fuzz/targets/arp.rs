@@ -3,7 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use lvsmesh_core::arp::{FRAME_LEN, Mac, Operation, Packet};
+use lvsmesh_core::packet::arp::{FRAME_LEN, Mac, Operation, Packet};
 
 const OWN: Mac = [2, 0, 0, 0, 0, 1];
 

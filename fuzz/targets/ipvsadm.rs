@@ -6,7 +6,7 @@
 mod import;
 
 use libfuzzer_sys::fuzz_target;
-use lvsmesh_ctl::fuzzing::{export_ipvsadm, import_ipvsadm, is_restorable};
+use lvsmesh_interop::fuzzing::{export_ipvsadm, import_ipvsadm, is_restorable};
 
 fuzz_target!(|data: &[u8]| {
     let Some(text) = import::text(data) else { return };

@@ -9,7 +9,7 @@
 mod import;
 
 use libfuzzer_sys::fuzz_target;
-use lvsmesh_ctl::fuzzing::import_keepalived;
+use lvsmesh_interop::fuzzing::import_keepalived;
 
 fuzz_target!(|data: &[u8]| {
     let Some(text) = import::text(data) else { return };

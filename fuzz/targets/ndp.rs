@@ -6,11 +6,8 @@
 mod checksum;
 
 use libfuzzer_sys::fuzz_target;
-use lvsmesh_core::arp::Mac;
-use lvsmesh_core::ndp::{
-    ALL_NODES, Advertisement, DecodeError, Solicitation, SolicitationError, solicitation,
-    solicited_node,
-};
+use lvsmesh_core::packet::arp::Mac;
+use lvsmesh_core::packet::ndp::{ALL_NODES, Advertisement, DecodeError, Solicitation, SolicitationError, solicitation, solicited_node};
 
 const OWN: Mac = [2, 0, 0, 0, 0, 1];
 const ICMPV6: u8 = 58;

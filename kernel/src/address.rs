@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 pub use events::{Event, Events};
 use futures_util::StreamExt;
 use lvsmesh_core::plan::Address;
-use lvsmesh_core::plan::path::DUMMY;
+use lvsmesh_core::plan::forwarding::DUMMY;
 use netlink_packet_core::{
     NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
 };

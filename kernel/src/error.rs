@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use lvsmesh_core::doctor::modules;
 use lvsmesh_core::doctor::process::PRIVILEGES;
+use lvsmesh_core::plan::forwarding::TunnelKind;
 use lvsmesh_core::plan::marks::TABLE;
-use lvsmesh_core::plan::path::TunnelKind;
 use lvsmesh_core::plan::{
     Action, GlobalsAction, HostAction, MarksAction, PathAction, ServiceKey, TableAction,
 };
@@ -293,7 +293,7 @@ impl std::fmt::Display for Named {
 
 #[cfg(test)]
 mod tests {
-    use lvsmesh_core::plan::path::{GuePort, Tunnel};
+    use lvsmesh_core::plan::forwarding::{GuePort, Tunnel};
 
     use super::*;
 

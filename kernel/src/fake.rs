@@ -7,12 +7,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use lvsmesh_core::model::Scheduler;
-use lvsmesh_core::plan::globals::Timeouts;
+use lvsmesh_core::plan::ipvs_settings::Timeouts;
 use lvsmesh_core::plan::{
     Action, Address, Destination, Globals, GlobalsAction, HostAction, MarksAction, Method,
     Observed, ServiceKey, ServiceSpec, SyncDaemon, Sysctl, Table, TableAction, VirtualService,
 };
-use lvsmesh_core::plan::{marks, path};
+use lvsmesh_core::plan::{forwarding, marks};
 
 use crate::error::{Errno, KernelError, describe};
 use crate::{Kernel, Scope};
@@ -37,7 +37,7 @@ pub struct FakeState {
     /// Sysctls that exist.
     pub sysctls: BTreeMap<Sysctl, i64>,
     /// Tunnels' ends and ways back.
-    pub paths: path::Seen,
+    pub paths: forwarding::Seen,
     /// Firewall marks; absent at first.
     pub marks: marks::Seen,
     /// Operations that succeeded, in order.
@@ -83,7 +83,7 @@ impl FakeKernel {
             interfaces: interfaces.iter().copied().chain(["lo"]).map(Into::into).collect(),
             addresses: BTreeSet::new(),
             sysctls: BTreeMap::new(),
-            paths: path::Seen { ports: Some(BTreeMap::new()), ..path::Seen::default() },
+            paths: forwarding::Seen { ports: Some(BTreeMap::new()), ..forwarding::Seen::default() },
             marks: marks::Seen::Absent,
             performed: Vec::new(),
             fail_after: None,
@@ -159,9 +159,9 @@ impl Kernel for FakeKernel {
                 .filter_map(|name| Some((name.clone(), *state.sysctls.get(name)?)))
                 .collect(),
             marks: if what.marks { state.marks.clone() } else { marks::Seen::Unasked },
-            paths: path::Seen {
+            paths: forwarding::Seen {
                 ports: state.paths.ports.clone().filter(|_| what.gue),
-                ..if what.paths { state.paths.clone() } else { path::Seen::default() }
+                ..if what.paths { state.paths.clone() } else { forwarding::Seen::default() }
             },
         })
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use lvsmesh_core::plan::PathAction;
-use lvsmesh_core::plan::path::GuePort;
+use lvsmesh_core::plan::forwarding::GuePort;
 use neli::genl::Nlattr;
 use neli::types::Buffer;
 use nix::errno::Errno;

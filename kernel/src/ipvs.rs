@@ -3,16 +3,17 @@
 mod codec;
 mod config;
 mod connections;
+mod consistent_dump;
 mod socket;
 mod statistics;
-mod steady;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use codec::{Attributes, Malformed};
 pub use connections::{Connection, Connections};
-pub use lvsmesh_core::plan::globals::Timeouts;
+use consistent_dump::steady;
+pub use lvsmesh_core::plan::ipvs_settings::Timeouts;
 use lvsmesh_core::plan::{
     Action, Counters, Destination, GlobalsAction, ServiceKey, ServiceSpec, Table, TableAction,
     VirtualService,
@@ -21,7 +22,6 @@ pub use lvsmesh_core::plan::{SyncDaemon, SyncRole};
 use nix::errno::Errno;
 use socket::{ATTEMPTS, Failure, IN_FLIGHT, Request, Socket};
 pub use statistics::Statistics;
-use steady::steady;
 
 use crate::TIMEOUT;
 use crate::error::{KernelError, Named, describe};

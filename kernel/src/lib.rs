@@ -5,21 +5,23 @@
 //!
 //! - the reconciler, through the trait [`Kernel`]: [`Linux`] is the real one, [`fake::FakeKernel`] keeps everything in memory and refuses
 //!   what the real one refuses, with the same error numbers; one suite of tests runs against both;
-//! - the lease thread, through [`route_socket`], [`gate`] and [`raw`]: blocking, pre-encoded, without allocation on the way out.
+//! - the lease thread, through [`route_socket`], [`egress_filter`] and [`raw`]: blocking, pre-encoded, without allocation on the way out.
 //!
 //! Network namespaces: every socket, and `/proc/sys/net`, belongs to the namespace of the *thread* that opened it.
 #![warn(missing_docs)]
 
 pub mod address;
+pub mod boot_record;
 pub mod clock;
 pub mod datagram;
-pub mod echo;
+pub mod egress_filter;
 mod error;
 pub mod fake;
+mod forwarding;
 mod fou;
-pub mod gate;
 pub mod gateway;
 mod genl;
+pub mod icmp_echo;
 pub mod interface;
 pub mod ipvs;
 mod linux;
@@ -27,15 +29,13 @@ pub mod macvlan;
 pub mod modules;
 mod neighbour;
 mod nft;
-mod path;
+pub mod poll;
 pub mod raw;
-pub mod record;
 pub mod route_socket;
 pub mod routing;
 pub mod sockets;
 pub mod sysctl;
-pub mod through;
-pub mod wait;
+pub mod vip_probe;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -44,10 +44,17 @@ use std::time::Duration;
 
 pub use error::{Errno, KernelError, chain, ipvs_missing, load_ipvs};
 pub use linux::Linux;
-use lvsmesh_core::plan::globals::WantedGlobals;
-use lvsmesh_core::plan::path::{link_sysctls, redirect_sysctls};
+use lvsmesh_core::plan::forwarding::{link_sysctls, redirect_sysctls};
+use lvsmesh_core::plan::ipvs_settings::WantedGlobals;
 use lvsmesh_core::plan::{
     Action, Address, NodePlan, Observed, Owned, ServiceKey, ServiceSpec, Sysctl, Table,
+};
+
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use {
+    crate::boot_record as record, crate::egress_filter as gate, crate::icmp_echo as echo,
+    crate::poll as wait, crate::vip_probe as through,
 };
 
 /// lvsmesh's mark on the addresses that it adds: `IFA_PROTO` 0x4C, the letter L (Linux 5.18 and later keep and show it; older kernels

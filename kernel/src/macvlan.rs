@@ -4,7 +4,7 @@
 //! The lease thread sends ARP, neighbour advertisements and adverts on the parent interface, where the gate sees them.
 
 use lvsmesh_core::plan::Sysctl;
-use lvsmesh_core::plan::path::DUMMY;
+use lvsmesh_core::plan::forwarding::DUMMY;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REQUEST};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{

@@ -4,13 +4,13 @@
 //! thread that opens them; none allocates after it was opened.
 #![expect(unsafe_code, reason = "each block says why no safe wrapper does")]
 
-mod answers;
 mod arp;
 mod bpf;
-mod outlet;
-mod page;
+mod neighbour_requests;
+mod packet_sender;
+mod probe_replies;
 mod process;
-mod solicit;
+mod shared_memory;
 mod vrrp;
 mod vrrp_v6;
 
@@ -19,21 +19,21 @@ use std::num::NonZeroUsize;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::sync::atomic::AtomicU64;
 
-pub use answers::AnswerSocket;
 pub use arp::{FrameListener, FrameSender, LinkTarget};
 pub(crate) use bpf::{
     KEY_LEN, MapKind, SLOT_LEN, bpf_map, bpf_map_delete, bpf_map_update, bpf_program,
 };
+pub use neighbour_requests::QuestionSocket;
 use nix::errno::Errno;
 use nix::sys::mman::{MapFlags, ProtFlags, mmap};
 use nix::unistd::Pid;
-pub use outlet::Outlet;
-pub use page::{SharedWords, WORDS};
+pub use packet_sender::Outlet;
+pub use probe_replies::AnswerSocket;
 pub use process::{
     ProcessHandle, RealTimeThread, favour, lock_memory, raise_open_files, real_time,
 };
+pub use shared_memory::{SharedWords, WORDS};
 use socket2::SockAddr;
-pub use solicit::QuestionSocket;
 pub use vrrp::{GROUP, Received, VrrpSocket};
 pub use vrrp_v6::{GROUP_V6, VrrpSocketV6};
 

@@ -3,7 +3,8 @@
 //! The programs behind them are known only to root with all rights: for others, and for the agent in its unit, there is just somebody.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
+use std::net::{IpAddr, SocketAddr};
+use std::{fs, io};
 
 /// A program's name, and its process.
 pub type Program = (String, u32);
@@ -15,22 +16,56 @@ const SPEAKERS: [&str; 3] = ["keepalived", "vrrpd", "uvrrpd"];
 /// IP protocol number of VRRP.
 const VRRP: u16 = 112;
 /// `TCP_LISTEN`, include/net/tcp_states.h.
-const LISTENS: &str = "0A";
+const LISTENS: u8 = 0x0a;
+/// `TCP_CLOSE`, the state of a UDP socket that is not connected.
+const UNCONNECTED: u8 = 0x07;
 
 /// One line of a table of sockets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Socket<'a> {
-    /// Of raw sockets, the protocol.
-    port: u16,
-    state: &'a str,
+struct Socket {
+    /// The port of a raw socket is its protocol.
+    local: SocketAddr,
+    state: u8,
     inode: u64,
+}
+
+/// The addresses of all listening TCP sockets or unconnected UDP sockets; `None` if a table cannot be read.
+#[must_use]
+pub fn listening(tcp: bool) -> Option<Vec<SocketAddr>> {
+    let (names, state) =
+        if tcp { (["tcp", "tcp6"], LISTENS) } else { (["udp", "udp6"], UNCONNECTED) };
+    let mut sockets = Vec::new();
+    for name in names {
+        match fs::File::open(format!("/proc/thread-self/net/{name}")) {
+            Ok(file) => sockets.extend(listed(io::BufReader::new(file), state)?),
+            // A machine may have no IPv6.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(_) => return None,
+        }
+    }
+    Some(sockets)
+}
+
+/// The sockets in that state; `None` if a line cannot be read.
+fn listed(list: impl io::BufRead, wanted: u8) -> Option<Vec<SocketAddr>> {
+    let mut sockets = Vec::new();
+    for line in list.lines().skip(1) {
+        let Socket { local, state, .. } = read(&line.ok()?)?;
+        if state == wanted {
+            sockets.push(local);
+        } else if wanted == LISTENS {
+            // These come first, and there may be a million others.
+            break;
+        }
+    }
+    Some(sockets)
 }
 
 /// Programs other than agents that receive VRRP here; `None` for one that cannot be named.
 #[must_use]
 pub fn vrrp_speakers() -> Vec<Option<Program>> {
     let tables = [table("raw"), table("raw6")].concat();
-    let inodes = tables.lines().filter_map(read).filter(|socket| socket.port == VRRP);
+    let inodes = tables.lines().filter_map(read).filter(|socket| socket.local.port() == VRRP);
     let inodes: BTreeSet<u64> = inodes.map(|socket| socket.inode).collect();
     let owners = owners(&inodes);
     let strangers = inodes.iter().any(|inode| !owners.contains_key(inode));
@@ -44,7 +79,7 @@ pub fn vrrp_speakers() -> Vec<Option<Program>> {
 #[must_use]
 pub fn holder(tcp: bool, port: u16) -> Option<Program> {
     let tables = if tcp { ["tcp", "tcp6"] } else { ["udp", "udp6"] }.map(table).concat();
-    let has = |socket: &Socket<'_>| socket.port == port && (!tcp || socket.state == LISTENS);
+    let has = |socket: &Socket| socket.local.port() == port && (!tcp || socket.state == LISTENS);
     let inodes = tables.lines().filter_map(read).filter(has).map(|socket| socket.inode);
     owners(&inodes.collect()).into_values().next()
 }
@@ -54,11 +89,22 @@ fn table(name: &str) -> String {
 }
 
 /// `  1: 00000000:0070 00000000:0000 07 00000000:00000000 00:00000000 00000000     0        0 52341 2 ...`
-fn read(line: &str) -> Option<Socket<'_>> {
+fn read(line: &str) -> Option<Socket> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let [_, local, _, state, _, _, _, _, _, inode, ..] = fields.as_slice() else { return None };
-    let (_, port) = local.split_once(':')?;
-    Some(Socket { port: u16::from_str_radix(port, 16).ok()?, state, inode: inode.parse().ok()? })
+    let (address, port) = local.split_once(':')?;
+    // Each 32 bits are in host byte order.
+    let word =
+        |at: usize| Some(u32::from_str_radix(address.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    let address: IpAddr = match address.len() {
+        8 => word(0)?.into(),
+        32 => {
+            <[u8; 16]>::try_from([word(0)?, word(8)?, word(16)?, word(24)?].concat()).ok()?.into()
+        }
+        _ => return None,
+    };
+    let local = SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?);
+    Some(Socket { local, state: u8::from_str_radix(state, 16).ok()?, inode: inode.parse().ok()? })
 }
 
 fn processes() -> impl Iterator<Item = Program> {
@@ -95,12 +141,17 @@ fn owners(inodes: &BTreeSet<u64>) -> BTreeMap<u64, Program> {
 mod tests {
     use std::net::TcpListener;
 
+    use proptest::prelude::*;
+
     use super::*;
 
     #[test]
     fn a_line_of_a_table_is_read() {
         let line = "  1: 00000000:0070 00000000:0000 07 00000000:00000000 00:00000000 00000000     0        0 52341 2 0000000000000000 0";
-        assert_eq!(read(line), Some(Socket { port: 112, state: "07", inode: 52341 }));
+        assert_eq!(
+            read(line),
+            Some(Socket { local: ([0; 4], 112).into(), state: 7, inode: 52341 })
+        );
         assert_eq!(read("  sl  local_address rem_address   st tx_queue rx_queue"), None);
     }
 
@@ -110,5 +161,40 @@ mod tests {
         let port = listener.local_addr().unwrap().port();
         assert_eq!(holder(true, port).map(|(_, pid)| pid), Some(std::process::id()));
         assert_eq!(holder(false, port), None);
+    }
+
+    #[test]
+    fn connections_are_not_gone_through_and_a_strange_line_says_nothing() {
+        let line = |port: &str, state: &str| {
+            format!("0: 00000000:{port} 00000000:0000 {state} 0:0 0:0 0 0 0 1\n")
+        };
+        let list =
+            format!("sl\n{}{}{}", line("0050", "0A"), line("0051", "01"), line("0052", "0A"));
+        let ports = |list: &str, state| {
+            listed(list.as_bytes(), state)
+                .map(|all| all.iter().map(SocketAddr::port).collect::<Vec<_>>())
+        };
+        assert_eq!(ports(&list, LISTENS), Some(vec![80]));
+        assert_eq!(ports(&list, 1), Some(vec![81]));
+        assert_eq!(ports("sl\nwhat\n", LISTENS), None);
+    }
+
+    proptest! {
+        #[test]
+        fn a_line_of_the_kernel_says_what_it_says(address in any::<IpAddr>(), port in any::<u16>(), state in any::<u8>()) {
+            let octets = match address {
+                IpAddr::V4(address) => address.octets().to_vec(),
+                IpAddr::V6(address) => address.octets().to_vec(),
+            };
+            let words = octets.chunks_exact(4).map(|word| u32::from_ne_bytes(word.try_into().unwrap()));
+            let address_text: String = words.map(|word| format!("{word:08X}")).collect();
+            let line = format!("  12: {address_text}:{port:04X} 00000000:0000 {state:02X} 00000000:00000000 00:00000000 0 0 0 9");
+            prop_assert_eq!(read(&line), Some(Socket { local: SocketAddr::new(address, port), state, inode: 9 }));
+        }
+
+        #[test]
+        fn whatever_a_line_has_is_no_panic(line in "\\PC{0,80}|([0-9A-F:]{0,40} ){0,6}") {
+            let _found = read(&line);
+        }
     }
 }

@@ -4,10 +4,10 @@
 //! core's alone ([`lvsmesh_core::document`]): its wire form is turned into the same tree as a YAML document, and read by the same code.
 
 mod desired;
+mod director_health;
 mod finding;
 mod ipvs;
 mod log;
-mod opinion;
 mod status;
 
 pub use desired::Refused;

@@ -1,11 +1,12 @@
-//! The wire and disk forms of lvsmesh, their translation to core's nouns ([`convert`]), files that people write ([`text`]), the way to a
-//! receiver of traces ([`receiver`]), and which build this is ([`version`]).
+//! The gRPC and on-disk formats of lvsmesh, their conversion to the types of `core` ([`convert`]), and the build [`version`].
 
 pub mod backup;
 pub mod convert;
-pub mod receiver;
-pub mod text;
 pub mod version;
+
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use {lvsmesh_common::otlp as receiver, lvsmesh_common::text};
 
 /// `lvsmesh.v1`: what operators see.
 #[allow(

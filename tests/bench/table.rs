@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use lvsmesh_agent::lease::{Favoured, LeaseHandle, Outlook, Tenure, queue};
-use lvsmesh_agent::node::owned::OwnerRecord;
+use lvsmesh_agent::node::owner_record::OwnerRecord;
 use lvsmesh_agent::raft::Applied;
 use lvsmesh_agent::reconcile::{self, NEWS, NodeReport, Reconciler};
 use lvsmesh_core::command::{Apply, Candidate, Command};

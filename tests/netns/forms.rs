@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use lvsmesh_agent::config::Config;
+use lvsmesh_common::text;
 use lvsmesh_core::discovery::targets;
-use lvsmesh_proto::text;
 use lvsmesh_tests::process::program;
 
 const DOCUMENT: &str = "\

@@ -3,17 +3,17 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use lvsmesh_agent::duties::standing::priority;
+use lvsmesh_agent::controllers::election_priority::priority;
 use lvsmesh_agent::raft::RaftStatus;
 use lvsmesh_agent::raft::node::{Node, NodeEffect, NodeInput};
 use lvsmesh_agent::raft::storage::{Disk, MemoryStore};
+use lvsmesh_core::auto_rollback::Countdown;
 use lvsmesh_core::command::{Command, Outcome};
 use lvsmesh_core::lease::{Effects, Faults, Input, Lease, LeaseConfig, RaftView, Standing, Timing};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::placement;
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::trial::Countdown;
 use lvsmesh_proto::convert::{self, DecodeError};
 
 use crate::world::{Time, Violation};

@@ -5,15 +5,15 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsFd as _;
 use std::time::Duration;
 
-use lvsmesh_core::arp::{self, Mac, Operation, Packet};
-use lvsmesh_core::ndp;
+use lvsmesh_core::packet::arp::{self, Mac, Operation, Packet};
+use lvsmesh_core::packet::ndp;
 use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::Errno;
 use lvsmesh_kernel::clock::raw_now;
-use lvsmesh_kernel::gate::{Gate, Guarded, Program, Slot};
+use lvsmesh_kernel::egress_filter::{Gate, Guarded, Program, Slot};
+use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use lvsmesh_kernel::raw::{FrameSender, LinkTarget, VrrpSocket, VrrpSocketV6};
 use lvsmesh_kernel::route_socket::RouteSocket;
-use lvsmesh_kernel::wait::{self, PollFd, PollFlags};
 use lvsmesh_tests::{eventually, link};
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -82,7 +82,7 @@ impl Scene {
         loop {
             let until = raw_now().after(Duration::from_secs(20));
             let mut fds = [PollFd::new(self.ears.as_fd(), PollFlags::POLLIN)];
-            assert!(wait::until(&mut fds, Some(until)).unwrap() > 0, "the marker is lost");
+            assert!(poll::until(&mut fds, Some(until)).unwrap() > 0, "the marker is lost");
             let length = (&self.ears).read(&mut buffer).unwrap();
             if buffer[..length] == marker {
                 return arrived;

@@ -4,12 +4,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::{AsFd, AsRawFd as _};
 use std::time::Duration;
 
-use lvsmesh_core::{arp, ndp};
+use lvsmesh_core::packet::{arp, ndp};
 use lvsmesh_kernel::clock::raw_now;
+use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use lvsmesh_kernel::raw::{
     FrameListener, FrameSender, GROUP, GROUP_V6, LinkTarget, VrrpSocket, VrrpSocketV6,
 };
-use lvsmesh_kernel::wait::{self, PollFd, PollFlags};
 use lvsmesh_kernel::{Errno, sysctl};
 use lvsmesh_tests::link::{add_prefix, all_addresses, configure, neighbour, request};
 use lvsmesh_tests::netns::Namespace;
@@ -67,7 +67,7 @@ pub(super) fn index_of(name: &str) -> u32 {
 fn readable(socket: &impl AsFd) {
     let mut fds = [PollFd::new(socket.as_fd(), PollFlags::POLLIN)];
     let deadline = raw_now().after(Duration::from_secs(20));
-    assert_eq!(wait::until(&mut fds, Some(deadline)), Ok(1), "nothing came within 20 s");
+    assert_eq!(poll::until(&mut fds, Some(deadline)), Ok(1), "nothing came within 20 s");
 }
 
 #[test]

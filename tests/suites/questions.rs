@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-use lvsmesh_core::arp::{BROADCAST, Mac, Operation, Packet};
-use lvsmesh_core::ndp::{solicitation, solicited_node};
+use lvsmesh_core::packet::arp::{BROADCAST, Mac, Operation, Packet};
+use lvsmesh_core::packet::ndp::{solicitation, solicited_node};
 use lvsmesh_kernel::Errno;
+use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use lvsmesh_kernel::raw::{FrameSender, LinkTarget, QuestionSocket};
-use lvsmesh_kernel::wait::{self, PollFd, PollFlags};
 use lvsmesh_tests::{eventually, link};
 use std::os::fd::AsFd as _;
 
@@ -34,7 +34,7 @@ fn heard(socket: &QuestionSocket) -> Vec<Vec<u8>> {
     loop {
         let until = lvsmesh_kernel::clock::raw_now().after(Duration::from_millis(200));
         let mut fds = [PollFd::new(socket.as_fd(), PollFlags::POLLIN)];
-        if wait::until(&mut fds, Some(until)).unwrap() == 0 {
+        if poll::until(&mut fds, Some(until)).unwrap() == 0 {
             return frames;
         }
         while let Some(frame) = socket.receive(&mut buffer).unwrap() {
@@ -77,7 +77,7 @@ fn linux_the_kernel_passes_requests_for_these_addresses_alone() {
     all();
     eventually("they have come in", Duration::from_secs(10), || {
         let mut fds = [PollFd::new(socket.as_fd(), PollFlags::POLLIN)];
-        (wait::until(&mut fds, None).unwrap() > 0).then_some(())
+        (poll::until(&mut fds, None).unwrap() > 0).then_some(())
     });
     socket.ignore().unwrap();
     all();

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::arp::{BROADCAST, Operation, Packet};
+use lvsmesh_core::packet::arp::{BROADCAST, Operation, Packet};
 use lvsmesh_kernel::raw::{FrameSender, LinkTarget};
 use nix::net::if_::if_nametoindex;
 

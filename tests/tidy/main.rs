@@ -69,10 +69,13 @@ fn crates_depend_on_each_other_in_one_direction() {
     };
     for (member, allowed) in [
         ("core", set(&[])),
-        ("proto", set(&["core"])),
+        ("common", set(&["core"])),
+        // `common` only for the paths of earlier releases.
+        ("proto", set(&["core", "common"])),
         ("kernel", set(&["core"])),
-        ("agent", set(&["core", "proto", "kernel"])),
-        ("ctl", set(&["core", "proto"])),
+        ("interop", set(&["core", "common", "proto"])),
+        ("agent", set(&["core", "common", "proto", "kernel"])),
+        ("ctl", set(&["core", "common", "proto", "interop"])),
     ] {
         let excess: Vec<_> = ours(member).difference(&allowed).cloned().collect();
         assert_eq!(excess, Vec::<String>::new(), "{member} must not depend on these");

@@ -10,20 +10,22 @@ use source::{Files, Imports, imports};
 
 /// The rooms of each crate, from the top down. A new one stands below all that import it, and above all that it imports.
 #[rustfmt::skip]
-const ROOMS: [(&str, &[&str]); 4] = [
+const ROOMS: [(&str, &[&str]); 6] = [
     ("core", &[
-        "lib", "doctor", "letter", "trace", "trial", "foresight", "publishing", "verdict", "survival", "placement", "notices", "plan", "discovery", "ranking", "probing", "failback", "state", "membership", "command", "events", "authorities", "lease_keys", "tokens", "operators",
-        "document", "health", "lease", "vrrp",
-        "ndp", "arp", "model", "time", "version",
+        "lib", "doctor", "notify", "trace", "auto_rollback", "preview", "publishing", "verdict", "fault_tolerance", "placement", "plan", "discovery",
+        "ranking", "probing", "failback", "state", "membership", "command", "events", "pki", "document", "health", "lease", "vrrp", "packet", "model",
+        "time", "version",
     ]),
-    ("proto", &["lib", "backup", "convert", "receiver", "text", "version"]),
+    ("common", &["lib", "otlp", "text", "tree"]),
+    ("proto", &["lib", "backup", "convert", "version"]),
     ("agent", &[
-        "lib", "arguments", "app", "setup", "metrics", "api", "duties", "doctor", "fleet", "reconcile", "lease", "guard", "raft", "node", "wire",
-        "scripts", "telemetry", "config",
+        "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status", "controllers", "doctor", "notify", "publishing", "discovery", "health", "pki",
+        "fleet", "reconcile", "lease", "guard", "raft", "node", "clients", "transport", "tls", "scripts", "telemetry", "config",
     ]),
+    ("interop", &["lib", "fuzzing", "export", "import", "agent_config", "ipvsadm"]),
     ("ctl", &[
-        "lib", "completion", "args", "command", "options", "client", "config", "interchange", "ipvsadm", "manifest", "output", "telemetry", "tls",
-        "disk", "failure", "render", "tree", "names", "shell",
+        "lib", "completion", "args", "command", "options", "client", "config", "manifest", "output", "telemetry", "tls", "private_file", "failure",
+        "render", "completion_kinds", "shell",
     ]),
 ];
 
@@ -76,6 +78,7 @@ fn crate_imports(name: &str) -> Imports {
         .filter_map(|(path, text)| {
             Some((path.strip_prefix(&src).ok()?.display().to_string(), text))
         })
+        .filter(|(path, _)| path != "released_paths.rs")
         .collect();
     let path = |file: String| format!("{name}/src/{file}");
     imports(&files).into_iter().map(|((from, to), names)| ((path(from), path(to)), names)).collect()

@@ -12,13 +12,13 @@ use lvsmesh_proto::convert::Refused;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
-use super::status::on_voters;
-use super::{interfaces, on_trial};
-use crate::api::on_trial::Changes;
+use super::pending_change::Changes;
+use super::{interface_check, pending_change};
 use crate::fleet::call_error::CallError;
+use crate::fleet::cluster_version;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
-use crate::fleet::versions;
+use crate::status::on_voters;
 
 /// Of a revision's message, in bytes.
 const LONGEST_MESSAGE: usize = 1000;
@@ -89,7 +89,7 @@ pub(super) fn check_message(message: &str) -> Result<(), CallError> {
 /// What of a change has the highest feature level.
 pub(super) fn need(document: &Document, on_trial: bool) -> Need {
     let command = match on_trial {
-        true => versions::command("apply --confirm-within", Feature::Rollback),
+        true => cluster_version::command("apply --confirm-within", Feature::Rollback),
         false => Need { path: "lvsctl".to_owned(), word: "apply".to_owned(), level: OLDEST },
     };
     beyond(document, command.level).unwrap_or(command)
@@ -165,7 +165,9 @@ async fn commit(
         // A change that is refused, or changes nothing, does not raise the cluster version.
         let rehearsed = rehearse(&state, apply.clone())?;
         if request.dry_run || rehearsed.unchanged {
-            warnings.extend(versions::would_raise(&need, &state).filter(|_| !rehearsed.unchanged));
+            warnings.extend(
+                cluster_version::would_raise(&need, &state).filter(|_| !rehearsed.unchanged),
+            );
             return Ok(v1::ApplyResponse { warnings, confirms, ..rehearsed });
         }
         warnings.extend(changes.fleet.require(errand, &need).await?);
@@ -173,7 +175,7 @@ async fn commit(
     let outcome = match within_ms {
         None => propose(&changes.fleet, errand, &request.request_id, apply).await?,
         Some(within_ms) => {
-            on_trial::propose(changes, errand, &request.request_id, apply, within_ms).await?
+            pending_change::propose(changes, errand, &request.request_id, apply, within_ms).await?
         }
     };
     match outcome {
@@ -242,7 +244,7 @@ async fn propose(
 
 /// What a document will not do, though its author may expect it.
 pub(super) async fn remarks(fleet: &FleetHandle, document: &Document) -> Vec<String> {
-    let mut warnings = interfaces::missing(fleet, document).await;
+    let mut warnings = interface_check::missing(fleet, document).await;
     warnings.extend(document::advice(document));
     let before = implied_sysctls(fleet.applied().document());
     for (name, why) in implied_sysctls(document).into_iter().filter(|it| !before.contains(it)) {

@@ -9,11 +9,12 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::handles::Handles;
 use super::{
-    apply, backup, certificates, describe, drain, events, explain, failover, ipvs, operators,
-    overrule, page, plan, read, remove, sync_pool, table, tokens, trace, traffic, trial, upgrade,
-    watch,
+    apply, backup, ca, confirm, diagnostics, drain, events, explain, failover, ipvs, operators,
+    overrides, plan, read, remove_node, sync_pool, tokens, trace, upgrade,
 };
 use crate::fleet::leader::Errand;
+use crate::status::{ipvs_table, traffic, watch};
+use crate::ui;
 
 /// The service.
 #[derive(Clone, Debug)]
@@ -51,7 +52,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ApplyOnTrialRequest>,
     ) -> Result<Response<v1::ApplyOnTrialResponse>, Status> {
-        Ok(Response::new(trial::apply(&self.handles.changes, request).await?))
+        Ok(Response::new(confirm::apply(&self.handles.changes, request).await?))
     }
 
     async fn plan(
@@ -66,7 +67,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ConfirmRequest>,
     ) -> Result<Response<v1::ConfirmResponse>, Status> {
-        Ok(Response::new(trial::confirm(&self.handles.fleet, request).await?))
+        Ok(Response::new(confirm::confirm(&self.handles.fleet, request).await?))
     }
 
     async fn get(
@@ -178,7 +179,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::SetOverrideRequest>,
     ) -> Result<Response<v1::SetOverrideResponse>, Status> {
-        Ok(Response::new(overrule::set(&self.handles.fleet, request).await?))
+        Ok(Response::new(overrides::set(&self.handles.fleet, request).await?))
     }
 
     async fn explain(
@@ -207,14 +208,14 @@ impl Control for ControlService {
         &self,
         request: Request<v1::RemoveNodeRequest>,
     ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        Ok(Response::new(remove::remove(&self.handles.handover, request).await?))
+        Ok(Response::new(remove_node::remove(&self.handles.handover, request).await?))
     }
 
     async fn force_remove_node(
         &self,
         request: Request<v1::RemoveNodeRequest>,
     ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        Ok(Response::new(remove::force(&self.handles.handover, request).await?))
+        Ok(Response::new(remove_node::force(&self.handles.handover, request).await?))
     }
 
     async fn list_ipvs(
@@ -226,7 +227,7 @@ impl Control for ControlService {
         let answer = self.handles.fleet.at_node(
             &errand,
             &name,
-            async || table::read(&self.handles.kernel).await,
+            async || ipvs_table::read(&self.handles.kernel).await,
             async |mut control, node| {
                 control.list_ipvs(errand.request(v1::ListIpvsRequest { node })).await
             },
@@ -307,7 +308,7 @@ impl Control for ControlService {
         let answer = self.handles.fleet.at_node(
             &errand,
             name.as_ref().unwrap_or(own),
-            async || Ok(describe::describe(own, &self.handles.portrait).await),
+            async || Ok(diagnostics::describe(own, &self.handles.portrait).await),
             async |mut control, node| {
                 control.describe(errand.request(v1::DescribeRequest { node })).await
             },
@@ -403,14 +404,14 @@ impl Control for ControlService {
         &self,
         _: Request<v1::ListCertificatesRequest>,
     ) -> Result<Response<v1::ListCertificatesResponse>, Status> {
-        Ok(Response::new(certificates::list(&self.handles.pki).await))
+        Ok(Response::new(ca::list(&self.handles.pki).await))
     }
 
     async fn rotate_authority(
         &self,
         request: Request<v1::RotateAuthorityRequest>,
     ) -> Result<Response<v1::RotateAuthorityResponse>, Status> {
-        Ok(Response::new(certificates::rotate(&self.handles.pki, request).await?))
+        Ok(Response::new(ca::rotate(&self.handles.pki, request).await?))
     }
 
     async fn who_am_i(
@@ -424,7 +425,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::OpenPageRequest>,
     ) -> Result<Response<v1::OpenPageResponse>, Status> {
-        Ok(Response::new(page::open::open(&self.handles.ui, request).await?))
+        Ok(Response::new(ui::login_link::open(&self.handles.ui, request).await?))
     }
 
     async fn create_operator(

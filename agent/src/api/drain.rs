@@ -17,9 +17,9 @@ use tonic::{Request, Response};
 use super::apply::check_message;
 use super::explain;
 use crate::fleet::call_error::CallError;
+use crate::fleet::cluster_version;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
-use crate::fleet::versions;
 
 pub(super) async fn drain(
     fleet: &FleetHandle,
@@ -68,7 +68,7 @@ async fn drain_here(
         let undo = request.undo && !for_reboot;
         places = own(&state, node, places, undo, author)?;
     }
-    let need = versions::command("drain", Feature::Drains);
+    let need = cluster_version::command("drain", Feature::Drains);
     answer.warnings.extend(fleet.require(errand, &need).await?);
     let drain = (!request.undo).then(|| Drain {
         author: author.to_owned(),

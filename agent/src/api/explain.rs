@@ -14,14 +14,14 @@ use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 use tonic::Request;
 
-use super::status::quorum;
-use super::table;
-use crate::api::table::KernelReader;
-use crate::fleet::answers::listing;
 use crate::fleet::call_error::CallError;
-use crate::fleet::facts::facts;
+use crate::fleet::drains_and_overrides::served;
 use crate::fleet::leader::Errand;
-use crate::fleet::steering::served;
+use crate::fleet::node_status::listing;
+use crate::fleet::verdict_facts::facts;
+use crate::status::ipvs_table;
+use crate::status::ipvs_table::KernelReader;
+use crate::status::quorum;
 
 /// As many names are told where none is near the one asked for.
 const NAMES: usize = 10;
@@ -81,7 +81,7 @@ async fn read_table(
     let read = kernel.fleet.at_node(
         errand,
         &member.name,
-        async || table::read(kernel).await,
+        async || ipvs_table::read(kernel).await,
         async |mut control, node| {
             control.list_ipvs(errand.request(v1::ListIpvsRequest { node })).await
         },

@@ -3,8 +3,8 @@
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
-use crate::duties::handover::Handover;
-use crate::duties::handover::{self, Wish};
+use crate::controllers::handover::Handover;
+use crate::controllers::handover::{self, Wish};
 use crate::fleet::call_error::CallError;
 use crate::fleet::leader::Errand;
 

@@ -1,19 +1,19 @@
 //! The subsystems that the gRPC services dispatch to. Each handler takes only the one that it needs.
 
-use crate::api::on_trial::Changes;
-use crate::api::page::WebUi;
+use super::pending_change::Changes;
 use crate::api::sync_pool::PoolSync;
-use crate::api::table::KernelReader;
 use crate::api::trace::Traces;
+use crate::controllers::handover::Handover;
+use crate::controllers::hash_order::HashOrder;
 use crate::doctor::Doctor;
-use crate::duties::handover::Handover;
-use crate::duties::health::Allowed;
-use crate::duties::order::HashOrder;
+use crate::fleet::clone_detection::Roster;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::pki::Pki;
-use crate::fleet::portrait::Portrait;
 use crate::fleet::resignations::Resignations;
-use crate::fleet::roster::Roster;
+use crate::health::Allowed;
+use crate::pki::handle::Pki;
+use crate::status::diagnostics::Portrait;
+use crate::status::ipvs_table::KernelReader;
+use crate::ui::WebUi;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 

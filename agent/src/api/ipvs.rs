@@ -7,7 +7,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt as _};
-use lvsmesh_core::model::Member;
 use lvsmesh_core::placement;
 use lvsmesh_core::plan::restore::restore;
 use lvsmesh_core::plan::{ServiceKey, Table, TableAction, VirtualService};
@@ -15,82 +14,20 @@ use lvsmesh_kernel::ipvs::{Connection, Connections, Ipvs};
 use lvsmesh_kernel::{Errno, KernelError, chain};
 use lvsmesh_proto::convert::Impossible;
 use lvsmesh_proto::v1;
-use lvsmesh_proto::v1::control_client::ControlClient;
 use tokio::sync::mpsc;
-use tokio::time::timeout_at;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
-use tonic::{Code, Response, Status};
+use tonic::Status;
 
-use super::table::failed;
-use crate::api::table::KernelReader;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
-use crate::wire::channels::one_line;
+use crate::status::ipvs_table::KernelReader;
+use crate::status::ipvs_table::failed;
 
 /// Connections in one message.
 const PIECE: usize = 1000;
 /// Pieces that wait for a slow reader.
 const PIECES: usize = 4;
-
-impl FleetHandle {
-    /// The node that a call means; `None` is this one. Without a name that is the holder, and without a holder this node.
-    pub(super) async fn whose(&self, name: &str) -> Result<Option<Member>, CallError> {
-        let state = Arc::clone(&self.raft.state.borrow().state);
-        let member = match name {
-            "" => self.holder().await.and_then(|id| state.member(id)),
-            name => Some(
-                state
-                    .member_by_name(name)
-                    .ok_or_else(|| CallError::UnknownNode { name: name.to_owned() })?,
-            ),
-        };
-        Ok(member.filter(|member| member.id != self.identity.id).cloned())
-    }
-
-    /// Answers with `here` if this node is meant, else with what `there` says at the node that is.
-    pub(super) async fn at_node<T>(
-        &self,
-        errand: &Errand,
-        name: &str,
-        here: impl AsyncFnOnce() -> Result<T, CallError>,
-        there: impl AsyncFnOnce(ControlClient<Channel>, String) -> Result<Response<T>, Status>,
-    ) -> Result<T, CallError> {
-        if errand.forwarded && name != self.identity.name {
-            return Err(CallError::UnknownNode { name: name.to_owned() });
-        }
-        let Some(member) = self.whose(name).await? else { return here().await };
-        let asked = there(self.channels.control(member.grpc), member.name.clone());
-        let answer = timeout_at(errand.deadline, asked)
-            .await
-            .unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")));
-        answer.map(Response::into_inner).map_err(|status| match status.code() {
-            // The other agent's own refusal: the transport makes up none with these codes.
-            Code::NotFound
-            | Code::FailedPrecondition
-            | Code::InvalidArgument
-            | Code::Unimplemented
-            | Code::PermissionDenied => CallError::Remote(Box::new(status)),
-            Code::Ok
-            | Code::Cancelled
-            | Code::Unknown
-            | Code::DeadlineExceeded
-            | Code::AlreadyExists
-            | Code::ResourceExhausted
-            | Code::Aborted
-            | Code::OutOfRange
-            | Code::Internal
-            | Code::Unavailable
-            | Code::DataLoss
-            | Code::Unauthenticated => CallError::Unreachable {
-                name: member.name.clone(),
-                address: member.grpc,
-                reason: one_line(&status),
-            },
-        })
-    }
-}
 
 /// Timeouts and daemons of this node.
 pub(super) async fn config(fleet: &FleetHandle) -> Result<v1::GetIpvsConfigResponse, CallError> {

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use lvsmesh_core::authorities;
 use lvsmesh_core::command::Command;
 use lvsmesh_core::model::text;
-use lvsmesh_core::operators::{Operator, OperatorRole};
+use lvsmesh_core::pki::ca_rotation;
+use lvsmesh_core::pki::operators::{Operator, OperatorRole};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::chain;
@@ -14,16 +14,16 @@ use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use super::authority::permissions;
+use super::authorization::permissions;
 use super::read;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
-use crate::fleet::pki::Pki;
-use crate::node::keys::Keys;
-use crate::wire::issuer::Issuer;
-use crate::wire::issuer::{self, Subject};
-use crate::wire::peer::{Caller, PeerKind};
+use crate::pki::handle::Pki;
+use crate::pki::issuer::Issuer;
+use crate::pki::issuer::{self, Subject};
+use crate::pki::key_store::Keys;
+use crate::tls::peer_identity::{Caller, PeerKind};
 
 /// Longest life of a certificate.
 const LONGEST: Duration = Duration::from_secs(366 * 24 * 60 * 60);
@@ -88,7 +88,7 @@ pub(super) async fn renew(
     pki: &Pki,
     errand: &Errand,
     request: &[u8],
-    to: authorities::Pin,
+    to: ca_rotation::Pin,
 ) -> Result<Option<v1::CreateOperatorResponse>, CallError> {
     let state = pki.fleet.applied();
     let name = errand
@@ -114,7 +114,7 @@ pub(super) async fn renew(
 async fn issue(
     fleet: &FleetHandle,
     issuer: &Issuer,
-    ahead_by: Option<authorities::Pin>,
+    ahead_by: Option<ca_rotation::Pin>,
     wish: &Wish,
     errand: &Errand,
 ) -> Result<v1::CreateOperatorResponse, CallError> {

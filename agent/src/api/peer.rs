@@ -12,17 +12,17 @@ use lvsmesh_proto::internal::v1::{self as wire, JoinRequest, JoinResponse, Verdi
 use tonic::{Request, Response, Status, Streaming};
 
 use super::handles::Handles;
-use super::reports::Reports;
-use super::table::failed;
-use super::{certificates, enrol, foresee, trace};
+use super::readiness::Reports;
+use super::{ca, dry_run, enrolment, trace};
+use crate::controllers::{failback, hash_order, local_changes};
 use crate::doctor::replicas;
-use crate::duties::health::agent;
-use crate::duties::{failback, merge, order};
-use crate::fleet::belonging::OutcastKind;
 use crate::fleet::call_error::CallError;
-use crate::fleet::judge::Judgement;
 use crate::fleet::leader::Errand;
-use crate::wire::peer::Caller;
+use crate::fleet::membership_check::OutcastKind;
+use crate::fleet::peer_check::Judgement;
+use crate::health::probe_server;
+use crate::status::ipvs_table::failed;
+use crate::tls::peer_identity::Caller;
 
 /// The service.
 #[derive(Clone, Debug)]
@@ -256,7 +256,7 @@ impl Peer for PeerService {
         self.handles
             .fleet
             .check_sender(request.extensions().get::<Caller>(), request.get_ref().from)?;
-        merge::accept(&self.handles.fleet, request.get_ref()).await?;
+        local_changes::accept(&self.handles.fleet, request.get_ref()).await?;
         Ok(Response::new(wire::MergeResponse {}))
     }
 
@@ -310,7 +310,7 @@ impl Peer for PeerService {
     ) -> Result<Response<wire::ProbeResponse>, Status> {
         let request = request.into_inner();
         Ok(Response::new(
-            agent::answer(&self.handles.fleet, &self.handles.programs, request).await?,
+            probe_server::answer(&self.handles.fleet, &self.handles.programs, request).await?,
         ))
     }
 
@@ -319,7 +319,7 @@ impl Peer for PeerService {
         request: Request<wire::ForeseeRequest>,
     ) -> Result<Response<wire::ForeseeResponse>, Status> {
         let wire::ForeseeRequest { entry, revision } = request.into_inner();
-        let node = foresee::asked(&self.handles.kernel, &entry, revision).await?;
+        let node = dry_run::asked(&self.handles.kernel, &entry, revision).await?;
         Ok(Response::new(wire::ForeseeResponse { node: Some(node) }))
     }
 
@@ -334,28 +334,28 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::EnrolRequest>,
     ) -> Result<Response<wire::EnrolResponse>, Status> {
-        Ok(Response::new(enrol::enrol(&self.handles.pki, request).await?))
+        Ok(Response::new(enrolment::enrol(&self.handles.pki, request).await?))
     }
 
     async fn renew(
         &self,
         request: Request<wire::RenewRequest>,
     ) -> Result<Response<wire::RenewResponse>, Status> {
-        Ok(Response::new(enrol::renew(&self.handles.pki, &request)?))
+        Ok(Response::new(enrolment::renew(&self.handles.pki, &request)?))
     }
 
     async fn fetch_lease_key(
         &self,
         request: Request<wire::FetchLeaseKeyRequest>,
     ) -> Result<Response<wire::FetchLeaseKeyResponse>, Status> {
-        Ok(Response::new(certificates::lease_key(&self.handles.pki, request.get_ref())?))
+        Ok(Response::new(ca::lease_key(&self.handles.pki, request.get_ref())?))
     }
 
     async fn entrust(
         &self,
         request: Request<wire::EntrustRequest>,
     ) -> Result<Response<wire::EntrustResponse>, Status> {
-        Ok(Response::new(enrol::entrust(&self.handles.pki, &request)?))
+        Ok(Response::new(enrolment::entrust(&self.handles.pki, &request)?))
     }
 
     async fn compare(
@@ -373,7 +373,7 @@ impl Peer for PeerService {
         request: Request<wire::OrderRequest>,
     ) -> Result<Response<wire::OrderResponse>, Status> {
         let doing = "read the order of real servers";
-        let answer = order::told(&self.handles.hash_order, &request.into_inner()).await;
+        let answer = hash_order::told(&self.handles.hash_order, &request.into_inner()).await;
         Ok(Response::new(answer.map_err(|error| failed(&self.handles.fleet, doing, error))?))
     }
 }

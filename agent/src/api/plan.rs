@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use lvsmesh_core::auto_rollback::{broken, well};
 use lvsmesh_core::command::{Amend, Apply, Command};
-use lvsmesh_core::foresight::Ahead;
 use lvsmesh_core::model::{Amendment, Document, Member};
-use lvsmesh_core::trial::{broken, well};
+use lvsmesh_core::preview::Ahead;
 use lvsmesh_core::verdict::{Facts, Holder, Holding};
 use lvsmesh_proto::convert::{Refused, encode_entry};
 use lvsmesh_proto::internal::v1::ForeseeRequest;
@@ -15,13 +15,13 @@ use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
 
 use super::apply::{complete, need, rehearse, remarks};
-use super::foresee;
-use super::interfaces;
-use crate::api::table::KernelReader;
+use super::dry_run;
+use super::interface_check;
 use crate::fleet::call_error::CallError;
+use crate::fleet::cluster_version;
 use crate::fleet::leader::Errand;
-use crate::fleet::versions;
-use crate::wire::channels::one_line;
+use crate::status::ipvs_table::KernelReader;
+use crate::transport::channels::one_line;
 
 /// A node that says nothing for so long is named in place of its answer. Reading a table of ten thousand real servers takes a tenth of this.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -48,8 +48,8 @@ pub(super) async fn plan(
         let need = need(&document, false);
         kernel.fleet.check_members(&need).await?;
         warnings.extend(remarks(&kernel.fleet, &document).await);
-        warnings.extend(versions::would_raise(&need, &state));
-        let unclaimable = interfaces::unclaimable(&kernel.fleet, &document).await;
+        warnings.extend(cluster_version::would_raise(&need, &state));
+        let unclaimable = interface_check::unclaimable(&kernel.fleet, &document).await;
         let (author, message) = (errand.author.clone(), String::new());
         let amendment = Amendment::between(state.document(), &document);
         let apply =
@@ -90,7 +90,7 @@ async fn ask(
         tasks.spawn(async move {
             let asked = async {
                 if member.id == kernel.fleet.identity.id {
-                    let own = foresee::own(&kernel, command, revision).await;
+                    let own = dry_run::own(&kernel, command, revision).await;
                     return own.map_err(|error| error.to_string());
                 }
                 let answer = kernel.fleet.channels.peer(member.grpc).foresee(request).await;

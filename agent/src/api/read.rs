@@ -13,7 +13,7 @@ use tonic::Status;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
-use crate::wire::channels::Channels;
+use crate::transport::channels::Channels;
 
 /// A read that has found no leader after this is answered from what this node has applied.
 const READ_PATIENCE: Duration = Duration::from_secs(2);

@@ -3,11 +3,11 @@
 use lvsmesh_proto::internal::v1::{RejoinRequest, RejoinResponse};
 use tonic::{Request, Status};
 
-use super::{enrol, remove, tokens};
+use super::{enrolment, remove_node, tokens};
 use crate::fleet::call_error::CallError;
 use crate::fleet::leader::Errand;
-use crate::fleet::pki::Pki;
-use crate::wire::peer::Caller;
+use crate::pki::handle::Pki;
+use crate::tls::peer_identity::Caller;
 
 pub(super) async fn permit(
     pki: &Pki,
@@ -17,13 +17,13 @@ pub(super) async fn permit(
     let member =
         state.member_by_name(name).ok_or_else(|| CallError::UnknownNode { name: name.clone() })?;
     pki.fleet.check_sender(request.extensions().get::<Caller>(), member.id.0)?;
-    if pki.keys.is_some() && !enrol::shows_key_of(&state, &request, member) {
+    if pki.keys.is_some() && !enrolment::shows_key_of(&state, &request, member) {
         return Err(CallError::UnknownKey { id: member.id.0 });
     }
     // The caller may be a copy of a node that runs.
-    enrol::vacant(&pki.fleet, member).await?;
+    enrolment::vacant(&pki.fleet, member).await?;
     // It will never vote under its old id again. Only a node that is about to elect itself waits for that.
-    let forwarded = !remove::exclude(&pki.fleet, member).await;
+    let forwarded = !remove_node::exclude(&pki.fleet, member).await;
     let errand = Errand { forwarded, repeatable: false, ..Errand::own(name) };
     let issue = || async {
         let token = match &pki.keys {

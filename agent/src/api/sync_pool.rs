@@ -13,11 +13,11 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
 
+use crate::discovery::push_queue::Client;
+use crate::discovery::push_queue::Pushed;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
-use crate::fleet::pushed::Client;
-use crate::fleet::pushed::Pushed;
 use crate::raft::RaftStatus;
 
 /// What is answered.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use ipnet::IpNet;
 use lvsmesh_core::command::{Command, Rejection};
 use lvsmesh_core::model::{Member, Role};
+use lvsmesh_core::pki::join_tokens::{Token, TokenRefusal};
 use lvsmesh_core::state::State;
-use lvsmesh_core::tokens::{Token, TokenRefusal};
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
@@ -16,10 +16,11 @@ use super::read;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
-use crate::fleet::pki::Pki;
-use crate::node::keys::Keys;
-use crate::wire::issuer::pin_of;
-use crate::wire::token::{Pin, Ticket};
+use crate::pki::handle::Pki;
+use crate::pki::issuer::pin_of;
+use crate::pki::join_token::Ticket;
+use crate::pki::key_store::Keys;
+use crate::tls::fingerprint::Pin;
 
 /// Longest life of a token.
 const LONGEST: Duration = Duration::from_secs(366 * 24 * 60 * 60);

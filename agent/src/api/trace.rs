@@ -11,9 +11,9 @@ use tonic::{Code, Status};
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Errand;
-use crate::telemetry::memory::Memory;
-use crate::telemetry::memory::now_us;
-use crate::wire::channels::one_line;
+use crate::telemetry::trace_buffer::Memory;
+use crate::telemetry::trace_buffer::now_us;
+use crate::transport::channels::one_line;
 
 /// Collects the traces of changes from all nodes.
 #[derive(Clone, Debug)]

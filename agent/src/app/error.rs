@@ -6,14 +6,14 @@ use std::io;
 use lvsmesh_core::doctor::ports::{NO_ADDRESS, TAKEN};
 use lvsmesh_kernel::KernelError;
 
-use crate::api::{self, ServerError};
+use crate::api::ServerError;
 use crate::lease::LeaseStartError;
-use crate::metrics::page::PageError;
+use crate::metrics::endpoint::PageError;
 use crate::node::identity::IdentityError;
-use crate::node::owned::OwnedError;
+use crate::node::owner_record::OwnedError;
 use crate::raft::RaftError;
 use crate::setup::bootstrap::BootstrapError;
-use crate::wire::browsers::BrowsersError;
+use crate::ui::certificate::BrowsersError;
 
 /// Why the agent cannot start, or why it ended.
 #[derive(Debug, thiserror::Error)]
@@ -31,7 +31,7 @@ pub enum AppError {
     #[error(transparent)]
     Page(#[from] PageError),
     #[error(transparent)]
-    Front(#[from] api::page::PageError),
+    Front(#[from] crate::ui::PageError),
     #[error(transparent)]
     Browsers(#[from] BrowsersError),
     #[error(transparent)]

@@ -7,36 +7,39 @@ use lvsmesh_kernel::Linux;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::host::open_files;
-use super::spawner::Spawner;
-use crate::api::page::WebUi;
-use crate::api::table::KernelReader;
-use crate::api::{self, Api};
+use super::preflight::open_files;
+use super::tasks::Spawner;
+use crate::api::Api;
 use crate::api::{Changes, Handles, PoolSync, Traces};
-use crate::doctor::Doctor;
-use crate::duties::survival;
-use crate::duties::{
-    certificate, discovery, failback, handover, health, lease_key, lookout, membership, merge,
-    notices, notifications, order, overrides, publishing, ranking, report, rotation, slow_start,
-    standing, takeover, trial, uplinks,
+use crate::clients::secret_files::Secrets;
+use crate::controllers::failover_readiness;
+use crate::controllers::{
+    auto_rollback, election_priority, event_monitor, failback, failover_trace, handover,
+    hash_order, local_changes, membership, override_expiry, ranking, readiness, uplinks,
 };
-use crate::fleet::belonging::{self, Inquiry};
-use crate::fleet::door::Door;
+use crate::discovery::push_queue::Pushed;
+use crate::doctor::Doctor;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::local::LocalNode;
-use crate::fleet::pki::Pki;
-use crate::fleet::portrait::Portrait;
-use crate::fleet::pushed::Pushed;
-use crate::fleet::tries::Tries;
+use crate::fleet::membership_check::{self, Inquiry};
 use crate::guard::Guard;
-use crate::metrics::page::Page;
+use crate::health::{self, slow_start};
+use crate::metrics::endpoint::Page;
 use crate::metrics::{self, Sources, Traffic};
-use crate::node::owned::OwnerRecord;
+use crate::node::owner_record::OwnerRecord;
+use crate::notify::{delivery, hooks};
+use crate::pki::handle::Pki;
+use crate::pki::{lease_key_sync, renewal, rotation};
 use crate::raft::Applied;
-use crate::reconcile::seen::{self, Seen};
+use crate::reconcile::applied_index::{self, Seen};
 use crate::reconcile::{self, NodeReport, Reconciler};
+use crate::status::diagnostics::Portrait;
+use crate::status::ipvs_table::KernelReader;
+use crate::status::local_node::LocalNode;
 use crate::telemetry::Telemetry;
-use crate::wire::secrets::Secrets;
+use crate::transport::rate_limit::Tries;
+use crate::ui::WebUi;
+use crate::ui::sessions::Door;
+use crate::{discovery, publishing};
 
 pub(super) struct Wiring {
     pub(super) handles: Handles,
@@ -70,7 +73,7 @@ impl Wiring {
         let sources = metrics.clone();
         let portrait = Portrait::new(telemetry.recent(), move || {
             let sources = sources.clone();
-            async move { metrics::page::text(&sources).await }
+            async move { metrics::endpoint::text(&sources).await }
         });
         let (shutdown, tries) = (CancellationToken::new(), Tries::default());
         let owned = OwnerRecord::below(&config.data_dir).or_below(&config.run_dir);
@@ -91,7 +94,10 @@ impl Wiring {
                 tracked: local.tracked.clone(),
                 failback: local.failback.clone(),
             },
-            hash_order: order::HashOrder { fleet: fleet.clone(), report: local.report.clone() },
+            hash_order: hash_order::HashOrder {
+                fleet: fleet.clone(),
+                report: local.report.clone(),
+            },
             pools: PoolSync { fleet: fleet.clone(), pushed: Pushed::default() },
             traces: Traces { fleet: fleet.clone(), memory: telemetry.memory() },
             doctor: Doctor {
@@ -176,13 +182,13 @@ impl Wiring {
         };
         spawn.part(
             "applied index",
-            seen::run(seen, fleet.serving.subscribe(), applied_sender, self.stop()),
+            applied_index::run(seen, fleet.serving.subscribe(), applied_sender, self.stop()),
         );
         spawn.part("kernel monitor", reconcile::monitor(links_sender, news_sender, self.stop()));
         spawn.fallible("reconciler", reconcile::run(reconciler, self.stop()));
         spawn.part(
             "hash order",
-            order::run(self.handles.hash_order.clone(), unordered, self.stop()),
+            hash_order::run(self.handles.hash_order.clone(), unordered, self.stop()),
         );
         links
     }
@@ -200,7 +206,7 @@ impl Wiring {
             channels: self.handles.fleet.channels.clone(),
         };
         let standby =
-            health::opinion::run(serving.clone(), means.clone(), Arc::clone(opinion), self.stop());
+            health::standby::run(serving.clone(), means.clone(), Arc::clone(opinion), self.stop());
         let probes = health::run(serving.clone(), means, observer.checks.clone(), self.stop());
         spawn.apart("health checks", async { ((), ()) = tokio::join!(probes, standby) });
         spawn.part("slow start", slow_start::run(serving.clone(), self.stop()));
@@ -232,7 +238,7 @@ impl Wiring {
         );
         spawn.part(
             "notifications",
-            notifications::run(
+            delivery::run(
                 serving.clone(),
                 observer.clone(),
                 undelivered.clone(),
@@ -241,32 +247,32 @@ impl Wiring {
             ),
         );
 
-        let hooks = notices::Hooks {
+        let hooks = hooks::Hooks {
             fleet: self.fleet(),
             config: Arc::clone(config),
             report: self.local.report.clone(),
             tracked: self.local.tracked.clone(),
         };
-        let command = notices::Ear {
-            way: notices::Way::Command(config.notify.clone()),
+        let command = hooks::Ear {
+            way: hooks::Way::Command(config.notify.clone()),
             pools: config.notify_pools,
             real_servers: config.notify_real_servers,
         };
-        let fifo = config.notify_fifo.clone().map(|path| notices::Ear {
-            way: notices::Way::Fifo(path),
+        let fifo = config.notify_fifo.clone().map(|path| hooks::Ear {
+            way: hooks::Way::Fifo(path),
             pools: true,
             real_servers: true,
         });
-        let scripts = notices::Ear::of_scripts(&config.notify_scripts, stopping);
+        let scripts = hooks::Ear::of_scripts(&config.notify_scripts, stopping);
         for subscriber in [command].into_iter().chain(fifo).chain(scripts) {
-            spawn.part("notify hooks", notices::run(subscriber, hooks.clone(), self.stop()));
+            spawn.part("notify hooks", hooks::run(subscriber, hooks.clone(), self.stop()));
         }
     }
 
     pub(super) fn pki(&self, spawn: &mut Spawner<'_>) {
         let pki = || self.handles.pki.clone();
-        spawn.part("certificate renewal", certificate::run(pki(), self.stop()));
-        spawn.part("lease keys", lease_key::run(pki(), self.stop()));
+        spawn.part("certificate renewal", renewal::run(pki(), self.stop()));
+        spawn.part("lease keys", lease_key_sync::run(pki(), self.stop()));
         spawn.part("key rotation", rotation::run(pki(), self.stop()));
     }
 
@@ -277,7 +283,7 @@ impl Wiring {
         let (own, name, interfaces) = (identity.id, &identity.name, &config.interfaces);
         spawn.part(
             "election priority",
-            standing::run(
+            election_priority::run(
                 own,
                 interfaces.clone(),
                 raft.clone(),
@@ -299,32 +305,33 @@ impl Wiring {
             patience: handles.fleet.pace.answer,
             belonging: handles.fleet.belonging.clone(),
         };
-        spawn.part("membership check", belonging::run(inquiry, stop()));
-        spawn.part("commit of local changes", merge::run(self.fleet(), stop()));
-        spawn.part("override expiry", overrides::run(serving.clone(), name.clone(), stop()));
+        spawn.part("membership check", membership_check::run(inquiry, stop()));
+        spawn.part("commit of local changes", local_changes::run(self.fleet(), stop()));
+        spawn.part("override expiry", override_expiry::run(serving.clone(), name.clone(), stop()));
         spawn.part(
             "automatic rollback",
-            trial::run(raft.clone(), observer.clone(), name.clone(), stop()),
+            auto_rollback::run(raft.clone(), observer.clone(), name.clone(), stop()),
         );
-        let reporter = report::ReadinessReporter { fleet: self.fleet(), report: report.clone() };
-        spawn.part("readiness report", report::run(reporter, stop()));
-        let monitor = lookout::EventMonitor {
+        let reporter = readiness::ReadinessReporter { fleet: self.fleet(), report: report.clone() };
+        spawn.part("readiness report", readiness::run(reporter, stop()));
+        let monitor = event_monitor::EventMonitor {
             fleet: self.fleet(),
             undelivered: self.local.undelivered.clone(),
             unpublished: self.local.unpublished.clone(),
         };
-        spawn.part("event monitor", lookout::run(monitor, stop()));
+        spawn.part("event monitor", event_monitor::run(monitor, stop()));
         spawn.part("failback", failback::run(handles.handover.clone(), stop()));
         spawn
             .part("ranking", ranking::run(handles.handover.clone(), config.track.interval, stop()));
-        spawn.part("failover traces", takeover::run(self.fleet(), telemetry.tracer(), stop()));
-        let prober = survival::Prober {
+        spawn
+            .part("failover traces", failover_trace::run(self.fleet(), telemetry.tracer(), stop()));
+        let prober = failover_readiness::Prober {
             fleet: self.fleet(),
             config: Arc::clone(config),
             survival: self.local.survival.clone(),
             doctor: handles.doctor.clone(),
         };
-        spawn.part("failover readiness", survival::run(prober, stop()));
+        spawn.part("failover readiness", failover_readiness::run(prober, stop()));
         if self.is_director() {
             // Listing routes and addresses blocks.
             spawn.apart(
@@ -340,7 +347,7 @@ impl Wiring {
         spawn: &mut Spawner<'_>,
         api: Api,
         endpoint: Page,
-        ui: Option<api::page::Page>,
+        ui: Option<crate::ui::Page>,
         telemetry: &Telemetry,
     ) {
         let sources = || self.metrics.clone();
@@ -353,7 +360,7 @@ impl Wiring {
         }
         spawn.part("metrics endpoint", endpoint.serve(sources(), self.stop()));
         let targets = metrics::targets::router(self.handles.fleet.raft.clone());
-        let routes = metrics::page::router(sources()).merge(targets);
+        let routes = metrics::endpoint::router(sources()).merge(targets);
         spawn.fallible("gRPC server", api.serve(self.handles.clone(), routes));
     }
 }

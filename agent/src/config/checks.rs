@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use super::parsers::{command, name};
 use super::script::{self, Script};
-use super::section::{Section, text};
-use super::value::{command, name};
+use super::toml_reader::{Section, text};
 
 /// Whom programs run as unless the file says another.
 const USER: &str = "nobody";

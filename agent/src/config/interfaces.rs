@@ -2,7 +2,7 @@
 
 use lvsmesh_core::placement::Interfaces;
 
-use super::section::text;
+use super::toml_reader::text;
 
 /// `IFNAMSIZ` less the terminator.
 const LONGEST: usize = 15;

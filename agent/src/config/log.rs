@@ -3,7 +3,7 @@
 use lvsmesh_core::document::reading::nearest;
 use tracing_subscriber::EnvFilter;
 
-use super::section::text;
+use super::toml_reader::text;
 
 const LEVELS: [&str; 6] = ["error", "warn", "info", "debug", "trace", "off"];
 

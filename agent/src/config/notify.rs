@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use super::parsers::{list, name};
 use super::script::{self, Script};
-use super::section::{Section, text};
-use super::value::{list, name};
+use super::toml_reader::{Section, text};
 
 /// The states of a VIP group, as scripts are told them.
 const VIP_STATES: &[&str] = &["MASTER", "BACKUP", "FAULT", "STOP", "DELETED"];

@@ -9,9 +9,9 @@ use std::time::Duration;
 use lvsmesh_core::model::text::parse_duration;
 
 use super::checks::{self, Checks};
+use super::parsers::{absolute, list, word};
 use super::script::{self, Script};
-use super::section::{Section, boolean, text};
-use super::value::{absolute, list, word};
+use super::toml_reader::{Section, boolean, text};
 
 /// What keepalived has in `track_script`, `track_process`, `track_file` and `track_interface`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,14 +7,14 @@ mod details;
 mod status;
 
 use lvsmesh_core::command::{Outcome, Rejection};
-use lvsmesh_core::operators::OperatorRole;
-use lvsmesh_core::tokens::TokenRefusal;
+use lvsmesh_core::pki::join_tokens::TokenRefusal;
+use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_proto::v1;
 use tonic::{Code, Status};
 
-use super::belonging::Outcast;
-use crate::wire::peer::{Peer, PeerError};
-use crate::wire::trailer::{
+use super::membership_check::Outcast;
+use crate::tls::peer_identity::{Peer, PeerError};
+use crate::transport::trailers::{
     NO_LOG, NO_MEMBER, NO_QUORUM, NOT_LEADER, TOKEN, UNCONFIRMED, UNCONFIRMED_YET,
 };
 

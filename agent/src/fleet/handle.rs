@@ -8,14 +8,14 @@ use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::SelfResponse;
 use tokio::sync::RwLock;
 
-use super::belonging::Belonging;
 use super::leader::Leader;
-use super::pace::Pace;
-use super::serving::Serving;
+use super::membership_check::Belonging;
+use super::served_state::Serving;
+use super::timeouts::Pace;
 use crate::lease::LeaseHandle;
 use crate::node::identity::Identity;
 use crate::raft::RaftHandle;
-use crate::wire::channels::Channels;
+use crate::transport::channels::Channels;
 
 /// This node's own status. It has parts from every subsystem, so it is implemented above all of them.
 pub trait LocalStatus: Debug + Send + Sync {

@@ -10,21 +10,21 @@ use std::time::Duration;
 use http::HeaderMap;
 use lvsmesh_core::command::{Command, Outcome};
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::operators::OperatorRole;
+use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::version;
 use tokio::time::Instant;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, ConnectError, Request, Status};
 
-use super::belonging::Belonging;
 use super::call_error::CallError;
-use super::pace::Pace;
+use super::membership_check::Belonging;
+use super::timeouts::Pace;
 use crate::raft::{ProposeError, RaftHandle};
 use crate::telemetry::propagate;
-use crate::wire::channels::{Channels, reason};
-use crate::wire::peer::{Caller, Grant};
-use crate::wire::trailer;
+use crate::tls::peer_identity::{Caller, Grant};
+use crate::transport::channels::{Channels, reason};
+use crate::transport::trailers;
 
 /// A call without a deadline of its own gets this one.
 const PATIENCE: Duration = Duration::from_secs(15);
@@ -326,16 +326,18 @@ impl Leader {
 /// What another agent's refusal means for the caller.
 pub(super) fn refusal(status: Status) -> CallError {
     // It no longer leads, or is out of the fleet: it has done nothing, and another node leads or soon will.
-    let elsewhere =
-        matches!(reason(&status), Some(trailer::NOT_LEADER | trailer::NO_MEMBER | trailer::NO_LOG));
+    let elsewhere = matches!(
+        reason(&status),
+        Some(trailers::NOT_LEADER | trailers::NO_MEMBER | trailers::NO_LOG)
+    );
     if elsewhere || is_unconnected(&status) {
         return CallError::NotLeader;
     }
-    if reason(&status) == Some(trailer::UNCONFIRMED_YET) {
+    if reason(&status) == Some(trailers::UNCONFIRMED_YET) {
         return CallError::Unconfirmed { quorum: true };
     }
     // An agent's own refusal carries a hint or a reason. One without either comes from the transport, and the request may have been carried out.
-    let made_up = status.metadata().get_bin(trailer::HINT).is_none() && reason(&status).is_none();
+    let made_up = status.metadata().get_bin(trailers::HINT).is_none() && reason(&status).is_none();
     match status.code() {
         Code::Unavailable | Code::Unknown | Code::Cancelled | Code::DeadlineExceeded if made_up => {
             CallError::Unconfirmed { quorum: true }
@@ -369,8 +371,8 @@ fn is_unconnected(status: &Status) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fleet::belonging::Outcast;
-    use crate::wire::peer::{Peer, PeerKind};
+    use crate::fleet::membership_check::Outcast;
+    use crate::tls::peer_identity::{Peer, PeerKind};
 
     fn certified(kind: PeerKind) -> Caller {
         Caller::Certified(Peer { fleet: "web".into(), kind, name: "ada".into() })

@@ -14,5 +14,5 @@ pub struct Resignation {
     pub done: bool,
 }
 
-/// By node. [`crate::duties::membership`] acts on them.
+/// By node. [`crate::controllers::membership`] acts on them.
 pub type Resignations = watch::Sender<BTreeMap<NodeId, Resignation>>;

@@ -15,20 +15,20 @@ use lvsmesh_core::lease::wire::{MAX_LEN, Speaker};
 use lvsmesh_core::plan::{Action, ServiceKey, TableAction};
 use lvsmesh_core::time::{Mono, nanos};
 use lvsmesh_kernel::clock::raw_now;
-use lvsmesh_kernel::gate::Program;
+use lvsmesh_kernel::egress_filter::Program;
+use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use lvsmesh_kernel::raw::{
     ProcessHandle, VrrpSocket, VrrpSocketV6, favour, lock_memory, real_time,
 };
 use lvsmesh_kernel::route_socket::{PreparedAddress, RouteSocket};
-use lvsmesh_kernel::wait::{self, PollFd, PollFlags};
 use lvsmesh_kernel::{Errno, Kernel, KernelError, Linux, chain};
 use nix::sys::signal::{SigSet, Signal};
 
 use super::lock::{LOCK, outlive, take_lock};
-use super::page::{LOOKS, Page, Standstill};
 use super::protocol::{Credentials, Goodbye};
+use super::shared_memory::{LOOKS, Page, Standstill};
 use super::{Line, Vip};
-use crate::wire::seal::Seal;
+use crate::transport::lease_hmac::Seal;
 
 /// How long a new guard waits for an old one, which has only to clean up.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -117,7 +117,7 @@ pub fn main(run_dir: &Path) -> Result<(), GuardFault> {
     if let Some(agent) = agent {
         // The agent's sockets may still be closing. The next agent waits for this guard, and then finds their ports free.
         let mut ended = [PollFd::new(agent.as_fd(), PollFlags::POLLIN)];
-        wait::until(&mut ended, None).map_err(GuardFault::Wait)?;
+        poll::until(&mut ended, None).map_err(GuardFault::Wait)?;
     }
     if left == 0 { Ok(()) } else { Err(GuardFault::Left(left)) }
 }
@@ -201,7 +201,7 @@ impl Watcher {
                 if let Some(life) = &self.life {
                     fds.push(PollFd::new(life.as_fd(), PollFlags::POLLIN));
                 }
-                wait::until(&mut fds, look_at).map_err(GuardFault::Wait)?;
+                poll::until(&mut fds, look_at).map_err(GuardFault::Wait)?;
                 let ready = |fd: Option<&PollFd<'_>>| fd.is_some_and(|fd| fd.any() == Some(true));
                 let mut fds = fds.iter();
                 if !ended {
@@ -343,7 +343,7 @@ impl Watcher {
 /// Whether there is something to read, or the end.
 fn has_more(pipe: &impl AsFd) -> Result<bool, GuardFault> {
     let mut fds = [PollFd::new(pipe.as_fd(), PollFlags::POLLIN)];
-    wait::until(&mut fds, Some(raw_now())).map(|ready| ready > 0).map_err(GuardFault::Wait)
+    poll::until(&mut fds, Some(raw_now())).map(|ready| ready > 0).map_err(GuardFault::Wait)
 }
 
 /// Starts a thread that waits for the end of the agent's life; the stream ends with it. Without one, there is still the end of the process.

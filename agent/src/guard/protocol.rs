@@ -7,7 +7,7 @@ use std::str::FromStr;
 use lvsmesh_core::model::{NodeId, Protocol};
 use lvsmesh_core::plan::ServiceKey;
 
-use crate::wire::seal::LeaseKey;
+use crate::transport::lease_hmac::LeaseKey;
 
 /// A VIP address on an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use lvsmesh_core::lease::Timing;
 use lvsmesh_core::model::NodeId;
 
-use super::orders::LeaseInputs;
+use super::commands::LeaseInputs;
 use crate::guard::Guard;
-use crate::wire::seal::LeaseKey;
+use crate::transport::lease_hmac::LeaseKey;
 
 /// What the lease thread needs to start.
 #[derive(Debug)]

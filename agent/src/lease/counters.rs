@@ -8,8 +8,8 @@ use std::time::Duration;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::time::{Mono, nanos};
 
-use super::heard::Reason;
-use crate::node::peak::Peak;
+use super::advert_mismatch::Reason;
+use crate::telemetry::peak_gauge::Peak;
 
 /// Counts since the agent started. The lease thread writes, anyone reads.
 #[derive(Debug, Default)]

@@ -14,14 +14,14 @@
 
 mod claim;
 mod coexist;
-mod emit;
+mod describe;
 mod fallback;
-mod hear;
-mod lodgers;
+mod local_conflicts;
+mod no_quorum_policy;
+mod receive;
+mod resources;
+mod send;
 mod state;
-mod terms;
-mod tools;
-mod view;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -29,10 +29,10 @@ use std::net::IpAddr;
 use lvsmesh_core::vrrp::coexist::Input;
 use lvsmesh_core::vrrp::fallback::{Input as FallbackInput, Policy};
 
-pub(super) use lodgers::Home;
+pub(super) use local_conflicts::Home;
+pub(super) use no_quorum_policy::NodeTerms;
+pub(super) use resources::Tools;
 pub(super) use state::Group;
-pub(super) use terms::NodeTerms;
-pub(super) use tools::Tools;
 
 impl Group {
     /// Does what is due by now. Returns whether the group's state has changed.

@@ -6,11 +6,11 @@ use std::time::Duration;
 use lvsmesh_kernel::clock::raw_now;
 use tokio::sync::watch;
 
+use super::commands::LeaseInputs;
 use super::counters::Counters;
-use super::orders::LeaseInputs;
-use super::outlook::{Outlook, Tenure};
+use super::failover_timing::Takeover;
 use super::realtime::Favoured;
-use super::takeover::Takeover;
+use super::status::{Outlook, Tenure};
 
 /// What the rest of the agent sees of the lease thread.
 #[derive(Clone, Debug)]

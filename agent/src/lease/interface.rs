@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use lvsmesh_core::arp::Mac;
 use lvsmesh_core::model::{Peers, Vip};
+use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::plan::Sysctl;
-use lvsmesh_core::plan::path::DUMMY;
+use lvsmesh_core::plan::forwarding::DUMMY;
 use lvsmesh_core::vrrp::fallback::Policy;
 use lvsmesh_kernel::gateway::gateways;
 use lvsmesh_kernel::interface::look_up;

@@ -11,9 +11,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::arp::{BROADCAST, Operation, Packet, gratuitous};
 use lvsmesh_core::lease::{GateRequest, Input, Message, Profile, RaftView, Standing};
 use lvsmesh_core::model::{Coexist, Garp, NodeId, Peers, Vip};
+use lvsmesh_core::packet::arp::{BROADCAST, Operation, Packet, gratuitous};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::fallback::Policy;
 use lvsmesh_core::vrrp::{Advert, GROUP};
@@ -26,7 +26,7 @@ use tempfile::TempDir;
 use super::*;
 use crate::fixtures::{ip, vip};
 use crate::raft::Directive;
-use crate::wire::seal::LeaseKey;
+use crate::transport::lease_hmac::LeaseKey;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 const OWN: NodeId = NodeId(1);

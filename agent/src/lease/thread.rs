@@ -8,10 +8,10 @@
 
 mod fallback;
 mod groups;
-mod machine;
-mod obey;
-mod opening;
+mod handle_commands;
+mod socket_opener;
 mod state;
+mod step;
 
 use std::io;
 use std::os::fd::AsFd as _;
@@ -24,18 +24,18 @@ use lvsmesh_core::lease::wire::MAX_LEN;
 use lvsmesh_core::lease::{Input, Message};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::fallback::Input as FallbackInput;
-use lvsmesh_kernel::wait::{self, PollFd, PollFlags};
+use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use tokio::sync::watch;
 
 use self::state::{Tell, Thread};
+use super::commands::{LeaseReceiver, Order};
 use super::config::{LeaseStartError, LeaseThreadConfig};
 use super::group::Group;
 use super::handle::LeaseHandle;
-use super::orders::{LeaseReceiver, Order};
-use super::outlook::{Outlook, Tenure};
 use super::realtime::{self, Favoured};
+use super::status::{Outlook, Tenure};
 use crate::raft::RaftHandle;
-use crate::wire::seal::Refusal;
+use crate::transport::lease_hmac::Refusal;
 
 /// Datagrams that are read at one go, so that a flood of them cannot keep the thread from what is due.
 const AT_ONCE: usize = 64;
@@ -228,7 +228,7 @@ impl Thread {
         ];
         let sockets = self.groups.iter().flat_map(Group::sockets);
         fds.extend(sockets.map(|socket| PollFd::new(socket, PollFlags::POLLIN)));
-        let ready = wait::until(&mut fds, Some(deadline)).unwrap_or_else(|error| {
+        let ready = poll::until(&mut fds, Some(deadline)).unwrap_or_else(|error| {
             tracing::error!(%error, "waiting failed");
             std::thread::sleep(BREATH);
             0

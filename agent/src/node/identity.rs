@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use lvsmesh_core::model::{NodeId, NodeName};
 use serde::{Deserialize, Serialize};
 
-use crate::wire::disk;
-use crate::wire::seal::LeaseKey;
+use super::private_file;
+use crate::transport::lease_hmac::LeaseKey;
 
 const FILE: &str = "identity.toml";
 const HEADER: &str = "# Written by `lvs-agent init` or `lvs-agent join`; holds the fleet's lease key. Not to be edited or copied to another machine.\n";
@@ -185,7 +185,7 @@ impl Identity {
         let path = dir.join(FILE);
         toml::to_string(&stored)
             .map_err(io::Error::other)
-            .and_then(|text| disk::write(&path, &format!("{HEADER}{text}")))
+            .and_then(|text| private_file::write(&path, &format!("{HEADER}{text}")))
             .map_err(|source| IdentityError::Io { doing: "write", path, source })
     }
 
@@ -313,7 +313,7 @@ mod tests {
         assert!(matches!(error, IdentityError::Exposed { mode: 0o640, .. }), "{error}");
 
         for text in ["id = 1", "id = 0\nname='a'\nfleet='f'\nlease_key_id=1\nlease_key='00'"] {
-            disk::write(&path, text).unwrap();
+            private_file::write(&path, text).unwrap();
             let error = Identity::load(dir.path(), "lvs-1").unwrap_err();
             assert!(matches!(error, IdentityError::Damaged { .. }), "{error}");
         }

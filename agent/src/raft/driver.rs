@@ -20,12 +20,12 @@ use lvsmesh_kernel::raw::favour;
 use raft::eraftpb::Message;
 use tokio::sync::{oneshot, watch};
 
-use super::disk::{self, Writes};
+use super::disk_health::{self, Writes};
 use super::error::{ProposeError, RaftError};
 use super::handle::RaftHandle;
 use super::inbox::{Directive, Job, Outlet, Write, inbox};
-use super::machine::Machine;
 use super::node::{Node, NodeEffect, NodeInput, Refusal, TICK_MS};
+use super::state_machine::Machine;
 use super::status::{Applied, RaftStatus};
 use super::storage::{FIRST_TERM, LogStore, StoreError};
 
@@ -161,7 +161,7 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
     fn run(mut self) -> Result<(), RaftError> {
         let result = self.rounds();
         if matches!(result, Err(RaftError::Store(StoreError::Regressed { .. }))) {
-            disk::mark_regressed(self.node.store());
+            disk_health::mark_regressed(self.node.store());
         }
         match &result {
             Ok(()) => tracing::debug!("raft thread ends"),

@@ -16,7 +16,7 @@ use raft::eraftpb::Message;
 use tokio::sync::{Notify, oneshot, watch};
 use tracing::{Instrument, info_span};
 
-use super::disk::Writes;
+use super::disk_health::Writes;
 use super::error::{BadBatch, ProposeError};
 use super::inbox::{Directive, Inbox, Job, Write};
 use super::status::{Applied, RaftStatus};

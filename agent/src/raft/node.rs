@@ -15,16 +15,16 @@
 //! then a follower's or candidate's messages go out (they are promises about what is durable); committed entries become effects.
 
 mod candidacy;
+mod election_backoff;
 mod exclusion;
-mod gate;
 mod interface;
-mod kind;
-mod log;
-mod pending;
+mod logging;
+mod message_kind;
+mod pending_proposals;
 mod replay;
 #[cfg(test)]
 mod tests;
-mod truce;
+mod vote_gate;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,13 +37,13 @@ use raft::eraftpb::{
 };
 use raft::{RawNode, SnapshotStatus, StateRole};
 
-use self::gate::{Gate, Step};
 pub use self::interface::{Committed, NodeEffect, NodeInput, Refusal, TICK_MS};
-use self::kind::{is_for_peers, is_from_leader, is_vote_request};
-use self::pending::{Kind, Pending};
 pub(crate) use self::replay::unreadable;
 use super::status::RaftStatus;
 use super::storage::{Batch, LogStore, StoreError};
+use message_kind::{is_for_peers, is_from_leader, is_vote_request};
+use pending_proposals::{Kind, Pending};
+use vote_gate::{Gate, Step};
 
 /// A leader tells followers this often how far the log is committed. Not a sign of life: the lease has its own.
 const HEARTBEAT_TICKS: usize = 10;
@@ -104,7 +104,7 @@ pub struct Node<S: LogStore> {
     unsaved_since: Option<u64>,
     /// The term whose leadership is being handed over.
     leaving: Option<u64>,
-    truce: truce::Truce,
+    truce: election_backoff::Truce,
     /// Something was written since [`Node::flushed`].
     wrote: bool,
     given_up: bool,
@@ -145,7 +145,7 @@ impl<S: LogStore> Node<S> {
             priority,
             ..raft::Config::default()
         };
-        let raw = RawNode::new(&config, store, &log::logger()).map_err(unreadable)?;
+        let raw = RawNode::new(&config, store, &logging::logger()).map_err(unreadable)?;
         let mut node = Self {
             raw,
             id,
@@ -161,7 +161,7 @@ impl<S: LogStore> Node<S> {
             seen: Seen::default(),
             unsaved_since: None,
             leaving: None,
-            truce: truce::Truce::default(),
+            truce: election_backoff::Truce::default(),
             wrote: false,
             given_up: false,
             regressed: false,
@@ -295,7 +295,7 @@ impl<S: LogStore> Node<S> {
         if message.to != self.id.0 || !is_for_peers(message.msg_type()) {
             return;
         }
-        match gate::asks_for(&self.raw, &message) {
+        match vote_gate::asks_for(&self.raw, &message) {
             Some((candidate, term, binding)) => {
                 let request =
                     self.gate.park(Step::Message(Box::new(message)), candidate, term, binding);

@@ -10,10 +10,10 @@
 //! 3. `applied`, the configuration and the entries that led to it move together, so a node never replays a configuration change.
 //! 4. A store that cannot be read as a whole is not opened. A voter that has lost a part of it could vote twice in one term.
 
+mod log_index;
 mod memory;
-mod outline;
+mod preallocation;
 mod redb;
-mod reserve;
 #[cfg(test)]
 mod tests;
 
@@ -25,8 +25,8 @@ use raft::Storage;
 use raft::eraftpb::{ConfState, Entry, Snapshot};
 
 pub use self::memory::{Disk, Fault, MemoryStore};
-pub use self::outline::Outline;
 pub use self::redb::RedbStore;
+pub use log_index::Outline;
 
 /// Index of the snapshot with which a fleet starts. Above 0, so that a node that joins with an empty log can only be served a snapshot, which
 /// carries the configuration, and never the bare entries.

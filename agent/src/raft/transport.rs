@@ -29,9 +29,9 @@ use tonic::transport::Channel;
 use super::driver::Outbound;
 use super::handle::RaftHandle;
 use super::status::RaftStatus;
-use crate::wire::channels::reason;
-use crate::wire::dial::Connector;
-use crate::wire::trailer::NO_MEMBER;
+use crate::transport::channels::reason;
+use crate::transport::dial::Connector;
+use crate::transport::trailers::NO_MEMBER;
 
 /// Messages that wait for one peer.
 const QUEUE: usize = 512;

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use lvsmesh_core::command::Readiness;
 use lvsmesh_core::doctor::Finding;
-use lvsmesh_core::plan::hashed::digest;
+use lvsmesh_core::plan::hash_schedulers::digest;
 use lvsmesh_core::plan::{Extent, NodePlan, Observed, ServiceKey};
 use lvsmesh_core::state::State;
 

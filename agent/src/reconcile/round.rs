@@ -10,20 +10,20 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use lvsmesh_core::doctor::{Check, Finding};
 use lvsmesh_core::model::{Member, NodeId, Vip, text};
 use lvsmesh_core::placement::{Change, Interfaces, Placer, needs_table};
-use lvsmesh_core::plan::hashed::Resting;
+use lvsmesh_core::plan::hash_schedulers::Resting;
 use lvsmesh_core::plan::{
     Action, Destination, Extent, NodePlan, Observed, Op, Owned, Plan, ServiceKey, TableAction,
     diff_within, director_fault, real_server_fault,
 };
 use lvsmesh_kernel::{Kernel, Scope, chain, ipvs_missing};
 
-use super::memory::{Look, Memory};
+use super::execute::{AGAIN, Failure, explain, perform};
 use super::monitor::Links;
-use super::perform::{AGAIN, Failure, explain, perform};
 use super::report::{NodeReport, shortened};
+use super::table_cache::{Look, Memory};
 use crate::guard::Guard;
 use crate::lease::Tenure;
-use crate::node::owned::{OwnedError, OwnerRecord};
+use crate::node::owner_record::{OwnedError, OwnerRecord};
 use crate::raft::Applied;
 
 /// More of what the kernel refuses has the same reason.

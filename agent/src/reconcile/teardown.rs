@@ -3,8 +3,8 @@
 use lvsmesh_core::plan::{NodePlan, Plan, teardown as undo};
 use lvsmesh_kernel::{Kernel, KernelError, Scope};
 
-use super::perform::perform;
-use crate::node::owned::{OwnedError, OwnerRecord};
+use super::execute::perform;
+use crate::node::owner_record::{OwnedError, OwnerRecord};
 
 /// `lvs-agent leave`: removes everything of ours from the kernel and restores the sysctls. Returns what could not be undone, one line each; that stays in
 /// the record.

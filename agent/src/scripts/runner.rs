@@ -14,7 +14,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::process::Command;
 
 use super::protocol::{self, Request, Response};
-use super::{program, trust};
+use super::{permissions, program};
 use crate::config::{Config, Script, Target};
 
 /// Why the runner does not run.
@@ -68,7 +68,7 @@ fn stamp(path: &Path) -> Option<(SystemTime, u64, u32)> {
 
 fn load(path: &Path) -> Result<Arc<Config>, String> {
     let path = std::path::absolute(path).map_err(|error| error.to_string())?;
-    trust::protected(&path, 0)?;
+    permissions::protected(&path, 0)?;
     Config::outline(&path).map(Arc::new).map_err(|error| chain(&error))
 }
 
@@ -150,9 +150,9 @@ fn command(script: &Script, values: &[(&str, String)]) -> Result<Command, String
         }
     };
     let (name, arguments) = script.command.split_first().ok_or("no program")?;
-    let path = trust::locate(name)?;
+    let path = permissions::locate(name)?;
     for file in script.interpreted().into_iter().chain([path.as_path()]) {
-        trust::protected(file, user.uid.as_raw())?;
+        permissions::protected(file, user.uid.as_raw())?;
     }
     if fs::metadata(&path).is_ok_and(|file| file.mode() & 0o111 == 0) {
         return Err(format!("{} is not executable", path.display()));

@@ -14,21 +14,21 @@ use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::{JoinRequest, JoinResponse};
 use tonic::{Request, Response, Status};
 
-use super::authority::{self, Invitation};
 pub use super::error::BootstrapError;
 use super::error::PORT;
-use super::machine::{Machine, MachineError};
+use super::machine_config::{Machine, MachineError};
+use super::new_ca::{self, Invitation};
 use crate::config::Config;
 use crate::fleet::call_error::CallError;
 use crate::node::identity::{Identity, random_key};
-use crate::node::keys::Keys;
-use crate::raft::start::{self, FIRST_NODE};
+use crate::pki::key_store::Keys;
+use crate::raft::new_log::{self, FIRST_NODE};
 use crate::raft::storage::{LogStore, RedbStore, StoreError};
-use crate::wire::channels::{Channels, one_line};
-use crate::wire::dial::Connector;
-use crate::wire::seal::LeaseKey;
-use crate::wire::tls::Credentials;
-use crate::wire::trailer;
+use crate::tls::credentials::Credentials;
+use crate::transport::channels::{Channels, one_line};
+use crate::transport::dial::Connector;
+use crate::transport::lease_hmac::LeaseKey;
+use crate::transport::trailers;
 
 /// Name of the log below the data directory.
 const LOG: &str = "raft.redb";
@@ -103,8 +103,7 @@ pub fn init(machine: &Machine, fleet: &str, insecure: bool) -> Result<Started, B
         credentials.check_purpose()?;
     }
     let log = room_for_log(&config.data_dir)?;
-    let (doors, invitations) =
-        if own { authority::found(config, fleet)? } else { Default::default() };
+    let (doors, invitations) = if own { new_ca::found(config, fleet)? } else { Default::default() };
     let identity = Identity {
         id: FIRST_NODE,
         name: config.name.clone(),
@@ -113,7 +112,7 @@ pub fn init(machine: &Machine, fleet: &str, insecure: bool) -> Result<Started, B
         more_lease_keys: Vec::new(),
         epoch: 0,
     };
-    start::found(&log, fleet, candidate(config), doors)?;
+    new_log::found(&log, fleet, candidate(config), doors)?;
     machine.settle()?;
     identity.store(&config.data_dir)?;
     Ok(Started { identity, invitations })
@@ -156,7 +155,7 @@ pub async fn join(
         tracing::warn!("the fleet's lease key was sent unencrypted");
     }
     forget_old_node(machine)?;
-    start::join(&log, identity.id, &seed)?;
+    new_log::join(&log, identity.id, &seed)?;
     machine.settle()?;
     identity.store(&config.data_dir)?;
     Ok(identity)
@@ -276,7 +275,7 @@ pub(super) async fn answer<Q, A>(
     };
     let hint = status
         .metadata()
-        .get_bin(trailer::HINT)
+        .get_bin(trailers::HINT)
         .and_then(|value| value.to_bytes().ok())
         .map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     let reason = one_line(&status);
@@ -308,7 +307,7 @@ pub(super) fn identity(config: &Config, answer: &JoinResponse) -> Result<Identit
 /// The state to start with: the members, whose addresses this node needs until the leader has sent it the whole state.
 pub(super) fn seed(answer: JoinResponse) -> Result<State, String> {
     let members = answer.members.into_iter().map(Member::try_from).collect::<Result<_, _>>();
-    start::seed(&answer.fleet, members.map_err(|error| chain(&error))?)
+    new_log::seed(&answer.fleet, members.map_err(|error| chain(&error))?)
         .map_err(|error| chain(&error))
 }
 

@@ -13,7 +13,7 @@ use lvsmesh_kernel::chain;
 
 use super::bootstrap;
 use super::error::BootstrapError;
-use super::machine::{Machine, Said};
+use super::machine_config::{Machine, Said};
 use super::recover::{self, RecoverError};
 use crate::config::Config;
 use crate::doctor::{listen, read};

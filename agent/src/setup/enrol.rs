@@ -12,16 +12,16 @@ use rcgen::KeyPair;
 
 use super::bootstrap::{self, answer, candidate, forget_old_node, remove, room_to_join};
 use super::error::BootstrapError;
-use super::machine::Machine;
+use super::machine_config::Machine;
 use crate::config::Config;
 use crate::node::identity::Identity;
-use crate::node::keys::{Keys, Papers};
-use crate::raft::start;
-use crate::wire::channels::Channels;
-use crate::wire::dial::{Connector, JOIN_TIMEOUT, is_by_another_authority, shake_hands};
-use crate::wire::issuer::{IssueError, Request, pins_of};
-use crate::wire::stranger;
-use crate::wire::token::Ticket;
+use crate::pki::anonymous_client;
+use crate::pki::issuer::{IssueError, Request, pins_of};
+use crate::pki::join_token::Ticket;
+use crate::pki::key_store::{Keys, Papers};
+use crate::raft::new_log;
+use crate::transport::channels::Channels;
+use crate::transport::dial::{Connector, JOIN_TIMEOUT, is_by_another_authority, shake_hands};
 
 /// Joins the fleet that the token is for by way of the agent at `address`.
 ///
@@ -53,7 +53,7 @@ async fn enter(
     ticket: &Ticket,
     log: &Path,
 ) -> Result<Identity, BootstrapError> {
-    let trust = stranger::with_pin(ticket.pin)
+    let trust = anonymous_client::with_pin(ticket.pin)
         .map_err(|error| BootstrapError::Answer { address, reason: error.to_string() })?;
     let met = shake_hands(trust.clone(), address, JOIN_TIMEOUT).await;
     met.map_err(|error| unmet(address, &error))?;
@@ -92,7 +92,7 @@ async fn enter(
     Keys::forget(data_dir)?;
     let wire::Papers { certificate, authority } = papers;
     Keys::below(data_dir)?.store(&key, &Papers { certificate, authority })?;
-    start::join(log, identity.id, &seed)?;
+    new_log::join(log, identity.id, &seed)?;
     machine.settle()?;
     identity.store(data_dir)?;
     Ok(identity)

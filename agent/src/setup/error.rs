@@ -5,14 +5,14 @@ use std::path::PathBuf;
 
 use lvsmesh_kernel::KernelError;
 
-use super::machine::MachineError;
+use super::machine_config::MachineError;
 use crate::node::identity::IdentityError;
-use crate::node::keys::KeysError;
+use crate::pki::issuer::IssueError;
+use crate::pki::join_token::NoTicket;
+use crate::pki::key_store::KeysError;
 use crate::raft::storage::StoreError;
 use crate::reconcile::TeardownError;
-use crate::wire::issuer::IssueError;
-use crate::wire::tls::TlsError;
-use crate::wire::token::NoTicket;
+use crate::tls::credentials::TlsError;
 
 /// Where an agent listens unless told otherwise.
 pub(super) const PORT: u16 = 7400;

@@ -16,13 +16,13 @@ use super::recover::{self, Findings};
 use crate::config::Config;
 use crate::lease;
 use crate::node::identity::Identity;
-use crate::node::keys::Keys;
-use crate::node::owned::OwnerRecord;
+use crate::node::owner_record::OwnerRecord;
+use crate::pki::key_store::Keys;
 use crate::raft::storage::{RedbStore, StoreError};
 use crate::reconcile;
-use crate::wire::channels::{Channels, one_line, reason};
-use crate::wire::dial::Connector;
-use crate::wire::trailer;
+use crate::transport::channels::{Channels, one_line, reason};
+use crate::transport::dial::Connector;
+use crate::transport::trailers;
 
 /// One agent has this long to pass the news on to the leader.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -116,7 +116,7 @@ async fn tell(config: &Config, insecure: bool, findings: &Findings, fault: &str)
                 return;
             }
             // It was removed before, as it should be.
-            Err(status) if reason(&status) == Some(trailer::NO_MEMBER) => return,
+            Err(status) if reason(&status) == Some(trailers::NO_MEMBER) => return,
             Err(status) => failures.push(format!("{}: {}", member.name, one_line(&status))),
         }
     }

@@ -13,8 +13,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use lvsmesh_core::lease_keys::LeaseKeys;
 use lvsmesh_core::model::{Member, NodeId};
+use lvsmesh_core::pki::lease_keys::LeaseKeys;
 use lvsmesh_core::state::{DEPARTED, Inconsistent, State};
 use lvsmesh_kernel::chain;
 use lvsmesh_proto::convert::{self, DecodeError};
@@ -27,7 +27,7 @@ use super::bootstrap::log_path;
 use crate::config::Config;
 use crate::node::identity::{Identity, IdentityError, random_key};
 use crate::raft::storage::{Batch, LogStore, RedbStore, StoreError};
-use crate::wire::seal::LeaseKey;
+use crate::transport::lease_hmac::LeaseKey;
 
 /// Added to the term by a new epoch. More elections than the old fleet can have held without this node.
 const TERM_STEP: u64 = 1000;

@@ -6,14 +6,14 @@ use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::RejoinRequest;
 
 use super::bootstrap::{self, BootstrapError, answer, log_path};
-use super::machine::Machine;
+use super::machine_config::Machine;
 use super::{enrol, recover};
 use crate::config::Config;
 use crate::node::identity::Identity;
+use crate::pki::join_token::Ticket;
 use crate::raft::is_regressed;
-use crate::wire::channels::Channels;
-use crate::wire::dial::Connector;
-use crate::wire::token::Ticket;
+use crate::transport::channels::Channels;
+use crate::transport::dial::Connector;
 
 /// This node's identity: a new one if its log was found to have gone backwards.
 pub(crate) async fn identity(config: &Config, insecure: bool) -> Result<Identity, BootstrapError> {

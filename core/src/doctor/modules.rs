@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::finding::{Check, Finding};
-use super::purpose::Purpose;
-use crate::plan::path::TunnelKind;
+use super::node_roles::Purpose;
+use crate::plan::forwarding::TunnelKind;
 
 /// IPVS itself.
 pub const IPVS: &str = "ip_vs";

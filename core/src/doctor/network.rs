@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::finding::{Check, Finding};
-use super::purpose::Purpose;
-use crate::plan::path::{Tunnel, TunnelKind};
+use super::node_roles::Purpose;
+use crate::plan::forwarding::{Tunnel, TunnelKind};
 use crate::plan::{Address, LOOPBACK, ServiceKey};
 
 /// What most clients' networks carry.

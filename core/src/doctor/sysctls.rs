@@ -1,7 +1,7 @@
 //! Files that set sysctls otherwise than lvsmesh needs them (sysctl.d(5)).
 
 use super::finding::{Check, Finding};
-use super::purpose::Purpose;
+use super::node_roles::Purpose;
 use crate::plan::Sysctl;
 
 /// One line of such a file.

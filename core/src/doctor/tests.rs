@@ -5,7 +5,7 @@ use super::ports::Obstacle;
 use super::*;
 use crate::document::{Value, decode};
 use crate::model::{Protocol, Role, Vip};
-use crate::plan::path::{GuePort, Tunnel, TunnelKind};
+use crate::plan::forwarding::{GuePort, Tunnel, TunnelKind};
 use crate::plan::{NodePlan, ServiceKey, ServiceSpec, VirtualService};
 
 const VIP: [u8; 4] = [192, 0, 2, 100];

@@ -1,9 +1,9 @@
 //! `check` of a pool: how its real servers are probed.
 
-mod exchange;
+mod dns;
 mod headers;
-mod lookup;
-mod page;
+mod http_get;
+mod udp;
 
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
@@ -158,13 +158,13 @@ fn read_keys(at: At<'_>, faults: &mut Faults) -> Check {
         rise: map.optional("rise", number(&RISE)).unwrap_or(default.rise),
         host: map.optional("host", string),
         verify: map.optional("verify", boolean).unwrap_or(default.verify),
-        page: default.page.map(|default| page::read(&mut map, default)),
+        page: default.page.map(|default| http_get::read(&mut map, default)),
         command: (kind == CheckKind::Command).then(|| map.required("command", string)).flatten(),
         dynamic: map.optional("dynamic", boolean).unwrap_or(default.dynamic),
         file: (kind == CheckKind::File).then(|| map.required("file", string)).flatten(),
-        lookup: default.lookup.map(|default| lookup::read(&mut map, default)),
+        lookup: default.lookup.map(|default| dns::read(&mut map, default)),
         helo: map.optional("helo", string),
-        exchange: default.exchange.map(|default| exchange::read(&mut map, default)),
+        exchange: default.exchange.map(|default| udp::read(&mut map, default)),
         service: map.optional("service", string),
         kind,
     }
@@ -217,7 +217,7 @@ pub(super) fn write(check: &Check) -> Value {
             page.map(|page| page.method.name().into()),
             page.filter(|page| page.http2).map(|_| Value::Bool(true)),
             page.and_then(headers::write),
-            page.map(page::write_status),
+            page.map(http_get::write_status),
             page.and_then(|page| page.body.as_deref()).map(Into::into),
             page.and_then(|page| page.digest.as_deref()).map(Into::into),
             check.command.as_deref().map(Into::into),
@@ -276,7 +276,7 @@ pub(super) fn rules(path: &str, check: &Check, found: &mut Findings) {
         host_name(&format!("{path}.helo"), helo, hint, found);
     }
     if let Some(page) = &check.page {
-        page::rules(path, page, found);
+        http_get::rules(path, page, found);
         headers::rules(path, &page.headers, found);
         if page.http2 && check.host_header().is_some() {
             found
@@ -296,10 +296,10 @@ pub(super) fn rules(path: &str, check: &Check, found: &mut Findings) {
         file_path(&format!("{path}.file"), file, found);
     }
     if let Some(lookup) = &check.lookup {
-        lookup::rules(path, lookup, found);
+        dns::rules(path, lookup, found);
     }
     if let Some(exchange) = &check.exchange {
-        exchange::rules(path, exchange, found);
+        udp::rules(path, exchange, found);
     }
     if let Some(service) = &check.service {
         let path = format!("{path}.service");
@@ -355,10 +355,10 @@ pub(super) fn differences(old: &Check, new: &Check, difference: &mut Difference)
     difference.field("check.verify", old.verify, new.verify);
     difference.field("check.dynamic", old.dynamic, new.dynamic);
     let page = |check: &Check| check.page.clone().unwrap_or_default();
-    page::differences(&page(old), &page(new), difference);
+    http_get::differences(&page(old), &page(new), difference);
     headers::differences(&page(old), &page(new), difference);
     let lookup = |check: &Check| check.lookup.clone().unwrap_or_default();
-    lookup::differences(&lookup(old), &lookup(new), difference);
+    dns::differences(&lookup(old), &lookup(new), difference);
     let exchange = |check: &Check| check.exchange.clone().unwrap_or_default();
-    exchange::differences(&exchange(old), &exchange(new), difference);
+    udp::differences(&exchange(old), &exchange(new), difference);
 }

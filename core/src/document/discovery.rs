@@ -1,11 +1,11 @@
 //! `discovery` of a pool: the sources that its real servers are found by.
 
+mod common;
 mod consul;
 mod dns;
 pub(super) mod etcd;
 mod kubernetes;
 mod nacos;
-mod usual;
 
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
@@ -17,10 +17,10 @@ use super::grammar::{
 };
 use crate::document::tls;
 use crate::model::{Discovery, DnsSource, FileSource, Guard, HttpSource, text};
+use common::DEFAULT_INTERVAL;
+pub use common::is_url;
+pub(super) use common::{asked_for, file_path, page};
 pub(super) use dns::{dns_name, read_server, server_rule, shown_server};
-use usual::DEFAULT_INTERVAL;
-pub use usual::is_url;
-pub(super) use usual::{asked_for, file_path, page};
 
 pub(super) const OBJECTS: &[&Object] = &[
     &DISCOVERY,

@@ -14,7 +14,7 @@ use super::grammar::{
 pub use checks::CHECKS;
 pub(super) use checks::name as check_name;
 
-use super::{discovery, real_server, sorry};
+use super::{discovery, real_server, sorry_pool};
 use crate::model::{Document, Guard, NewServers, OnFailure, Pool, PoolSource, text};
 
 pub(super) const OBJECTS: &[&Object] = &[&POOL];
@@ -92,7 +92,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Pool {
         new_servers: map.word("new_servers", &NEW_SERVERS).unwrap_or_default(),
         slow_start: map.optional("slow_start", duration),
         min_healthy: map.optional("min_healthy", number(&MIN_HEALTHY)).unwrap_or_default(),
-        sorry: sorry::read(&mut map),
+        sorry: sorry_pool::read(&mut map),
     }
 }
 
@@ -101,7 +101,7 @@ pub(super) fn write(pool: &Pool) -> Value {
         PoolSource::Listed(listed) => (Some(values(listed, real_server::write)), None),
         PoolSource::Discovery(found) => (None, Some(discovery::write(found, pool.guard))),
     };
-    let [stand_in, quorum, hysteresis] = sorry::write(pool.sorry.as_ref());
+    let [stand_in, quorum, hysteresis] = sorry_pool::write(pool.sorry.as_ref());
     object(
         &POOL,
         [
@@ -144,7 +144,7 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
         let path = format!("{path}.min_healthy");
         found.within(&path, pool.min_healthy.into(), &MIN_HEALTHY);
     }
-    sorry::rules(document, found);
+    sorry_pool::rules(document, found);
 }
 
 pub(super) fn differences(old: &Pool, new: &Pool, difference: &mut Difference) {
@@ -166,7 +166,7 @@ pub(super) fn differences(old: &Pool, new: &Pool, difference: &mut Difference) {
     let slow_start = |pool: &Pool| pool.slow_start.map(text::duration).unwrap_or_default();
     difference.field("slow_start", slow_start(old), slow_start(new));
     difference.field("min_healthy", old.min_healthy, new.min_healthy);
-    sorry::differences(old, new, difference);
+    sorry_pool::differences(old, new, difference);
 }
 
 /// A source in one line, every setting of it.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::model::OnFailure;
 use crate::model::ipvs::setting_named;
 use crate::model::{Attach, Connections, Document, Listen, PortRange, Vip};
-use crate::plan::globals::{SyncDaemon, SyncRole, Timeout, WantedGlobals};
+use crate::plan::ipvs_settings::{SyncDaemon, SyncRole, Timeout, WantedGlobals};
 use crate::plan::marks::{MarkRule, Marks};
 use crate::plan::{DirectorSide, RealServerSide, Sysctl, Want, arp_sysctls};
 use crate::state::State;

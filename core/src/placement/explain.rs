@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use super::lookup::Lookup;
-use super::serving::{self, Assessment};
-use super::table::key;
-use super::tiers;
+use super::eligibility::{self, Assessment};
+use super::index::Lookup;
+use super::ipvs_table::key;
+use super::sorry_pools;
 use crate::model::{NodeName, Pool, Service, Vip};
-use crate::notices::{Quorum, Standing};
 use crate::plan::ServiceKey;
 use crate::state::State;
 
@@ -107,8 +106,8 @@ pub fn explain(state: &State) -> Vec<ServiceView> {
             pools.iter().map(|_| (Listing::default(), None)).collect();
         let mut short = None;
         for address in service.served(vip) {
-            let tiers = tiers::assess(&mut lookup, service, pool, address);
-            let shortage = tiers.first().map(tiers::Tier::shortage);
+            let tiers = sorry_pools::assess(&mut lookup, service, pool, address);
+            let shortage = tiers.first().map(sorry_pools::Tier::shortage);
             if tiers.first().is_some_and(|own| own.serves && own.is_short()) {
                 short = short.or_else(|| shortage.clone());
             }
@@ -149,7 +148,7 @@ pub fn on_sorry(state: &State) -> Vec<(&str, bool)> {
         let Some((vip, pool)) = lookup.names.parts(index, service) else { continue };
         if pool.stand_in().is_some() {
             let elsewhere = service.served(vip).any(|address| {
-                let tiers = tiers::assess(&mut lookup, service, pool, address);
+                let tiers = sorry_pools::assess(&mut lookup, service, pool, address);
                 tiers.iter().skip(1).any(|tier| tier.serves)
             });
             found.push((service.name.as_str(), elsewhere));
@@ -166,8 +165,8 @@ pub fn quorums(state: &State) -> Vec<Quorum> {
     for (index, service) in state.document().services.iter().enumerate() {
         let Some((vip, pool)) = lookup.names.parts(index, service) else { continue };
         for address in service.served(vip) {
-            let tiers = tiers::assess(&mut lookup, service, pool, address);
-            let up = tiers.first().is_some_and(tiers::Tier::is_quorate);
+            let tiers = sorry_pools::assess(&mut lookup, service, pool, address);
+            let up = tiers.first().is_some_and(sorry_pools::Tier::is_quorate);
             *found.entry(key(service, address)).or_default() |= up;
         }
     }
@@ -182,7 +181,7 @@ pub fn standings(state: &State) -> Vec<Standing> {
     for (index, service) in state.document().services.iter().enumerate() {
         let Some((vip, pool)) = lookup.names.parts(index, service) else { continue };
         for address in service.served(vip) {
-            let assessments = serving::assess(&mut lookup, service, pool, address);
+            let assessments = eligibility::assess(&mut lookup, service, pool, address);
             found.extend(assessments.iter().map(|it| Standing {
                 service: key(service, address),
                 real_server: it.real_server.socket_addr(),
@@ -266,4 +265,24 @@ pub(super) fn stranded(at: SocketAddr) -> String {
     format!(
         "it is {version}, and no VIP of the service is; only a tunnel without connection synchronisation crosses"
     )
+}
+
+/// Whether the pool behind a service has its quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Quorum {
+    /// The service on one address.
+    pub service: ServiceKey,
+    /// It has.
+    pub up: bool,
+}
+
+/// Whether a real server is up for a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Standing {
+    /// The service on one address.
+    pub service: ServiceKey,
+    /// Where it answers.
+    pub real_server: SocketAddr,
+    /// It is up.
+    pub up: bool,
 }

@@ -9,7 +9,7 @@
 //! The director's redirects are off because a client on the real servers' own network makes the answer leave by the interface that it came
 //! in by, and the kernel would tell the real server to send the next one straight to the client, untranslated. `send_redirects` counts when
 //! either `all` or the interface has it (`IN_DEV_TX_REDIRECTS`, include/linux/inetdevice.h), so both are set. IPv6 has no such switch, so there
-//! real servers [ignore redirects](crate::plan::path::redirect_sysctls). Direct routing and tunnels never pass `ip_forward`, so redirects do not come up.
+//! real servers [ignore redirects](crate::plan::forwarding::redirect_sysctls). Direct routing and tunnels never pass `ip_forward`, so redirects do not come up.
 //!
 //! A machine that is both director and real server:
 //!
@@ -23,12 +23,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::names::Names;
+use super::name_index::Names;
 use crate::model::{
     Document, Encapsulation, Forwarding, Listen, Marking, Member, Pool, PortRange, Protocol,
     RealServer, Service, TunnelChecksum, Vip,
 };
-use crate::plan::path::{GuePort, Paths, Route, Rule, TABLES, Tunnel, TunnelKind};
+use crate::plan::forwarding::{GuePort, Paths, Route, Rule, TABLES, Tunnel, TunnelKind};
 use crate::plan::{RealServerSide, Sysctl, Want};
 use crate::state::State;
 

@@ -2,7 +2,7 @@
 //!
 //! `sh` and `mh` deal out their slots in turns, as many to each real server as it weighs. Real servers whose turn comes when the table is full get no client.
 
-use super::tiers::Tier;
+use super::sorry_pools::Tier;
 use crate::command::WHOLE;
 use crate::model::{Pool, RealServer, Scheduler, Service};
 use crate::state::State;

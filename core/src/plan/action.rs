@@ -2,10 +2,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use super::globals::{SyncDaemon, SyncRole, Timeout};
+use super::forwarding::{GuePort, Route, Rule, Tunnel};
 use super::host::Sysctl;
+use super::ipvs_settings::{SyncDaemon, SyncRole, Timeout};
 use super::marks::{Marks, TABLE};
-use super::path::{GuePort, Route, Rule, Tunnel};
 use super::table::{Destination, ServiceKey, ServiceSpec};
 
 /// One operation: what, and why.

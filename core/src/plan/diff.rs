@@ -1,11 +1,11 @@
 //! Compares what a kernel has with what it should have: the operations that make the one into the other.
 
-mod globals;
+mod forwarding;
 mod host;
+mod ipvs_settings;
 mod marks;
 mod order;
-mod path;
-mod returns;
+mod return_routes;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -14,12 +14,12 @@ mod tunnels;
 pub use host::{director_fault, real_server_fault};
 pub use order::{Failed, Plan, batches, blocks};
 
-use super::globals::WantedGlobals;
+use super::desired::NodePlan;
+use super::forwarding::{Ours, Paths};
+use super::ipvs_settings::WantedGlobals;
 use super::marks::Marks;
 use super::observed::{Observed, Owned};
-use super::path::{Ours, Paths};
 use super::table::{Extent, Table};
-use super::wanted::NodePlan;
 
 /// Lists the operations that turn `observed` into what `plan` wants, touching only what is planned or ours.
 ///
@@ -39,7 +39,7 @@ pub fn diff_within(extent: &Extent, observed: &Observed, plan: &NodePlan, owned:
     order::assemble(
         table::diff(extent, table, &plan.table, services, &source),
         host::diff(observed, &plan.real_server, &plan.director, owned, &source),
-        globals::diff(observed.globals.as_ref(), &plan.director.globals, owned, &source),
+        ipvs_settings::diff(observed.globals.as_ref(), &plan.director.globals, owned, &source),
         paths(observed, &plan.real_server.paths, &owned.paths, &source),
         marks::diff(&observed.marks, &plan.director.marks, owned.marks, &source),
     )
@@ -56,17 +56,17 @@ pub fn teardown(observed: &Observed, owned: &Owned) -> Plan {
     order::assemble(
         table::diff(&Extent::All, table, &Table::new(), services, source),
         host::teardown(observed, owned, source),
-        globals::diff(observed.globals.as_ref(), &WantedGlobals::default(), owned, source),
+        ipvs_settings::diff(observed.globals.as_ref(), &WantedGlobals::default(), owned, source),
         paths(observed, &Paths::default(), &owned.paths, source),
         marks::diff(&observed.marks, &Marks::new(), owned.marks, source),
     )
 }
 
 /// Lists what puts the paths in place and takes away those of ours that are not wanted any more.
-fn paths(observed: &Observed, wanted: &Paths, ours: &Ours, source: &str) -> path::PathDiff {
-    let mut out = path::PathDiff::default();
+fn paths(observed: &Observed, wanted: &Paths, ours: &Ours, source: &str) -> forwarding::PathDiff {
+    let mut out = forwarding::PathDiff::default();
     tunnels::ports(&mut out, &observed.paths, wanted, ours, source);
     tunnels::devices(&mut out, observed, wanted, ours, source);
-    returns::diff(&mut out, observed, wanted, ours, source);
+    return_routes::diff(&mut out, observed, wanted, ours, source);
     out
 }

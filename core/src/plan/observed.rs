@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::globals::{Globals, SyncDaemon, Timeout};
 use super::host::{Address, Raised, Sysctl};
+use super::ipvs_settings::{Globals, SyncDaemon, Timeout};
 use super::table::{ServiceKey, Table};
-use super::{marks, path};
+use super::{forwarding, marks};
 
 /// What was read from one machine's kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct Observed {
     /// What belongs to IPVS as a whole; `None` if there is no IPVS or it was not asked.
     pub globals: Option<Globals>,
     /// Tunnels' ends and ways back.
-    pub paths: path::Seen,
+    pub paths: forwarding::Seen,
     /// Firewall marks.
     pub marks: marks::Seen,
 }
@@ -40,7 +40,7 @@ pub struct Owned {
     /// Synchronisation daemons that were started, as they were asked for.
     pub daemons: BTreeSet<SyncDaemon>,
     /// Tunnels' ends and ways back.
-    pub paths: path::Ours,
+    pub paths: forwarding::Ours,
     /// The nftables table of marks.
     pub marks: bool,
 }

@@ -92,7 +92,7 @@ pub struct VirtualService {
     pub spec: ServiceSpec,
     /// Its real servers as the kernel has them.
     pub destinations: BTreeMap<SocketAddr, Destination>,
-    /// For real servers of weight 0 under `mh`: the weight that they are hashed by. No listing of the kernel shows it; see [`super::hashed::Resting`].
+    /// For real servers of weight 0 under `mh`: the weight that they are hashed by. No listing of the kernel shows it; see [`super::hash_schedulers::Resting`].
     pub resting: BTreeMap<SocketAddr, u32>,
 }
 

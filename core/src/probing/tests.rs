@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use super::rounds::{SPREAD, spread};
+use super::scheduler::{SPREAD, spread};
 use super::*;
 use crate::command::{Apply, Candidate, Command, HealthChange};
 use crate::health::Unhealthy;

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::inconsistent::Inconsistent;
+use super::snapshot_error::Inconsistent;
 use crate::command::RevisionSummary;
 use crate::model::{Amendment, Document};
 

@@ -11,15 +11,15 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::*;
-use crate::authorities::{Authority, Turn};
 use crate::command::{Act, Command};
 use crate::document::changes;
 use crate::model::{
     Amendment, Check, CheckKind, DnsRecord, DnsSource, Fleet, RealServer, Role, Scheduler, Service,
     Vip,
 };
-use crate::operators::{Operator, OperatorRole};
-use crate::tokens::{Token, TokenRefusal};
+use crate::pki::ca_rotation::{Authority, Turn};
+use crate::pki::join_tokens::{Token, TokenRefusal};
+use crate::pki::operators::{Operator, OperatorRole};
 
 fn candidate(name: &str, last: u8) -> Candidate {
     let address = IpAddr::from([192, 0, 2, last]);

@@ -1,15 +1,15 @@
 //! `lvsctl auth`: who one is to a fleet, and what one may do there.
 
-mod verbs;
+mod command_calls;
 
+use command_calls::{VERBS, Verb};
 use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
-use verbs::{VERBS, Verb};
 
 use super::change::author;
 use crate::client::Repeat;
+use crate::completion_kinds::Names;
 use crate::failure::{Exit, Failure};
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::{Done, present};
 use crate::render::{self, auth::Answer};

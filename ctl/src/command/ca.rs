@@ -8,8 +8,8 @@ use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
 
 use crate::client::{Client, Repeat};
+use crate::completion_kinds::Names;
 use crate::failure::{Exit, Failure};
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::tell;
 use crate::output::{Done, present};

@@ -1,22 +1,22 @@
 //! What every command does that makes a new revision: it asks before something is taken away, sends the document, and waits for it.
 
-mod departure;
-mod losses;
+mod drain_first;
 mod proposal;
+mod removals;
 mod wait;
 
 use lvsmesh_core::document::{self, Value};
 use lvsmesh_proto::v1;
 
-use super::confirm;
 use super::get::desired;
+use super::prompt;
 use crate::client::Client;
 use crate::failure::{Exit, Failure};
 use crate::output::{Done, Format, present};
-use crate::render::trial;
-use crate::tree::{map, number, texts};
-use losses::{Losses, MOST};
+use crate::render::pending_change;
+use lvsmesh_common::tree::{map, number, texts};
 pub(super) use proposal::{Change, Consent, author, check_length, check_message, request_id};
+use removals::{Losses, MOST};
 
 impl Change {
     /// Asks if somebody can answer and something would be lost, then sends it, and says what came of it.
@@ -25,7 +25,7 @@ impl Change {
         // What the present document is warned of its author has read.
         let mut read = Vec::new();
         let consent = &self.consent;
-        let ask = !consent.dry_run && !consent.yes && confirm::can_ask();
+        let ask = !consent.dry_run && !consent.yes && prompt::can_ask();
         if ask || consent.max_delete.is_some() {
             let before = desired(client).await?;
             let lost = Losses::between(&before.document, &self.document);
@@ -35,7 +35,7 @@ impl Change {
             }
             if ask && !lost.is_none() {
                 let lines = document::changes(&before.document, &self.document);
-                if !confirm::ask(&lost.question(&lines))? {
+                if !prompt::ask(&lost.question(&lines))? {
                     return Err(Failure::new(Exit::Failed, "nothing was changed"));
                 }
             }
@@ -46,7 +46,7 @@ impl Change {
         }
         let (dry_run, wait) = (self.consent.dry_run, self.consent.wait);
         let drained = match self.consent.drain.filter(|_| !dry_run) {
-            Some(patience) => departure::see_off(client, &self, patience).await?,
+            Some(patience) => drain_first::see_off(client, &self, patience).await?,
             None => None,
         };
         self.expected = drained.or(self.expected);
@@ -57,9 +57,9 @@ impl Change {
         }
         let mut tree = tree(&answer, dry_run);
         if let (Value::Map(entries), Some(standing)) = (&mut tree, &standing) {
-            entries.push(("trial".to_owned(), trial::tree(standing)));
+            entries.push(("trial".to_owned(), pending_change::tree(standing)));
         }
-        let told = || standing.as_ref().map(trial::line).unwrap_or_default();
+        let told = || standing.as_ref().map(pending_change::line).unwrap_or_default();
         let text = present(format, &tree, || table(&answer, dry_run, &read) + &told())?;
         let pending = dry_run && !answer.unchanged;
         if let Some(until) = wait.filter(|_| !dry_run) {

@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};
 use crate::shell::Shell;
-use crate::tree::map;
+use lvsmesh_common::tree::map;
 
 const EXAMPLES: &str = "\
 The Debian package has these scripts in place. Elsewhere:

@@ -1,29 +1,41 @@
-//! Says what will happen, and asks if there is somebody to ask.
+//! `lvsctl confirm`.
 
-use std::io::{BufRead as _, IsTerminal as _, Write as _};
+use lvsmesh_proto::v1;
 
-use crate::failure::{Exit, Failure};
+use super::change::{author, request_id};
+use crate::completion_kinds::Names;
+use crate::failure::Failure;
+use crate::options::Options;
+use crate::output::{Done, present};
+use lvsmesh_common::tree::{map, number};
 
-/// Whether somebody can answer.
-pub(super) fn can_ask() -> bool {
-    std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
+const EXAMPLES: &str = "\
+Examples:
+  lvsctl apply -f lvs.yaml --confirm-within 5m
+  lvsctl confirm                                 it works: it stays";
+
+/// Keep a change that was made with --confirm-within: without this it is taken back.
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct Confirm {
+    /// Only if this revision is the one that waits.
+    #[arg(value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..), add = Names::Revisions)]
+    revision: Option<u64>,
 }
 
-/// Puts the question to whoever sits at the terminal; anything but a yes is a no.
-pub(super) fn ask(question: &str) -> Result<bool, Failure> {
-    let mut stderr = std::io::stderr().lock();
-    let asked = stderr.write_all(question.as_bytes()).and_then(|()| stderr.flush());
-    let mut answer = String::new();
-    asked
-        .and_then(|()| std::io::stdin().lock().read_line(&mut answer))
-        .map_err(|error| Failure::new(Exit::Failed, format!("cannot ask: {error}")))?;
-    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
-}
-
-/// Puts the question. Without a terminal nobody can answer: then it is wrong usage not to have said `--yes`, and `unasked` says to what.
-pub(super) fn confirmed(unasked: &str, question: &str) -> Result<bool, Failure> {
-    if !std::io::stdin().is_terminal() {
-        return Err(Failure::usage(unasked).hint("add --yes if that is meant"));
+impl Confirm {
+    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+        let revision = self.revision.unwrap_or(0);
+        let (unverified_author, name) = (author(), request_id());
+        let request_id = name.clone();
+        let request = v1::ConfirmRequest { revision, unverified_author, request_id };
+        let answer = options
+            .client()?
+            .change(&name, request, async |control, request| control.confirm(request).await)
+            .await?;
+        let revision = answer.revision;
+        let tree = map([("revision", number(revision))]);
+        let table = || format!("revision {revision} is confirmed: it stays\n");
+        present(options.format(), &tree, table).map(Done::printed)
     }
-    ask(question)
 }

@@ -4,14 +4,14 @@ use std::path::PathBuf;
 
 use lvsmesh_core::document::Value;
 
+use crate::completion_kinds::Names;
 use crate::config::contexts::Contexts;
 use crate::config::file::File;
 use crate::failure::{Exit, Failure};
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::{Done, present};
 use crate::render;
-use crate::tree::{map, texts};
+use lvsmesh_common::tree::{map, texts};
 
 /// Choose among several fleets.
 #[derive(Debug, clap::Subcommand)]

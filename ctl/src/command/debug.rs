@@ -3,8 +3,8 @@
 mod archive;
 mod bundle;
 mod collect;
-mod fields;
-mod secrets;
+mod redact_fields;
+mod redact_text;
 
 /// For whoever looks for a fault in lvsmesh.
 #[derive(Debug, clap::Subcommand)]

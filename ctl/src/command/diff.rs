@@ -7,14 +7,14 @@ use lvsmesh_proto::v1;
 
 use super::get::{Desired, revision};
 use crate::client::Repeat;
+use crate::completion_kinds::Names;
 use crate::failure::{Exit, Failure};
 use crate::manifest;
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::{Done, present};
-use crate::render::paint::Paint;
+use crate::render::colour::Paint;
 use crate::render::plan;
-use crate::tree::{map, number, texts};
+use lvsmesh_common::tree::{map, number, texts};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -11,12 +11,12 @@ use serde::Deserialize;
 use tonic::{Code, Response};
 
 use crate::client::{Client, Repeat};
+use crate::completion_kinds::Names;
 use crate::failure::{Exit, Failure};
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::{Done, present};
 use crate::render::doctor as render;
-use crate::tree::map;
+use lvsmesh_common::tree::map;
 
 /// The program that looks at a machine without an agent that runs.
 const AGENT: &str = "lvs-agent";

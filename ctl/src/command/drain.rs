@@ -1,6 +1,6 @@
 //! `lvsctl drain` and `undrain`.
 
-pub(super) mod settle;
+pub(super) mod wait;
 
 use std::time::{Duration, Instant};
 
@@ -9,11 +9,11 @@ use lvsmesh_proto::v1;
 
 use super::change::{author, check_message};
 use crate::client::{Client, Repeat};
+use crate::completion_kinds::Names;
 use crate::failure::{Exit, Failure};
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::{Done, Format, present};
-use crate::tree::{map, texts};
+use lvsmesh_common::tree::{map, texts};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -155,10 +155,10 @@ impl Drain {
         let v1::DrainResponse { real_servers: drained, services, warnings } =
             ask(&client, request).await?;
         if self.wait && !drained.is_empty() {
-            let left = settle::settle(&client, &drained, &services, self.deadline).await?;
+            let left = wait::settle(&client, &drained, &services, self.deadline).await?;
             if let Some(left) = left {
                 let span = text::duration(self.deadline);
-                let message = format!("after {span} there are left: {}", settle::counted(&left));
+                let message = format!("after {span} there are left: {}", wait::counted(&left));
                 let failure =
                     Failure { details: warnings, ..Failure::new(Exit::TimedOut, message) };
                 return Err(

@@ -8,8 +8,8 @@ use lvsmesh_core::document;
 use lvsmesh_core::model::Document;
 
 use super::change::{Change, Consent};
-use super::confirm;
 use super::get::{Desired, desired};
+use super::prompt;
 use crate::failure::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
@@ -70,8 +70,8 @@ fn edited(path: &Path, before: &str) -> Result<Option<Document>, Failure> {
             Ok(document) => return Ok(Some(document)),
             Err(failure) => failure,
         };
-        let again = confirm::can_ask()
-            && confirm::ask(&format!("{}\nEdit it again? [y/N] ", failure.render()))?;
+        let again = prompt::can_ask()
+            && prompt::ask(&format!("{}\nEdit it again? [y/N] ", failure.render()))?;
         if !again {
             let place = path.with_extension("kept.yaml");
             let copied = fs::copy(path, &place).is_ok();

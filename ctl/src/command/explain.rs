@@ -4,8 +4,8 @@ use lvsmesh_proto::v1;
 
 use super::watch::Again;
 use crate::client::{Client, Repeat};
+use crate::completion_kinds::Names;
 use crate::failure::Failure;
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::render::explain as render;

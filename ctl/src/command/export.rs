@@ -7,13 +7,13 @@ use lvsmesh_proto::v1;
 
 use super::get::{Desired, desired};
 use crate::client::Repeat;
+use crate::completion_kinds::Names;
 use crate::failure::{Exit, Failure};
-use crate::interchange::export::keepalived::Known;
-use crate::interchange::export::{Exported, ipvsadm, keepalived};
 use crate::manifest;
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::Done;
+use lvsmesh_interop::export::keepalived::Known;
+use lvsmesh_interop::export::{Exported, ipvsadm, keepalived};
 
 /// Turn the desired state into another program's configuration.
 #[derive(Debug, clap::Subcommand)]

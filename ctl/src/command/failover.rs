@@ -4,11 +4,11 @@ use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
 
 use crate::client::Repeat;
+use crate::completion_kinds::Names;
 use crate::failure::Failure;
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::{Done, present};
-use crate::tree::{map, number};
+use lvsmesh_common::tree::{map, number};
 
 /// Move the VIPs to another director.
 #[derive(Debug, clap::Args)]

@@ -6,8 +6,8 @@ use lvsmesh_proto::v1;
 
 use super::watch::Again;
 use crate::client::{Client, Repeat};
+use crate::completion_kinds::Names;
 use crate::failure::{Exit, Failure};
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::{Done, Format, present, yaml};
 

@@ -1,6 +1,6 @@
 //! `lvsctl history`.
 
-mod about;
+mod filter;
 
 use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
@@ -12,7 +12,7 @@ use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::render;
-use about::About;
+use filter::About;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -82,7 +82,7 @@ impl History {
         let status = client
             .call(Repeat::Freely, request, async |control, request| control.status(request).await)
             .await?;
-        if !about::is_place(name, &status.nodes) {
+        if !filter::is_place(name, &status.nodes) {
             let failure = format!("`{name}` is no node, ADDRESS or ADDRESS:PORT");
             return Err(Failure::new(Exit::NotFound, failure)
                 .hint("`lvsctl status` names nodes and real servers"));

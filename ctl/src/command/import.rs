@@ -8,13 +8,13 @@ use lvsmesh_core::document;
 use lvsmesh_proto::v1;
 
 use crate::client::Repeat;
+use crate::completion_kinds;
 use crate::failure::{Exit, Failure};
-use crate::interchange;
-use crate::interchange::assemble::Names;
-use crate::interchange::keepalived::{Source, Text};
-use crate::names;
 use crate::options::Options;
 use crate::output::{Done, Format, present, yaml};
+use lvsmesh_interop::import;
+use lvsmesh_interop::import::assemble::Names;
+use lvsmesh_interop::import::keepalived::{Source, Text};
 
 use files::Disk;
 
@@ -35,7 +35,7 @@ pub(crate) enum Import {
     /// Read a node's live IPVS table.
     Kernel {
         /// The node's name.
-        #[arg(long, value_name = "NAME", add = names::Names::Nodes)]
+        #[arg(long, value_name = "NAME", add = completion_kinds::Names::Nodes)]
         node: String,
 
         #[command(flatten)]
@@ -109,7 +109,7 @@ impl Import {
                 needs_interface(&given)?;
                 let names = names(&given)?;
                 let Text { name, text, .. } = files::read(&file)?;
-                print(options.chosen(), interchange::ipvsadm::import(&name, &text, &names), &given)
+                print(options.chosen(), import::ipvsadm::import(&name, &text, &names), &given)
             }
             Self::Kernel { node, given } => {
                 needs_interface(&given)?;
@@ -121,7 +121,7 @@ impl Import {
                         control.list_ipvs(request).await
                     })
                     .await?;
-                print(options.chosen(), interchange::kernel::import(&answer, &names), &given)
+                print(options.chosen(), import::live_table::import(&answer, &names), &given)
             }
         }
     }
@@ -140,7 +140,7 @@ fn keepalived(format: Option<Format>, import: &Keepalived) -> Result<Done, Failu
         ));
     }
     let names = names(&import.given)?;
-    let mut made = interchange::keepalived::import(&sources, &Disk, import.id.as_deref(), &names);
+    let mut made = import::keepalived::import(&sources, &Disk, import.id.as_deref(), &names);
     let Some(directory) = import.out.as_ref().filter(|_| !made.document.vips.is_empty()) else {
         if made.agents.iter().any(|(_, file)| file.is_needed()) && import.out.is_none() {
             let why = "scripts and tracking need an `agent.toml` on each director: import with --out DIR, which writes them";
@@ -186,10 +186,10 @@ fn names(given: &ImportOptions) -> Result<Names, Failure> {
 /// a fleet.
 fn print(
     format: Option<Format>,
-    made: interchange::Import,
+    made: import::Import,
     given: &ImportOptions,
 ) -> Result<Done, Failure> {
-    let interchange::Import { document, report, .. } = made;
+    let import::Import { document, report, .. } = made;
     let tree = document::encode(&document);
     let text = match format {
         None | Some(Format::Table | Format::Wide | Format::Yaml) => yaml(&tree)?,

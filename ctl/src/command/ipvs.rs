@@ -4,8 +4,8 @@ mod config;
 mod conns;
 mod list;
 mod merge;
-mod saved;
-mod whose;
+mod node_selection;
+mod save_restore;
 mod zero;
 
 commands! {
@@ -18,7 +18,7 @@ commands! {
         Timeouts(config::Timeouts),
         Daemon(config::Daemon),
         Zero(zero::Zero),
-        Save(saved::Save),
-        Restore(saved::Restore),
+        Save(save_restore::Save),
+        Restore(save_restore::Restore),
     }
 }

@@ -8,7 +8,7 @@ use crate::failure::Failure;
 use crate::manifest;
 use crate::options::Options;
 use crate::output::{Done, present};
-use crate::tree::{map, texts};
+use lvsmesh_common::tree::{map, texts};
 
 const EXAMPLES: &str = "\
 Examples:

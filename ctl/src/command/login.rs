@@ -13,7 +13,7 @@ use crate::manifest;
 use crate::options::Options;
 use crate::output::{Done, present};
 use crate::tls::{Certificates, Pem};
-use crate::tree::map;
+use lvsmesh_common::tree::map;
 
 /// Ask a fleet from this machine, with the file that `lvsctl operator create` has written.
 #[derive(Debug, clap::Args)]

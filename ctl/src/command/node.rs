@@ -3,15 +3,15 @@
 use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
 
-use super::confirm;
+use super::prompt;
 use super::watch::Again;
 use crate::client::{Client, Repeat};
+use crate::completion_kinds::Names;
 use crate::failure::{Exit, Failure};
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::render;
-use crate::tree::{map, number};
+use lvsmesh_common::tree::{map, number};
 
 /// Look at nodes, and take them out.
 #[derive(Debug, clap::Subcommand)]
@@ -156,7 +156,7 @@ async fn known(client: &Client, name: &str) -> Result<v1::StatusResponse, Failur
 
 /// Says what will happen, and asks if there is somebody to ask.
 fn confirmed(name: &str) -> Result<bool, Failure> {
-    confirm::confirmed(
+    prompt::confirmed(
         &format!("removing node `{name}` takes its vote and its traffic away for good"),
         &format!(
             "This takes node `{name}` out of the fleet for good: it votes no more, holds no VIP, and gets no traffic as a managed real server.\nRemove it? [y/N] "

@@ -2,15 +2,15 @@
 
 use std::path::Path;
 
+use lvsmesh_common::text::{self, Text};
 use lvsmesh_core::document::{self, Value};
 use lvsmesh_core::model::{Document, tiers};
-use lvsmesh_proto::text::{self, Text};
 
 use super::change::{Change, Consent};
 use super::get::{Desired, desired, named};
+use crate::completion_kinds::Names;
 use crate::failure::{Exit, Failure};
 use crate::manifest;
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::Done;
 

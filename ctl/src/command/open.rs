@@ -7,13 +7,13 @@ use lvsmesh_proto::v1::{OpenPageRequest, OpenPageResponse};
 use qrcodegen::{QrCode, QrCodeEcc};
 
 use crate::client::Repeat;
+use crate::completion_kinds::Names;
 use crate::failure::{Exit, Failure};
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::{Done, present};
-use crate::render::paint::Code;
+use crate::render::colour::Code;
 use crate::render::time;
-use crate::tree::{map, number};
+use lvsmesh_common::tree::{map, number};
 
 /// Print a link that logs a browser in to the fleet's page, and open it where there is a desktop.
 #[derive(Debug, clap::Args)]

@@ -10,15 +10,15 @@ use rcgen::{CertificateParams, KeyPair};
 
 use super::get::STALE;
 use crate::client::{Client, Repeat};
+use crate::completion_kinds::Names;
 use crate::config::file::File;
-use crate::disk::write_private;
 use crate::failure::{Exit, Failure};
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::{Done, Format, present};
+use crate::private_file::write_private;
 use crate::render::{self, time};
 use crate::tls::Pem;
-use crate::tree::map;
+use lvsmesh_common::tree::map;
 
 /// Let people run a fleet from elsewhere, if it makes its own certificates.
 #[derive(Debug, clap::Subcommand)]

@@ -9,7 +9,7 @@ use crate::failure::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
 use crate::output::{Done, present};
-use crate::render::paint::Paint;
+use crate::render::colour::Paint;
 use crate::render::plan;
 
 const EXAMPLES: &str = "\

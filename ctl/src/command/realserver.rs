@@ -12,8 +12,8 @@ use lvsmesh_proto::v1;
 use super::change::Consent;
 use super::object::submit;
 use crate::client::{Client, Repeat};
+use crate::completion_kinds::Names;
 use crate::failure::{Exit, Failure};
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::Done;
 

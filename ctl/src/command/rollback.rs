@@ -2,8 +2,8 @@
 
 use super::change::{Change, Consent};
 use super::get::revision;
+use crate::completion_kinds::Names;
 use crate::failure::Failure;
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::Done;
 

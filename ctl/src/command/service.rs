@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use super::change::Consent;
 use super::object::{Add, Remove, SERVICE, Setting, change, merge_file, setting};
+use crate::completion_kinds::Names;
 use crate::failure::Failure;
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::Done;
 

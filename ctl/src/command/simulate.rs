@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use lvsmesh_core::command::Candidate;
-use lvsmesh_core::foresight::simulate;
 use lvsmesh_core::model::{Role, text};
+use lvsmesh_core::preview::simulate;
 use lvsmesh_proto::v1;
 
 use crate::client::Repeat;
+use crate::completion_kinds::Names;
 use crate::failure::{Exit, Failure};
 use crate::manifest;
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::{Done, present};
 use crate::render::simulation;

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use lvsmesh_proto::backup::{self, Backup};
 use lvsmesh_proto::v1;
 
-use super::{change, confirm};
+use super::{change, prompt};
 use crate::client::{Client, Keys, Repeat};
-use crate::disk::write_private;
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present};
+use crate::private_file::write_private;
 use crate::render;
 
 /// Save the fleet's state to a file, look into such a file, restore the desired state from one.
@@ -174,7 +174,7 @@ async fn restore(
         rehearsal.changes.iter().map(|change| format!("  {change}\n")).collect::<String>(),
     );
     let unasked = format!("restoring revision {saved} replaces the desired state of the fleet");
-    if !restore.yes && !confirm::confirmed(&unasked, &question)? {
+    if !restore.yes && !prompt::confirmed(&unasked, &question)? {
         return Err(Failure::new(Exit::Failed, "nothing was restored"));
     }
     let answer = ask(client, &keys, v1::ApplyRequest { dry_run: false, ..request }).await?;

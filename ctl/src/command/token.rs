@@ -9,12 +9,12 @@ use lvsmesh_proto::v1;
 use super::get::STALE;
 use super::operator::lifetime;
 use crate::client::{Client, Repeat};
+use crate::completion_kinds::Names;
 use crate::failure::Failure;
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::render;
-use crate::tree::map;
+use lvsmesh_common::tree::map;
 
 /// Let machines into a fleet that makes its own certificates.
 #[derive(Debug, clap::Subcommand)]

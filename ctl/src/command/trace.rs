@@ -3,8 +3,8 @@
 use lvsmesh_proto::v1;
 
 use crate::client::Repeat;
+use crate::completion_kinds::Names;
 use crate::failure::Failure;
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::{Done, present};
 use crate::render::trace as render;

@@ -4,13 +4,13 @@ use lvsmesh_proto::v1;
 use tonic::{Code, Status};
 
 use super::change::author;
-use super::confirm;
+use super::prompt;
 use crate::client::{Client, Repeat};
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, present};
 use crate::render::upgrade as render;
-use crate::tree::{map, number};
+use lvsmesh_common::tree::{map, number};
 
 /// Follow a rolling upgrade, and finalize it.
 #[derive(Debug, clap::Subcommand)]
@@ -37,7 +37,7 @@ impl Upgrade {
         let question = format!(
             "This raises the cluster version from {from} to {to}. Nodes cannot be downgraded afterwards.\nFinalize the upgrade? [y/N] "
         );
-        if from < to && !yes && confirm::can_ask() && !confirm::ask(&question)? {
+        if from < to && !yes && prompt::can_ask() && !prompt::ask(&question)? {
             return Err(Failure::new(Exit::Failed, "nothing was changed"));
         }
         let request = v1::FinalizeUpgradeRequest { unverified_author: author() };

@@ -8,7 +8,7 @@ use crate::client::Repeat;
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};
-use crate::tree::map;
+use lvsmesh_common::tree::map;
 
 const OURS: &str = env!("CARGO_PKG_VERSION");
 

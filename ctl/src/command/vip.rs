@@ -8,12 +8,12 @@ use super::get::{Desired, desired};
 use super::object::{Add, Remove, Set, VIP};
 use super::watch::Again;
 use crate::client::{Client, Repeat};
+use crate::completion_kinds::Names;
 use crate::failure::{Exit, Failure};
-use crate::names::Names;
 use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::render;
-use crate::tree::{map, number, texts};
+use lvsmesh_common::tree::{map, number, texts};
 
 /// Show who answers for the VIPs; change single VIP groups; take one over from a keepalived beside the fleet, and give it back.
 #[derive(Debug, clap::Subcommand)]

@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use clap::{Command, CommandFactory as _};
 use clap_complete::engine::CompletionCandidate;
 use lvsmesh_core::document;
-use lvsmesh_core::operators::OperatorRole;
+use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_proto::v1;
 
 use super::line::Line;
 use crate::args::Args;
+use crate::completion_kinds::Names;
 use crate::config::contexts::Contexts;
-use crate::names::Names;
 use crate::render::time;
 
 /// A word, and what it is.

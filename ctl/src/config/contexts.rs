@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use lvsmesh_core::model::text::is_name;
 
 use super::file::File;
-use crate::disk::write_private;
 use crate::failure::{Exit, Failure};
+use crate::private_file::write_private;
 
 /// What `config.yaml` says, or without it this machine's agent.
 pub(crate) const DEFAULT: &str = "default";

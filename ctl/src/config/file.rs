@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use lvsmesh_common::text::{self, Text};
 use lvsmesh_core::document::reading::{At, Faults, Map, boolean, list, string};
 use lvsmesh_core::document::{Object, Value};
-use lvsmesh_proto::text::{self, Text};
 
 use crate::failure::{Exit, Failure};
 use crate::tls::Pem;

@@ -1,12 +1,12 @@
 //! Who somebody is, and what they may do.
 
 use lvsmesh_core::document::Value;
-use lvsmesh_core::operators::OperatorRole;
+use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_proto::v1::WhoAmIResponse;
 
 use super::Align::Left;
 use super::{columns, time};
-use crate::tree::{map, number};
+use lvsmesh_common::tree::{map, number};
 
 /// What an agent says about a command.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use lvsmesh_proto::v1::{
 
 use super::Align::Left;
 use super::{columns, dash, time};
-use crate::tree::{map, number, texts};
+use lvsmesh_common::tree::{map, number, texts};
 
 /// So much of an id tells authorities apart.
 const SHORT: usize = 8;

@@ -4,7 +4,7 @@ use lvsmesh_core::doctor::Severity;
 use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1::{ExamineResponse, Finding};
 
-use crate::tree::map;
+use lvsmesh_common::tree::map;
 
 /// One line for each thing that is wrong, and one that counts them.
 pub(crate) fn table(answers: &[ExamineResponse]) -> String {

@@ -5,7 +5,7 @@ use lvsmesh_core::events::Kind;
 use lvsmesh_proto::v1::Event;
 
 use super::time;
-use crate::tree::{map, number};
+use lvsmesh_common::tree::{map, number};
 
 /// One line an event, so that more can follow; `wide`: with its kind, by which programs tell events apart.
 pub(crate) fn table(events: &[Event], wide: bool) -> String {

@@ -5,7 +5,7 @@ use lvsmesh_proto::v1::{
     ExplainResponse, ExplainedLink, ExplainedPool, ExplainedRealServer, KernelWeight,
 };
 
-use crate::tree::{map, number, texts};
+use lvsmesh_common::tree::{map, number, texts};
 
 /// One line for each real server, and for those of which there is more to say, or with `whole` for all, each link of the chain.
 pub(crate) fn table(answer: &ExplainResponse, whole: bool) -> String {

@@ -4,7 +4,7 @@ use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1::{Act, Revision};
 
 use super::time;
-use crate::tree::{map, number, texts};
+use lvsmesh_common::tree::{map, number, texts};
 
 /// One block a revision or an act, newest first; at most so many, or all for 0.
 pub(crate) fn table(revisions: &[Revision], acts: &[Act], limit: u32) -> String {

@@ -3,7 +3,7 @@
 use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1::{FailbackStatus, VipStatus};
 
-use crate::tree::{map, number};
+use lvsmesh_common::tree::{map, number};
 
 /// Whether there is no holder without a lease; an agent that knows of none says nothing.
 pub(super) fn is_leased(seen: &VipStatus) -> bool {

@@ -5,7 +5,7 @@ use lvsmesh_proto::v1::NodeStatus;
 
 use super::Align::{Left, Right};
 use super::{Align, columns, dash};
-use crate::tree::{map, number, texts};
+use lvsmesh_common::tree::{map, number, texts};
 
 const HEADINGS: [(&str, Align); 8] = [
     ("NODE", Left),

@@ -5,7 +5,7 @@ use lvsmesh_proto::v1::Operator;
 
 use super::Align::Left;
 use super::{columns, time};
-use crate::tree::{map, number};
+use lvsmesh_common::tree::{map, number};
 
 /// One line a certificate.
 pub(crate) fn table(operators: &[Operator]) -> String {

@@ -5,8 +5,8 @@ use std::path::Path;
 use lvsmesh_core::document::{Change, Effect, Value};
 use lvsmesh_proto::v1::{PlanResponse, PlannedNode, PlannedOperation};
 
-use super::paint::{Paint, Tone};
-use crate::tree::{map, number, texts};
+use super::colour::{Paint, Tone};
+use lvsmesh_common::tree::{map, number, texts};
 
 /// Operations of one node that people read.
 const SHOWN: usize = 30;
@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn colours_add_nothing_to_the_text() {
         let coloured =
-            crate::render::paint::printed(&table(&answer(), "lvsctl apply", Paint(true)), true);
+            crate::render::colour::printed(&table(&answer(), "lvsctl apply", Paint(true)), true);
         assert!(coloured.contains("\x1b[31m- pools/old: removed\x1b[0m"), "{coloured}");
         let mut plain = coloured;
         for colour in ["\x1b[31m", "\x1b[32m", "\x1b[33m", "\x1b[0m"] {

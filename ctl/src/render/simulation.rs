@@ -1,12 +1,12 @@
 //! A fleet that is only thought of.
 
 use lvsmesh_core::document::Value;
-use lvsmesh_core::foresight::Simulation;
 use lvsmesh_core::placement::{RealServerView, ServiceView};
+use lvsmesh_core::preview::Simulation;
 
 use super::Align::Left;
 use super::columns;
-use crate::tree::{map, number, texts};
+use lvsmesh_common::tree::{map, number, texts};
 
 pub(crate) fn table(made: &Simulation) -> String {
     let Simulation { holder, voters, living, services, unnoticed } = made;

@@ -6,7 +6,7 @@ use lvsmesh_proto::backup::Backup;
 
 use super::Align::{Left, Right};
 use super::{columns, time};
-use crate::tree::{map, number, texts};
+use lvsmesh_common::tree::{map, number, texts};
 
 fn roles(backup: &Backup, index: usize) -> String {
     let member = backup.state.members().nth(index);

@@ -9,14 +9,14 @@ use lvsmesh_proto::v1::{
 use super::Align::{Left, Right};
 use super::holder::{self, failback_tree, pending};
 use super::verdict::Verdict;
-use super::{columns, dash, node, time, trial, verdict};
-use crate::tree::{map, number, texts};
+use super::{columns, dash, node, pending_change, time, verdict};
+use lvsmesh_common::tree::{map, number, texts};
 
 /// The whole screen. `wide`: also what is as it usually is, and who has drained what.
 pub(crate) fn table(status: &StatusResponse, wide: bool) -> String {
     let blocks = [
         head(status),
-        status.trial.as_ref().map(trial::line).unwrap_or_default(),
+        status.trial.as_ref().map(pending_change::line).unwrap_or_default(),
         vips(&status.vips, wide),
         services(&status.services, &status.vips, wide),
         pools(&status.pools, wide),
@@ -379,7 +379,7 @@ pub(crate) fn tree(status: &StatusResponse) -> Value {
         ("concerns", Value::List(status.concerns.iter().map(concern).collect())),
     ]);
     if let (Value::Map(entries), Some(standing)) = (&mut tree, &status.trial) {
-        entries.push(("trial".to_owned(), trial::tree(standing)));
+        entries.push(("trial".to_owned(), pending_change::tree(standing)));
     }
     tree
 }

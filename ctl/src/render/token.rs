@@ -5,7 +5,7 @@ use lvsmesh_proto::v1::{CreateTokenResponse, Token};
 
 use super::Align::{Left, Right};
 use super::{columns, dash, time};
-use crate::tree::{map, number, texts};
+use lvsmesh_common::tree::{map, number, texts};
 
 /// One line a token.
 pub(crate) fn table(tokens: &[Token]) -> String {

@@ -9,7 +9,7 @@ use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1::{Event, Traffic, WatchTrafficResponse};
 
 use super::{events, status, time};
-use crate::tree::{map, number};
+use lvsmesh_common::tree::{map, number};
 use rows::{Column, Row};
 
 /// So many figures are remembered for the graph; no terminal is wider.

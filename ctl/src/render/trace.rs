@@ -5,7 +5,7 @@ use lvsmesh_proto::v1::{TraceResponse, TraceStep, TracedNode};
 
 use super::Align::{Left, Right};
 use super::{columns, time};
-use crate::tree::{map, number};
+use lvsmesh_common::tree::{map, number};
 
 /// One line a step, below the one that caused it; then what is to be known of the nodes.
 pub(crate) fn table(trace: &TraceResponse) -> String {

@@ -5,7 +5,7 @@ use lvsmesh_proto::v1::{GetUpgradeResponse, NodeVersion};
 
 use super::Align::{Left, Right};
 use super::columns;
-use crate::tree::{map, number, texts};
+use lvsmesh_common::tree::{map, number, texts};
 
 pub(crate) fn table(status: &GetUpgradeResponse) -> String {
     let GetUpgradeResponse { cluster_version, latest, nodes, pending } = status;

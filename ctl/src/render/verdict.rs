@@ -6,7 +6,7 @@ use lvsmesh_core::document::Value;
 use lvsmesh_core::verdict::{Level, Reason as Why};
 use lvsmesh_proto::v1::{RealServerStatus, Reason, ServiceStatus, VipStatus};
 
-use crate::tree::map;
+use lvsmesh_common::tree::map;
 
 #[derive(Debug)]
 pub(crate) struct Verdict {

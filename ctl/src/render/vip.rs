@@ -1,6 +1,6 @@
 //! Who answers for each VIP group, and what is promised about the others.
 
-mod promises;
+mod fencing;
 
 use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{Attach, Document, Vip};
@@ -9,8 +9,8 @@ use lvsmesh_proto::v1::{StatusResponse, VipStatus};
 use super::Align::{Left, Right};
 use super::holder::{failback_tree, holder, lease};
 use super::{columns, dash};
-use crate::tree::{map, number, texts};
-use promises::{failback, fences, overlap, replaced, resolved, without_quorum};
+use fencing::{failback, fences, overlap, replaced, resolved, without_quorum};
+use lvsmesh_common::tree::{map, number, texts};
 
 /// A group as the document has it, and as the fleet says it is.
 pub(crate) type Group<'a> = (&'a Vip, &'a VipStatus);

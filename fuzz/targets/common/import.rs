@@ -1,8 +1,8 @@
 //! Properties of every import.
 
 use lvsmesh_core::document;
-use lvsmesh_ctl::fuzzing::Imported;
-use lvsmesh_proto::text::{self, Text};
+use lvsmesh_interop::fuzzing::Imported;
+use lvsmesh_common::text::{self, Text};
 
 /// Decodes a file as `lvsctl` does.
 pub fn text(data: &[u8]) -> Option<Text> {

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use libfuzzer_sys::fuzzer_mutate;
 use lvsmesh_core::document;
-use lvsmesh_proto::text::{self, Text};
+use lvsmesh_common::text::{self, Text};
 use lvsmesh_proto::{DESCRIPTORS, v1};
 use prost::Message as _;
 use prost::encoding::{decode_varint, encode_varint};

@@ -2,7 +2,7 @@
 
 use lvsmesh_core::plan::PathAction;
 use lvsmesh_core::plan::Sysctl;
-use lvsmesh_core::plan::path::{Route, SeenTunnel};
+use lvsmesh_core::plan::forwarding::{Route, SeenTunnel};
 
 use super::{FakeState, Refusal};
 use crate::error::Errno;

@@ -1,7 +1,7 @@
 //! What belongs to IPVS as a whole and not to a service: connection timeouts, the daemons that synchronise connections between directors,
 //! and the counters' zero.
 
-use lvsmesh_core::plan::globals::Timeouts;
+use lvsmesh_core::plan::ipvs_settings::Timeouts;
 use lvsmesh_core::plan::{ServiceKey, SyncDaemon, SyncRole};
 
 use super::codec::{self, Attributes, config as layout};

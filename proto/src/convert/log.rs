@@ -1,25 +1,25 @@
 //! Log entries, snapshots, and what they are made of.
 
-mod amendment;
-mod authorities;
+mod common_types;
+mod confirmation;
+mod delta;
 mod drain;
 mod entry;
 mod error;
 mod events;
-mod excerpt;
-mod hash;
+mod key_rotation;
+mod legacy_snapshot;
 mod operators;
-mod overrule;
-mod parts;
+mod overrides;
 mod snapshot;
+mod state_hash;
 mod tokens;
-mod trial;
 
 pub use entry::{Entry, decode_entry, encode_entry, encode_entry_at};
 pub use error::DecodeError;
-pub(crate) use excerpt::encode_excerpt;
-pub use hash::hash_state;
+pub(crate) use legacy_snapshot::encode_excerpt;
 pub use snapshot::{decode_snapshot, encode_snapshot, is_amended};
+pub use state_hash::hash_state;
 
 #[cfg(test)]
 mod tests;

@@ -13,15 +13,15 @@ use lvsmesh_core::model::{
     Attach, Checksum, Coexist, Document, Encapsulation, Fleet, Forwarding, Listen, Marking, NodeId,
     Pool, PortRange, Protocol, RealServer, Role, Scheduler, Service, Vip, Vrrp, VrrpVersion,
 };
+use lvsmesh_core::packet::{arp, ndp};
 use lvsmesh_core::placement::place;
 use lvsmesh_core::plan::{
     HostAction, NodePlan, Observed, Owned, ServiceKey, ServiceSpec, Sysctl, TableAction, diff,
     director_fault, real_server_fault, teardown,
 };
 use lvsmesh_core::state::State;
-use lvsmesh_core::{arp, ndp};
 use lvsmesh_kernel::raw::QuestionSocket;
-use lvsmesh_kernel::through::{Passages, Stream};
+use lvsmesh_kernel::vip_probe::{Passages, Stream};
 use lvsmesh_kernel::{Errno, Kernel as _, Linux, Scope, chain};
 use lvsmesh_tests::lab::Node;
 use lvsmesh_tests::{Lab, link, scaled};

@@ -32,7 +32,7 @@ impl World {
         }
     }
 
-    /// As `agent/src/duties/trial.rs`: every node counts, and whoever leads puts into the log what is due.
+    /// As `agent/src/controllers/auto_rollback.rs`: every node counts, and whoever leads puts into the log what is due.
     pub(super) fn trial(&mut self) {
         let leaders = self.leaders();
         for node in 0..NODES {

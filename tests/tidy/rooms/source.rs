@@ -108,7 +108,9 @@ impl Tree<'_> {
                     let end = closed(tokens, opened);
                     let attribute = &tokens[opened..end];
                     let of_tests = attribute.starts_with(&["[", "cfg", "(", "test"])
-                        || attribute == ["[", "test", "]"];
+                        || attribute == ["[", "test", "]"]
+ // The paths of earlier releases are no imports either.
+ || attribute == ["[", "doc", "(", "hidden", ")", "]"];
                     at = if of_tests { item_end(tokens, end) } else { end };
                 }
                 "mod" if after == ";" => {

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use lvsmesh_core::command::Rejection;
-use lvsmesh_core::tokens::TokenRefusal;
+use lvsmesh_core::pki::join_tokens::TokenRefusal;
 use lvsmesh_proto::v1::Fault;
 use tonic_types::{ErrorDetails, FieldViolation};
 

@@ -10,7 +10,7 @@ use tonic_types::StatusExt as _;
 
 use super::CallError;
 use super::details::details;
-use crate::wire::trailer::{CONFLICT, FAULTS, HINT, REASON};
+use crate::transport::trailers::{CONFLICT, FAULTS, HINT, REASON};
 
 impl From<CallError> for Status {
     fn from(error: CallError) -> Self {
@@ -73,8 +73,8 @@ mod tests {
     use tonic::Code;
 
     use super::*;
-    use crate::wire::channels::reason;
-    use crate::wire::trailer::NO_QUORUM;
+    use crate::transport::channels::reason;
+    use crate::transport::trailers::NO_QUORUM;
 
     fn summary(revision: u64) -> RevisionSummary {
         RevisionSummary {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use super::resources::Tools;
 use super::state::Group;
-use super::tools::Tools;
-use crate::lease::schedule::Schedule;
+use crate::lease::advert_schedule::Schedule;
 
 impl Group {
     pub(super) fn attach(&mut self, tools: &mut Tools<'_>) {

@@ -3,8 +3,8 @@
 use lvsmesh_core::vrrp::coexist::{Effect, Foreign, Input, State};
 use lvsmesh_core::vrrp::fallback;
 
+use super::resources::Tools;
 use super::state::Group;
-use super::tools::Tools;
 
 impl Group {
     /// There is a lease: claims, unless a foreign master is in the way.

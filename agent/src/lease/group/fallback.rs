@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use lvsmesh_core::vrrp::fallback::{Effect, Input};
 use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE};
 
+use super::no_quorum_policy::NodeTerms;
+use super::resources::Tools;
 use super::state::Group;
-use super::terms::NodeTerms;
-use super::tools::Tools;
 
 impl Group {
     /// One step of the machine, and its effect.

@@ -10,14 +10,14 @@ use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::coexist::{Coexist, State};
 use lvsmesh_core::vrrp::fallback::{self, Fallback, Policy};
 
-use super::terms::NodeTerms;
+use super::no_quorum_policy::NodeTerms;
 use crate::guard::Guard;
-use crate::lease::gate::Armed;
-use crate::lease::heard::Oddities;
+use crate::lease::advert_mismatch::Oddities;
+use crate::lease::advert_schedule::Schedule;
+use crate::lease::arp_responder::Responder;
+use crate::lease::egress_filter::Armed;
 use crate::lease::interface::resolve;
-use crate::lease::responder::Responder;
-use crate::lease::schedule::Schedule;
-use crate::lease::segment::{Segment, Sighting};
+use crate::lease::sockets::{Segment, Sighting};
 
 /// One group.
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use std::net::UdpSocket;
 use lvsmesh_core::lease::wire::MAX_LEN;
 
 use super::*;
-use crate::wire::seal::Seal;
+use crate::transport::lease_hmac::Seal;
 
 #[test]
 fn nothing_counts_that_was_sealed_with_a_key_retired_before_it_came() {

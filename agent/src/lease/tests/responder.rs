@@ -3,15 +3,15 @@
 use std::cell::Cell;
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use lvsmesh_core::arp::Mac;
 use lvsmesh_core::model::{Attach, VrrpVersion};
-use lvsmesh_core::ndp::{self, Advertisement};
+use lvsmesh_core::packet::arp::Mac;
+use lvsmesh_core::packet::ndp::{self, Advertisement};
 use lvsmesh_kernel::clock::raw_now;
 
 use super::super::interface::resolve;
-use super::super::responder::{Answer, Responder};
 use super::without::policy;
 use super::*;
+use crate::lease::arp_responder::{Answer, Responder};
 
 const VIP: Ipv4Addr = Ipv4Addr::new(192, 168, 3, 100);
 const VIP6: &str = "fd00:3::64";

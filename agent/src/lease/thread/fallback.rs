@@ -5,9 +5,9 @@ use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::fallback;
 
 use super::state::Thread;
+use crate::lease::commands::WithoutQuorum;
 use crate::lease::group::{Group, NodeTerms};
-use crate::lease::orders::WithoutQuorum;
-use crate::lease::outlook::Tenure;
+use crate::lease::status::Tenure;
 
 impl Thread {
     /// Takes the fleet's policy, this node's rank and the other directors.

@@ -13,19 +13,19 @@ use lvsmesh_core::vrrp::fallback::Policy;
 use lvsmesh_kernel::route_socket::RouteSocket;
 use tokio::sync::watch;
 
-use super::opening::Opening;
+use super::socket_opener::Opening;
 use crate::guard::{Credentials, Guard, Page};
 use crate::lease::clock::Clock;
+use crate::lease::commands::LeaseReceiver;
 use crate::lease::config::{LeaseStartError, LeaseThreadConfig};
 use crate::lease::counters::Counters;
-use crate::lease::gate::Gates;
+use crate::lease::egress_filter::Gates;
+use crate::lease::failover_timing::{Stopwatch, Takeover};
 use crate::lease::group::{Group, NodeTerms, Tools};
-use crate::lease::orders::LeaseReceiver;
-use crate::lease::outlook::{Outlook, Tenure};
-use crate::lease::promise::{Bound, FILE, PromiseRecord};
-use crate::lease::takeover::{Stopwatch, Takeover};
+use crate::lease::promise_record::{Bound, FILE, PromiseRecord};
+use crate::lease::status::{Outlook, Tenure};
 use crate::raft::Directive;
-use crate::wire::seal::{LeaseKey, Seal};
+use crate::transport::lease_hmac::{LeaseKey, Seal};
 
 /// At least this often the thread looks at suspends, interfaces and foreign masters that have fallen silent.
 pub(super) const LOOK: Duration = Duration::from_secs(1);

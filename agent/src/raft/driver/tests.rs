@@ -7,13 +7,14 @@ use lvsmesh_core::command::{Candidate, Command, Outcome, Rejection};
 use lvsmesh_core::lease::GateRequest;
 use lvsmesh_core::membership::Change;
 use lvsmesh_core::model::Role;
-use lvsmesh_core::tokens::Doors;
+use lvsmesh_core::pki::join_tokens::Doors;
 use prost::Message as _;
 use tempfile::TempDir;
 
+use super::super::storage;
 use super::super::storage::{Disk, Fault, MemoryStore, RedbStore, StoreError};
-use super::super::{start, storage};
 use super::*;
+use crate::raft::new_log;
 
 /// Nothing here takes this long.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -127,7 +128,7 @@ impl Fleet {
             wire: Wire::default(),
             compaction: Compaction::default(),
         };
-        start::found(&fleet.log(NodeId(1)), "test", candidate("n1"), Doors::default()).unwrap();
+        new_log::found(&fleet.log(NodeId(1)), "test", candidate("n1"), Doors::default()).unwrap();
         fleet
     }
 
@@ -145,7 +146,7 @@ impl Fleet {
         let outcome = leader.handle.propose(admit(name)).await.unwrap();
         let Outcome::Admitted { id } = outcome else { panic!("{outcome:?}") };
         let members = leader.handle.state.borrow().state.members().cloned().collect();
-        start::join(&self.log(id), id, &start::seed("test", members).unwrap()).unwrap();
+        new_log::join(&self.log(id), id, &new_log::seed("test", members).unwrap()).unwrap();
         let running = self.run(id);
         leader.handle.change(Change::AddLearner(id)).await.unwrap();
         leader
@@ -301,7 +302,7 @@ async fn a_failed_write_is_retried_and_the_leader_keeps_its_lease() {
     for fault in [Fault::BeforeWrite, Fault::AtSync] {
         let disk = Disk::default();
         let mut store = MemoryStore::open(&disk);
-        start::found_in(&mut store, "test", candidate("n1")).unwrap();
+        new_log::found_in(&mut store, "test", candidate("n1")).unwrap();
         let wire = Wire::default();
         let one = Running::start(store, NodeId(1), &wire, Compaction::default(), true);
         one.elect().await;

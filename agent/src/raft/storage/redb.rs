@@ -19,7 +19,7 @@ use redb::{
     TableDefinition, WriteTransaction,
 };
 
-use super::reserve::Reserve;
+use super::preallocation::Reserve;
 use super::{Batch, LogStore, Outline, StoreError};
 
 /// Entries by index. Plain integers and bytes only: their form does not change between redb's versions.

@@ -14,11 +14,12 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::super::Directive;
 use super::super::driver::{self, Compaction};
 use super::super::storage::{Disk, MemoryStore};
-use super::super::{Directive, start};
 use super::*;
 use crate::fixtures::TestFleet;
+use crate::raft::new_log;
 
 /// Nothing here takes this long.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -210,15 +211,15 @@ impl Host {
     fn found(listener: TcpListener) -> Self {
         let mut store = MemoryStore::open(&Disk::default());
         let first = candidate("n1", listener.local_addr().unwrap());
-        start::found_in(&mut store, "test", first).unwrap();
+        new_log::found_in(&mut store, "test", first).unwrap();
         Self::start(store, NodeId(1), listener)
     }
 
     /// A further one, which knows those members.
     fn join(id: NodeId, listener: TcpListener, members: Vec<Member>) -> Self {
         let mut store = MemoryStore::open(&Disk::default());
-        let seed = start::seed("test", members).unwrap();
-        start::join_in(&mut store, id, &seed).unwrap();
+        let seed = new_log::seed("test", members).unwrap();
+        new_log::join_in(&mut store, id, &seed).unwrap();
         Self::start(store, id, listener)
     }
 

@@ -5,12 +5,12 @@ use std::path::Path;
 
 use lvsmesh_core::command::{Apply, Candidate, Command};
 use lvsmesh_core::model::{Document, Fleet, Role};
-use lvsmesh_core::tokens::Doors;
+use lvsmesh_core::pki::join_tokens::Doors;
 use raft::eraftpb::Entry;
 use tempfile::TempDir;
 
 use super::*;
-use crate::raft::start;
+use crate::raft::new_log;
 
 /// Node 2 of three, whose log has one document that is confirmed and a second that is not.
 struct Survivor {
@@ -59,7 +59,7 @@ impl Survivor {
         let state = state.with_doors(Doors::restored([], keys));
         std::fs::create_dir(&config.data_dir).unwrap();
         let mut store = RedbStore::open(&log_path(&config.data_dir)).unwrap();
-        start::join_in(&mut store, NodeId(2), &State::default()).unwrap();
+        new_log::join_in(&mut store, NodeId(2), &State::default()).unwrap();
         let mut snapshot =
             Snapshot { data: convert::encode_snapshot(&state), ..Snapshot::default() };
         let meta = snapshot.mut_metadata();
@@ -195,7 +195,7 @@ async fn a_node_that_has_nothing_or_was_removed_is_no_survivor() {
 
     std::fs::remove_file(&path).unwrap();
     let mut store = RedbStore::open(&path).unwrap();
-    start::join_in(&mut store, NodeId(2), &State::default()).unwrap();
+    new_log::join_in(&mut store, NodeId(2), &State::default()).unwrap();
     drop(store);
     let error = force_new_fleet(&survivor.config, "web", "n2").await.unwrap_err();
     assert!(matches!(error, RecoverError::Empty), "{error}");

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::usual::{asked_for, page};
+use super::common::{asked_for, page};
 use crate::document::grammar::{
     At, Faults, Findings, Map, Object, Value, boolean, names, object, string, values,
 };

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 
-use super::usual::DEFAULT_INTERVAL;
+use super::common::DEFAULT_INTERVAL;
 use crate::document::grammar::limits::{DEFAULT_WEIGHT, INTERVAL, PORT, WEIGHT};
 use crate::document::grammar::{
     At, Faults, Findings, Map, NO_ADDRESS, Object, Value, Words, duration, names, number, object,

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
+use super::common::{asked_for, page};
 use super::dns::dns_name;
-use super::usual::{asked_for, page};
 use crate::document::grammar::{At, Faults, Findings, Map, Object, Value, boolean, object, string};
 use crate::document::tls;
 use crate::model::KubernetesSource;

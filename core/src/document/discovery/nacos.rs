@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::usual::{DEFAULT_INTERVAL, address, asked_for, login};
+use super::common::{DEFAULT_INTERVAL, address, asked_for, login};
 use crate::document::grammar::limits::INTERVAL;
 use crate::document::grammar::{
     At, Faults, Findings, Map, Object, Value, boolean, duration, names, object, span, string,

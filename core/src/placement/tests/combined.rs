@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::command::{Amend, Fate, Try};
-use crate::plan::hashed::Resting;
+use crate::plan::hash_schedulers::Resting;
 use crate::verdict::Facts;
 
 const MEMBERS: [u8; 3] = [9, 10, 11];

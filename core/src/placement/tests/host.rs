@@ -1,7 +1,7 @@
 //! Tunnels' ends, ways back, and machines that are director and real server.
 
 use super::*;
-use crate::plan::path::TunnelKind;
+use crate::plan::forwarding::TunnelKind;
 
 fn v6(last: u16) -> IpAddr {
     IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, last])

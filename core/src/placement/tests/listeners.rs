@@ -1,7 +1,5 @@
 //! What a machine's programs must listen on, and what they do.
 
-use proptest::prelude::*;
-
 use super::*;
 
 #[test]
@@ -43,24 +41,5 @@ fn a_socket_takes_what_arrives_at_its_address_or_at_any() {
             expected,
             "{socket} {door}"
         );
-    }
-}
-
-proptest! {
-    #[test]
-    fn a_line_of_the_kernel_says_what_it_says(address in any::<IpAddr>(), port in any::<u16>(), state in any::<u8>()) {
-        let octets = match address {
-            IpAddr::V4(address) => address.octets().to_vec(),
-            IpAddr::V6(address) => address.octets().to_vec(),
-        };
-        let words = octets.chunks_exact(4).map(|word| u32::from_ne_bytes(word.try_into().unwrap()));
-        let address_text: String = words.map(|word| format!("{word:08X}")).collect();
-        let line = format!("  12: {address_text}:{port:04X} 00000000:0000 {state:02X} 00000000:00000000 00:00000000");
-        prop_assert_eq!(socket(&line), Some((SocketAddr::new(address, port), state)));
-    }
-
-    #[test]
-    fn whatever_a_line_has_is_no_panic(line in "\\PC{0,80}|([0-9A-F:]{0,40} ){0,6}") {
-        let _found = socket(&line);
     }
 }

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::{returns, tunnels};
+use super::{return_routes, tunnels};
 use crate::plan::action::{Action, HostAction, Op};
+use crate::plan::desired::{DirectorSide, RealServerSide};
+use crate::plan::forwarding::redirect_sysctls;
 use crate::plan::host::{Address, LOOPBACK, Raised, Sysctl, Want, guards_arp};
 use crate::plan::observed::{Observed, Owned};
-use crate::plan::path::redirect_sysctls;
-use crate::plan::wanted::{DirectorSide, RealServerSide};
 
 /// What has to be done to addresses and sysctls.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -102,7 +102,7 @@ pub fn real_server_fault(observed: &Observed, side: &RealServerSide) -> Option<S
     missing
         .map(|vip| format!("VIP {vip} not on {LOOPBACK}"))
         .or_else(|| tunnels::fault(observed, &side.paths))
-        .or_else(|| returns::fault(observed, &side.paths))
+        .or_else(|| return_routes::fault(observed, &side.paths))
 }
 
 /// Why a director whose agent answers for its VIPs could not hold one, in one line; `None`: it could.

@@ -12,10 +12,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::globals::GlobalsDiff;
+use super::forwarding::PathDiff;
 use super::host::HostDiff;
+use super::ipvs_settings::GlobalsDiff;
 use super::marks::MarksDiff;
-use super::path::PathDiff;
 use super::table::TableDiff;
 use crate::plan::action::{Action, GlobalsAction, HostAction, Op, PathAction, TableAction};
 use crate::plan::host::{LOOPBACK, guards_arp};

@@ -13,7 +13,7 @@ use proptest::prelude::*;
 
 use super::marks::tests as marks_of;
 use crate::model::Protocol;
-use crate::plan::globals::WantedGlobals;
+use crate::plan::ipvs_settings::WantedGlobals;
 use crate::plan::*;
 
 const IGNORE: &str = "net/ipv4/conf/all/arp_ignore";

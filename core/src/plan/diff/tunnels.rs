@@ -1,10 +1,10 @@
 //! Tunnels' ends and GUE ports, as they are and as they should be, give operations.
 
-use super::path::{PathDiff, because, unneeded};
+use super::forwarding::{PathDiff, because, unneeded};
 use crate::plan::action::{HostAction, Op, PathAction};
+use crate::plan::forwarding::{DUMMY, Ours, Paths, Seen, link_sysctls};
 use crate::plan::host::Address;
 use crate::plan::observed::Observed;
-use crate::plan::path::{DUMMY, Ours, Paths, Seen, link_sysctls};
 
 pub(super) fn ports(out: &mut PathDiff, seen: &Seen, wanted: &Paths, ours: &Ours, source: &str) {
     for &port in &wanted.ports {

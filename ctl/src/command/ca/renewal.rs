@@ -8,10 +8,10 @@ use rcgen::{CertificateParams, KeyPair};
 use crate::client::Client;
 use crate::command::context;
 use crate::config::file::File;
-use crate::disk::write_private;
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::tell;
+use crate::private_file::write_private;
 use crate::render::time;
 use crate::tls::{Certificates, Pem};
 

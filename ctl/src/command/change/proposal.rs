@@ -7,7 +7,7 @@ use lvsmesh_proto::v1;
 
 use super::wait::Until;
 use crate::client::{Client, Keys};
-use crate::command::span::span;
+use crate::command::duration::span;
 use crate::failure::{Exit, Failure};
 
 /// Longest message that agents take, in bytes.

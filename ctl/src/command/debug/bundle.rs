@@ -9,14 +9,14 @@ use lvsmesh_proto::v1;
 
 use super::archive::{Part, fit, pack};
 use super::collect::{self, Findings};
-use super::secrets::{LEFT_OUT, Secrets};
+use super::redact_text::{LEFT_OUT, Secrets};
 use crate::client::{Client, Repeat};
-use crate::disk::write_private;
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, json, present, yaml};
+use crate::private_file::write_private;
 use crate::render::{self, time};
-use crate::tree::{map, number, texts};
+use lvsmesh_common::tree::{map, number, texts};
 
 const CONTENTS: &str = "\
 In it are the status, the document, history, events and certificates' ends of the fleet, and of each
@@ -73,7 +73,7 @@ async fn gathered(
             control.status(request).await
         })
         .await?;
-    super::fields::status(&mut status);
+    super::redact_fields::status(&mut status);
     let mut found = Findings::default();
     found.parts.push(Part::new("status.txt", render::status::table(&status, true)));
     found.parts.push(Part::new("status.json", json(&render::status::tree(&status))?));

@@ -6,12 +6,12 @@ use tokio_stream::iter;
 
 use super::super::doctor::examined;
 use super::archive::Part;
-use super::fields;
+use super::redact_fields;
 use crate::client::{Client, Repeat};
 use crate::failure::Failure;
 use crate::render;
-use crate::render::ipvs::View;
-use crate::render::paint::Paint;
+use crate::render::colour::Paint;
+use lvsmesh_interop::ipvsadm::listing::View;
 
 /// Nodes that are asked at the same time.
 const AT_ONCE: usize = 8;
@@ -47,7 +47,7 @@ pub(super) async fn desired(client: &Client, found: &mut Findings) -> Option<v1:
             control.history(request).await
         });
     let mut history = found.take("the history", history.await).unwrap_or_default();
-    fields::history(&mut history);
+    redact_fields::history(&mut history);
     found.add("history.txt", render::history::table(&history.revisions, &history.acts, 0));
     get
 }
@@ -60,7 +60,7 @@ pub(super) async fn fleet(client: &Client, found: &mut Findings) {
         async |control, request| control.list_events(request).await,
     );
     if let Some(mut answer) = found.take("the events", events.await) {
-        answer.events.iter_mut().for_each(fields::event);
+        answer.events.iter_mut().for_each(redact_fields::event);
         found.add("events.txt", render::events::table(&answer.events, true));
     }
     let certificates =
@@ -119,7 +119,10 @@ async fn one(client: &Client, node: &v1::NodeStatus, director: bool, asked: &str
             control.list_ipvs(request).await
         });
         if let Some(answer) = found.take(&format!("the IPVS table of {name}"), table.await) {
-            found.add(format!("{folder}/ipvs.txt"), render::ipvs::listing(&answer, View::Wide));
+            found.add(
+                format!("{folder}/ipvs.txt"),
+                lvsmesh_interop::ipvsadm::listing::listing(&answer, View::Wide),
+            );
         }
     }
     found

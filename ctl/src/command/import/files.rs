@@ -5,11 +5,11 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use lvsmesh_proto::text;
+use lvsmesh_common::text;
 
 use crate::failure::{Exit, Failure};
-use crate::interchange::keepalived::{Files, Text, without_comment};
 use crate::manifest;
+use lvsmesh_interop::import::keepalived::{Files, Text, without_comment};
 
 /// A file that the operator named, or standard input for `-`.
 pub(super) fn read(path: &Path) -> Result<Text, Failure> {

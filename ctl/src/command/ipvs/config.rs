@@ -3,13 +3,13 @@
 use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
 
-use super::whose::{Whose, each};
+use super::node_selection::{Whose, each};
 use crate::client::Repeat;
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};
-use crate::render::ipvs::config;
-use crate::tree::map;
+use lvsmesh_common::tree::map;
+use lvsmesh_interop::ipvsadm::listing::config;
 
 /// Print the connection timeouts as `ipvsadm -L --timeout` does. With --all, one line a director, its name in front.
 #[derive(Debug, clap::Args)]

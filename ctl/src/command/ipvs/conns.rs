@@ -3,12 +3,12 @@
 use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
 
-use super::whose::{Whose, each};
+use super::node_selection::{Whose, each};
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};
-use crate::render::ipvs as render;
-use crate::tree::map;
+use lvsmesh_common::tree::map;
+use lvsmesh_interop::ipvsadm::listing as render;
 
 /// Print the connections as `ipvsadm -Lnc` does. With --all, those of one director after another.
 #[derive(Debug, clap::Args)]

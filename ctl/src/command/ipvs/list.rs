@@ -4,13 +4,13 @@ use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
 
 use super::merge::merge;
-use super::whose::{Whose, each};
+use super::node_selection::{Whose, each};
 use crate::client::{Client, Repeat};
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};
-use crate::render::ipvs::{self as render, View};
-use crate::tree::map;
+use lvsmesh_common::tree::map;
+use lvsmesh_interop::ipvsadm::listing::{self as render, View};
 
 const MERGED: &str = "\
 With --all, one table stands for all directors: a service or real server that any of them has is

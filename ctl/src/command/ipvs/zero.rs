@@ -2,13 +2,13 @@
 
 use lvsmesh_proto::v1;
 
-use super::whose::{Unheard, Whose, each};
+use super::node_selection::{Unheard, Whose, each};
 use crate::client::Repeat;
 use crate::failure::Failure;
-use crate::ipvsadm;
 use crate::options::Options;
 use crate::output::{Done, present};
-use crate::tree::{map, texts};
+use lvsmesh_common::tree::{map, texts};
+use lvsmesh_interop::ipvsadm;
 
 /// Set the counters of a service and its real servers to zero, or those of all services.
 #[derive(Debug, clap::Args)]

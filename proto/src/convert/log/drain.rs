@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use lvsmesh_core::command::{Drain, Place};
 
+use super::common_types::{ADDRESS, parse};
 use super::error::DecodeError;
-use super::parts::{ADDRESS, parse};
 use crate::internal::v1 as internal;
 
 impl From<&Drain> for internal::Drain {

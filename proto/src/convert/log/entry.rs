@@ -5,7 +5,7 @@ use lvsmesh_core::version::Feature;
 use prost::Message as _;
 
 use super::error::{DecodeError, readable, said};
-use super::{amendment, drain, operators, overrule, trial};
+use super::{confirmation, delta, drain, operators, overrides};
 use crate::convert::desired;
 use crate::internal::v1 as internal;
 
@@ -64,7 +64,7 @@ fn wire(command: &Command) -> Option<internal::log_entry::Command> {
         Command::Apply(apply) => Wire::Apply(apply.into()),
         Command::Amend(amend) => Wire::Amend(amend.into()),
         Command::Try(tried) => Wire::Tried(tried.into()),
-        Command::Trial { revision, fate } => Wire::Trial(trial::fate(*revision, fate)),
+        Command::Trial { revision, fate } => Wire::Trial(confirmation::fate(*revision, fate)),
         Command::Admit(candidate) => Wire::Admit(candidate.into()),
         Command::Remove { name, .. } => Wire::Remove(name.clone()),
         Command::Ready(readiness) => Wire::Ready(readiness.into()),
@@ -141,9 +141,9 @@ fn read(wire: internal::log_entry::Command, vacates: bool) -> Result<Command, De
     use internal::log_entry::Command as Wire;
     Ok(match wire {
         Wire::Apply(wire) => Command::Apply(apply(wire)?),
-        Wire::Amend(wire) => Command::Amend(amendment::amend(wire)?),
-        Wire::Tried(wire) => Command::Try(trial::tried(wire)?),
-        Wire::Trial(wire) => trial::read_fate(wire)?,
+        Wire::Amend(wire) => Command::Amend(delta::amend(wire)?),
+        Wire::Tried(wire) => Command::Try(confirmation::tried(wire)?),
+        Wire::Trial(wire) => confirmation::read_fate(wire)?,
         Wire::Admit(wire) => Command::Admit((&wire).try_into()?),
         Wire::Remove(name) => Command::Remove { name, vacates },
         Wire::Ready(wire) => Command::Ready(wire.into()),
@@ -167,7 +167,7 @@ fn read(wire: internal::log_entry::Command, vacates: bool) -> Result<Command, De
         },
         Wire::Overrides(wire) => Command::Override {
             places: wire.places.iter().map(|text| drain::place(text)).collect::<Result<_, _>>()?,
-            said: wire.said.map(overrule::read).transpose()?,
+            said: wire.said.map(overrides::read).transpose()?,
         },
         Wire::EndOverrides(unix_ms) => Command::EndOverrides { unix_ms },
         Wire::Enrol(wire) => Command::Enrol(wire.try_into()?),

@@ -1,7 +1,7 @@
 //! Operators: their certificates, and what they did.
 
 use lvsmesh_core::command::Act;
-use lvsmesh_core::operators::{Operator, OperatorRole};
+use lvsmesh_core::pki::operators::{Operator, OperatorRole};
 use lvsmesh_core::state::Answer;
 
 use super::error::DecodeError;

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use lvsmesh_core::command::RevisionSummary;
 use lvsmesh_core::document::level::level;
 use lvsmesh_core::model::Document;
-use lvsmesh_core::operators::Operator;
+use lvsmesh_core::pki::join_tokens::{Doors, Token};
+use lvsmesh_core::pki::operators::Operator;
 use lvsmesh_core::state::{Earlier, History, Inconsistent, Parts, Revision, State};
-use lvsmesh_core::tokens::{Doors, Token};
 use lvsmesh_core::version::{Feature, OLDEST};
 use prost::Message as _;
 
+use super::common_types::{ADDRESS, collect, parse};
 use super::error::{DecodeError, readable, said};
-use super::parts::{ADDRESS, collect, parse};
-use super::{amendment, authorities, drain, events, operators, overrule, tokens, trial};
+use super::{confirmation, delta, drain, events, key_rotation, operators, overrides, tokens};
 use crate::convert::desired;
 use crate::{internal::v1 as internal, v1};
 
@@ -36,9 +36,9 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
 /// All of a snapshot but `history` and `level`.
 pub(super) fn without_history(parts: Parts) -> internal::Snapshot {
     let (authorities, lease_keys) =
-        (authorities::standing(&parts.authorities), authorities::keys(&parts.lease_keys));
+        (key_rotation::standing(&parts.authorities), key_rotation::keys(&parts.lease_keys));
     let (told, known) = events::standing(&parts.events);
-    let trial = parts.trial.as_ref().map(|it| trial::standing(it, parts.history.document()));
+    let trial = parts.trial.as_ref().map(|it| confirmation::standing(it, parts.history.document()));
     internal::Snapshot {
         level: 0,
         applied: parts.applied,
@@ -55,7 +55,7 @@ pub(super) fn without_history(parts: Parts) -> internal::Snapshot {
         amended: parts.version >= Feature::Deltas.level(),
         cluster_version: if parts.version > Feature::Deltas.level() { parts.version } else { 0 },
         drains: parts.drains.iter().map(drain::standing).collect(),
-        overrides: parts.overrides.iter().map(overrule::standing).collect(),
+        overrides: parts.overrides.iter().map(overrides::standing).collect(),
         short: parts.short,
         shares: parts.shares.iter().map(Into::into).collect(),
         ratings: parts.ratings.iter().map(Into::into).collect(),
@@ -149,7 +149,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
     let implied = if deltas { Feature::Deltas.level() } else { OLDEST };
     let history = history(snapshot.history)?;
     let trial =
-        snapshot.trial.map(|it| trial::read_standing(it, history.document())).transpose()?;
+        snapshot.trial.map(|it| confirmation::read_standing(it, history.document())).transpose()?;
     let parts = Parts {
         applied: snapshot.applied,
         fleet: snapshot.fleet,
@@ -163,7 +163,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
         health: collect(snapshot.health, TryInto::try_into)?,
         discovered: collect(snapshot.discovered, TryInto::try_into)?,
         drains: collect(snapshot.drains, drain::read_standing)?,
-        overrides: collect(snapshot.overrides, overrule::read_standing)?,
+        overrides: collect(snapshot.overrides, overrides::read_standing)?,
         short: snapshot.short,
         shares: collect(snapshot.shares, TryInto::try_into)?,
         ratings: collect(snapshot.ratings, TryInto::try_into)?,
@@ -172,8 +172,8 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
             collect(snapshot.tokens, Token::try_from)?,
             collect(snapshot.keys, tokens::read_key)?,
         ),
-        authorities: authorities::read_standing(snapshot.authorities)?,
-        lease_keys: authorities::read_keys(snapshot.lease_keys)?,
+        authorities: key_rotation::read_standing(snapshot.authorities)?,
+        lease_keys: key_rotation::read_keys(snapshot.lease_keys)?,
         operators: collect(snapshot.operators, Operator::try_from)?.into_iter().collect(),
         answered: snapshot.answered.into_iter().map(Into::into).collect(),
         acts: snapshot.acts.into_iter().map(operators::read_act).collect(),
@@ -198,7 +198,7 @@ fn history(mut stored: Vec<internal::StoredRevision>) -> Result<History, DecodeE
         let change = stored.change.ok_or(DecodeError::Missing { field: "revision.change" })?;
         Ok::<_, DecodeError>(Earlier {
             summary: summary(stored.summary)?,
-            document: amendment::read(change)?,
+            document: delta::read(change)?,
         })
     })?;
     Ok(History::of(earlier, last)?)

@@ -3,20 +3,20 @@ mod replay;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use lvsmesh_core::authorities::{Authority, Turn};
 use lvsmesh_core::command::{
     Act, Amend, Apply, Candidate, Command, Discovered, Drain, Enrol, Fate, HealthChange, Outcome,
     Override, Place, Rating, Readiness, RevisionSummary, Share, SourceStatus, Try, Verdict,
 };
 use lvsmesh_core::events::Fact;
 use lvsmesh_core::health::Unhealthy;
-use lvsmesh_core::lease_keys::{KeyName, KeyStep};
 use lvsmesh_core::model::{
     Amendment, Document, NodeId, Pool, PoolSource, RealServer, Role, Service,
 };
-use lvsmesh_core::operators::{Operator, OperatorRole};
+use lvsmesh_core::pki::ca_rotation::{Authority, Turn};
+use lvsmesh_core::pki::join_tokens::Token;
+use lvsmesh_core::pki::lease_keys::{KeyName, KeyStep};
+use lvsmesh_core::pki::operators::{Operator, OperatorRole};
 use lvsmesh_core::state::{History, Inconsistent, Parts, Revision, State};
-use lvsmesh_core::tokens::Token;
 use lvsmesh_core::version::LEVEL;
 use proptest::option;
 use proptest::prelude::*;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use lvsmesh_core::command::{Candidate, Enrol};
 use lvsmesh_core::model::{NodeId, Role};
-use lvsmesh_core::tokens::Token;
+use lvsmesh_core::pki::join_tokens::Token;
 
 use super::error::DecodeError;
 use crate::{internal::v1 as internal, v1};

@@ -2,12 +2,12 @@
 
 use super::*;
 use crate::command::{Apply, Candidate, Command, Outcome, Readiness};
-use crate::foresight::{Ahead, cut, foresee};
 use crate::model::{
     Attach, Document, Fleet, Forwarding, NodeId, Pool, RealServer, Role, Scheduler, Service, Sorry,
     Vip,
 };
 use crate::placement::place;
+use crate::preview::{Ahead, cut, foresee};
 use crate::state::State;
 
 /// A director that holds; one that does not and is a real server too; a real server.

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use super::{host_address, perform as perform_any};
 use crate::model::Protocol;
-use crate::plan::path::*;
+use crate::plan::forwarding::*;
 use crate::plan::*;
 
 /// What Linux does, as far as it matters here.

@@ -1,0 +1,119 @@
+//! `lvsctl ca`: who trusts whom, and another authority in place of the one that signs.
+
+use std::collections::BTreeSet;
+
+use lvsmesh_core::command::Command;
+use lvsmesh_core::pki::ca_rotation::Turn;
+use lvsmesh_kernel::clock::unix_ms;
+use lvsmesh_proto::internal::v1::{FetchLeaseKeyRequest, FetchLeaseKeyResponse, LeaseKey};
+use lvsmesh_proto::v1;
+use tonic::{Request, Response};
+
+use crate::fleet::call_error::CallError;
+use crate::fleet::leader::Errand;
+use crate::pki::handle::Pki;
+use crate::pki::new_ca::begin;
+use crate::pki::new_ca::progress;
+use crate::tls::fingerprint::Pin;
+
+pub(super) async fn list(pki: &Pki) -> v1::ListCertificatesResponse {
+    let answers = pki.fleet.answers().await;
+    let state = pki.fleet.applied();
+    let made_by = match (&pki.keys, &pki.credentials) {
+        (Some(_), _) => "fleet",
+        (None, Some(_)) => "files",
+        (None, None) => "none",
+    };
+    let node = |member: &lvsmesh_core::model::Member| {
+        let silent = |reason: &str| v1::NodeCertificate {
+            silent: reason.to_owned(),
+            ..v1::NodeCertificate::default()
+        };
+        let shown = match answers.get(&member.id) {
+            Some(Ok(said)) => {
+                let too_old = || silent("its version does not say it");
+                said.certificate.clone().unwrap_or_else(too_old)
+            }
+            Some(Err(reason)) => silent(reason),
+            None => silent("it was not asked"),
+        };
+        v1::NodeCertificate { node: member.name.clone(), ..shown }
+    };
+    v1::ListCertificatesResponse {
+        made_by: made_by.to_owned(),
+        nodes: state.members().map(node).collect(),
+        rotation: progress(&state, &answers),
+    }
+}
+
+pub(super) async fn rotate(
+    pki: &Pki,
+    request: Request<v1::RotateAuthorityRequest>,
+) -> Result<v1::RotateAuthorityResponse, CallError> {
+    if pki.keys.is_none() {
+        return Err(CallError::NotItsOwn);
+    }
+    // Whoever repeats it finds the replacement under way.
+    let errand = Errand::from_call(&request, "", true);
+    let message = request.into_inner();
+    pki.fleet
+        .leader
+        .call(
+            &errand,
+            || rotate_here(pki, &errand, &message),
+            async |channels, address| {
+                channels
+                    .control(address)
+                    .rotate_authority(errand.request(message.clone()))
+                    .await
+                    .map(Response::into_inner)
+            },
+        )
+        .await
+}
+
+async fn rotate_here(
+    pki: &Pki,
+    errand: &Errand,
+    message: &v1::RotateAuthorityRequest,
+) -> Result<v1::RotateAuthorityResponse, CallError> {
+    if !pki.fleet.raft.status.borrow().settled {
+        return Err(CallError::NotLeader);
+    }
+    let state = pki.fleet.applied();
+    let id = |name: &String| match state.member_by_name(name) {
+        Some(member) => Ok(member.id),
+        None => Err(CallError::UnknownNode { name: name.clone() }),
+    };
+    let without = message.without.iter().map(id).collect::<Result<BTreeSet<_>, _>>()?;
+    let tokens = || u32::try_from(state.doors().tokens().len()).unwrap_or(u32::MAX);
+    let (to, tokens, under_way) = match &state.authorities().rotation {
+        Some(rotation) if rotation.signs => (rotation.next.pin, 0, true),
+        Some(rotation) => (rotation.next.pin, tokens(), true),
+        None => (begin(pki, errand.author.clone()).await?.pin, tokens(), false),
+    };
+    if !without.is_empty() {
+        pki.fleet.leader.propose(Command::Authority(Turn::Without(without))).await?;
+    }
+    let ending =
+        state.operators().all().filter(|it| it.end_ms > unix_ms() && it.ahead_by != Some(to));
+    let signs = state.authorities().rotation.as_ref().is_some_and(|rotation| rotation.signs);
+    let ending = ending.filter(|it| it.outgoing || !signs).map(Into::into).collect();
+    let renewed = super::operators::renew(pki, errand, &message.renewal, to).await?;
+    let to = Pin::from(to).to_string();
+    if !under_way {
+        pki.fleet.remember(errand, "ca rotate".to_owned()).await?;
+    }
+    tracing::info!(to, under_way, author = errand.author, "the fleet's authority is replaced");
+    Ok(v1::RotateAuthorityResponse { to, under_way, tokens, ending, renewed })
+}
+
+/// A key of lease datagrams, for a member that lacks it.
+pub(super) fn lease_key(
+    pki: &Pki,
+    request: &FetchLeaseKeyRequest,
+) -> Result<FetchLeaseKeyResponse, CallError> {
+    let key = pki.lease_ring.key(request.id).ok_or(CallError::NoLeaseKey { id: request.id })?;
+    let key = LeaseKey { id: key.id, key: key.secret.to_vec() };
+    Ok(FetchLeaseKeyResponse { key: Some(key) })
+}

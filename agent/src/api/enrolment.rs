@@ -1,0 +1,223 @@
+//! The way into a fleet that makes its own certificates: a machine shows a token, or the key that is on record, and gets a certificate.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use lvsmesh_core::command::{Candidate, Command, Enrol, Outcome, Rejection};
+use lvsmesh_core::model::{Member, NodeId, Role};
+use lvsmesh_core::pki::join_tokens::TokenRefusal;
+use lvsmesh_core::state::State;
+use lvsmesh_kernel::chain;
+use lvsmesh_proto::internal::v1::{
+    self as wire, EnrolRequest, EnrolResponse, EntrustRequest, EntrustResponse, Papers,
+    RenewRequest, RenewResponse,
+};
+use tonic::{Request, Response};
+
+use crate::fleet::call_error::CallError;
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::leader::Errand;
+use crate::fleet::membership_check::whoever_answers;
+use crate::pki::handle::Pki;
+use crate::pki::issuer::{self, Issuer, Subject};
+use crate::pki::join_token::Secret;
+use crate::pki::key_store::Keys;
+use crate::tls::fingerprint::fingerprint_of;
+use crate::tls::peer_identity::Caller;
+
+/// Admits a machine that shows a token.
+pub(super) async fn enrol(
+    pki: &Pki,
+    request: Request<EnrolRequest>,
+) -> Result<EnrolResponse, CallError> {
+    let keys = own(pki)?;
+    let caller = request.extensions().get::<Caller>().cloned();
+    // Not repeatable: a second admission uses the token a second time.
+    let errand = Errand::from_call(&request, "", false);
+    let passed_on = errand.forwarded && caller.is_some_and(|caller| caller.speaks_for_others());
+    let source = source(&request);
+    let mut message = request.into_inner();
+    if !passed_on {
+        message.from = source.map_or_else(String::new, |source| source.to_string());
+    }
+    let source = source.filter(|_| !passed_on);
+    begin(pki, source)?;
+    let answer = pki
+        .fleet
+        .leader
+        .call(
+            &errand,
+            || admit(pki, keys, &message),
+            async |channels, address| {
+                channels
+                    .peer(address)
+                    .enrol(errand.request(message.clone()))
+                    .await
+                    .map(Response::into_inner)
+            },
+        )
+        .await;
+    if let (Ok(_), Some(source)) = (&answer, source) {
+        pki.tries.forgive(source);
+    }
+    answer
+}
+
+/// Where a call comes from.
+fn source<T>(request: &Request<T>) -> Option<IpAddr> {
+    request.remote_addr().map(|address| address.ip().to_canonical())
+}
+
+/// Counts a try of somebody who need not be anybody.
+fn begin(pki: &Pki, source: Option<IpAddr>) -> Result<(), CallError> {
+    let Some(source) = source else { return Ok(()) };
+    let begun = pki.tries.begin(source, Instant::now());
+    begun.map_err(|wait| CallError::TooManyTries {
+        source_address: source,
+        seconds: wait.as_secs() + 1,
+    })
+}
+
+fn own(pki: &Pki) -> Result<&Keys, CallError> {
+    pki.keys.as_ref().ok_or(CallError::NoAuthority)
+}
+
+/// What the leader does.
+async fn admit(pki: &Pki, keys: &Keys, message: &EnrolRequest) -> Result<EnrolResponse, CallError> {
+    if !pki.fleet.raft.status.borrow().settled {
+        return Err(CallError::NotLeader);
+    }
+    let issuer = pki.issuer(keys).await?;
+    let state = pki.fleet.applied();
+    let token = allowed(state.doors().token(&message.token), message)?;
+    let candidate = candidate(message.candidate.clone().unwrap_or_default(), &token.roles)?;
+    let _admission = pki.fleet.may_join(&candidate.name, message.level).await?;
+    if let Some(member) = state.member_by_name(&candidate.name) {
+        vacant(&pki.fleet, member).await?;
+    }
+    let (request, papers) = sign(pki, &issuer, &message.request, &candidate.name)?;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let enrol = Enrol {
+        token: message.token.clone(),
+        candidate,
+        key: request.fingerprint(),
+        from: message.from.parse().ok(),
+        unix_ms: millis(now),
+    };
+    let name = enrol.candidate.name.clone();
+    let outcome = pki.fleet.leader.propose(Command::Enrol(enrol)).await?;
+    let Outcome::Admitted { id } = outcome else { return Err(CallError::unexpected(&outcome)) };
+    tracing::info!(%name, %id, token = message.token, from = message.from, "node admitted");
+    let joined = pki.welcome(id).await?;
+    Ok(EnrolResponse { joined: Some(joined), papers: Some(papers) })
+}
+
+/// The token that the machine shows, if it knows its secret.
+fn allowed<'a>(
+    token: Option<&'a lvsmesh_core::pki::join_tokens::Token>,
+    message: &EnrolRequest,
+) -> Result<&'a lvsmesh_core::pki::join_tokens::Token, CallError> {
+    let id = || message.token.clone();
+    let refused = |refusal| CallError::Rejected(Rejection::Token(refusal));
+    let token = token.ok_or_else(|| refused(TokenRefusal::Unknown { id: id() }))?;
+    let secret = Secret::from_bytes(&message.secret);
+    match secret.is_some_and(|secret| secret.is_behind(&token.hash)) {
+        true => Ok(token),
+        false => Err(refused(TokenRefusal::Secret { id: id() })),
+    }
+}
+
+/// The machine as it describes itself; what it does says the token, unless it says so itself.
+fn candidate(mut wire: wire::Candidate, roles: &BTreeSet<Role>) -> Result<Candidate, CallError> {
+    if !wire.director && !wire.real_server {
+        wire.director = roles.contains(&Role::Director);
+        wire.real_server = roles.contains(&Role::RealServer);
+    }
+    Candidate::try_from(&wire)
+        .map_err(|error| CallError::Field { field: "candidate", reason: chain(&error) })
+}
+
+/// Refuses a name whose node runs. Two machines with one host name are commoner than one that comes back with an empty disk.
+pub(super) async fn vacant(fleet: &FleetHandle, member: &Member) -> Result<(), CallError> {
+    let runs = member.id == fleet.identity.id
+        || whoever_answers(&fleet.channels, member, fleet.pace.answer).await.is_some();
+    match runs {
+        true => Err(CallError::NameTaken { name: member.name.clone(), address: member.grpc }),
+        false => Ok(()),
+    }
+}
+
+fn sign(
+    pki: &Pki,
+    issuer: &Issuer,
+    request: &[u8],
+    name: &str,
+) -> Result<(issuer::Request, Papers), CallError> {
+    let request = issuer::Request::read(request)
+        .map_err(|error| CallError::Field { field: "request", reason: chain(&error) })?;
+    let subject = Subject { fleet: &pki.fleet.identity.fleet, name };
+    let certificate = issuer
+        .sign(&request, subject, pki.certificate_lifetime)
+        .map_err(|error| CallError::Internal { doing: "sign", reason: chain(&error) })?;
+    let authority = issuer.trusted(pki.fleet.applied().authorities());
+    Ok((request, Papers { certificate, authority }))
+}
+
+fn millis(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// A new certificate for a member's key.
+pub(super) fn renew(
+    pki: &Pki,
+    request: &Request<RenewRequest>,
+) -> Result<RenewResponse, CallError> {
+    let issuer = own(pki)?.issuer().ok_or(CallError::NoAuthorityKey)?;
+    let source = source(request);
+    begin(pki, source)?;
+    let RenewRequest { id, request } = request.get_ref();
+    let state = pki.fleet.applied();
+    let unknown = || CallError::UnknownKey { id: *id };
+    let member = state.member(NodeId(*id)).ok_or_else(unknown)?;
+    let (request, papers) = sign(pki, &issuer, request, &member.name)?;
+    if state.doors().key(member.id) != Some(&request.fingerprint()) {
+        return Err(unknown());
+    }
+    if let Some(source) = source {
+        pki.tries.forgive(source);
+    }
+    tracing::info!(node = member.name, "certificate renewed");
+    Ok(RenewResponse { papers: Some(papers) })
+}
+
+/// Whether the caller has the key that is on record for that member. The name alone would do for a removed machine whose name another has now.
+pub(super) fn shows_key_of<T>(state: &State, request: &Request<T>, member: &Member) -> bool {
+    let key = request.peer_certs().and_then(|chain| fingerprint_of(chain.first()?));
+    key.is_some() && state.doors().key(member.id) == key.as_ref()
+}
+
+/// An authority's key, for a director that has it not yet.
+pub(super) fn entrust(
+    pki: &Pki,
+    request: &Request<EntrustRequest>,
+) -> Result<EntrustResponse, CallError> {
+    let wanted = &request.get_ref().authority;
+    let issuer = match wanted.as_slice() {
+        [] => own(pki)?.issuer(),
+        pin => own(pki)?.issuers().into_iter().find(|issuer| issuer.pin().bytes() == pin),
+    };
+    let issuer = issuer.ok_or(CallError::NoAuthorityKey)?;
+    let Some(Caller::Certified(peer)) = request.extensions().get::<Caller>() else {
+        return Err(CallError::NoCertificate);
+    };
+    let state = pki.fleet.applied();
+    let director = state.member_by_name(&peer.name).filter(|member| member.is_director());
+    match director {
+        Some(member) if shows_key_of(&state, request, member) => {
+            tracing::info!(node = member.name, "the authority's key goes to a director");
+            Ok(EntrustResponse { certificate: issuer.certificate().to_owned(), key: issuer.key() })
+        }
+        Some(_) | None => Err(CallError::NotEntrusted { peer: peer.clone() }),
+    }
+}

@@ -1,0 +1,10 @@
+//! Clients for servers outside the fleet, shared by health checks, discovery, publishing and notifications.
+
+pub mod consul;
+pub mod etcd;
+pub mod failures;
+pub mod http;
+pub mod http2_tasks;
+pub mod http_exchange;
+pub mod secret_files;
+pub mod tls;

@@ -1,0 +1,56 @@
+//! Values that several sections have.
+
+use std::path::{Path, PathBuf};
+
+use lvsmesh_core::model::NodeName;
+
+use super::toml_reader::text;
+
+pub(super) fn list(value: toml::Value) -> Result<Vec<String>, String> {
+    let toml::Value::Array(values) = value else {
+        return Err(format!("expected a list of texts, found {}", value.type_str()));
+    };
+    if values.is_empty() {
+        return Err("the list is empty; at least one is needed".to_owned());
+    }
+    values.into_iter().map(text).collect()
+}
+
+pub(super) fn name(value: toml::Value) -> Result<NodeName, String> {
+    let name = text(value)?;
+    let allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
+    if !(1..=63).contains(&name.len()) {
+        return Err(format!("`{name}` has {} characters; 1 to 63 are allowed", name.len()));
+    }
+    match name.bytes().all(allowed) {
+        true => Ok(name),
+        false => Err(format!("`{name}` has characters other than [a-z0-9-]")),
+    }
+}
+
+/// A program with its first arguments.
+pub(super) fn command(value: toml::Value) -> Result<Vec<String>, String> {
+    let words = list(value)?;
+    match words.first() {
+        Some(program) if !Path::new(program).is_absolute() => Err(format!(
+            "`{program}` is no absolute path of a program; its arguments are texts of their own"
+        )),
+        Some(_) | None => Ok(words),
+    }
+}
+
+pub(super) fn absolute(value: toml::Value) -> Result<PathBuf, String> {
+    let path = PathBuf::from(text(value)?);
+    match path.is_absolute() {
+        true => Ok(path),
+        false => Err(format!("`{}` is no absolute path", path.display())),
+    }
+}
+
+pub(super) fn word(value: toml::Value, known: &[&str]) -> Result<String, String> {
+    let word = text(value)?;
+    match known.contains(&word.as_str()) {
+        true => Ok(word),
+        false => Err(format!("`{word}` is not one of {}", known.join(", "))),
+    }
+}

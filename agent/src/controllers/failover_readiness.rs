@@ -1,0 +1,126 @@
+//! Finds out before a failure whether this node would do its part: it tests its links to the other voters, and that it has what a holder needs.
+//!
+//! *In*: the voters, the document, this machine. *Out*: [`crate::fleet::failover_readiness::Survival`].
+
+mod prerequisites;
+mod voter_links;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::config::Config;
+use crate::doctor::Doctor;
+use crate::fleet::failover_readiness::Survival;
+use crate::fleet::failure_impact::Risks;
+use crate::fleet::handle::FleetHandle;
+use crate::scripts::Runner;
+use voter_links::Tester;
+
+/// Between two tests of the links.
+const ROUND: Duration = Duration::from_secs(1);
+
+/// Between two looks at files, and at the other voters.
+const LOOK: Duration = Duration::from_secs(5);
+
+/// What the readiness checks need.
+#[derive(Clone, Debug)]
+pub struct Prober {
+    pub(crate) fleet: FleetHandle,
+    pub(crate) config: Arc<Config>,
+    pub(crate) survival: watch::Sender<Survival>,
+    pub(crate) doctor: Doctor,
+}
+
+/// Runs until `shutdown` is cancelled.
+pub async fn run(task: Prober, shutdown: CancellationToken) {
+    tokio::select! {
+        biased;
+        () = shutdown.cancelled() => {}
+        () = test_links(&task) => {}
+        () = look_at_machine(&task) => {}
+        () = verify_scripts(&task) => {}
+        () = count_single_points(&task) => {}
+    }
+}
+
+async fn test_links(task: &Prober) {
+    let mut status = task.fleet.raft.status.clone();
+    while status.wait_for(|status| status.votes()).await.is_ok() {
+        let mut tester = Tester::default();
+        while status.borrow().votes() {
+            let (links, ()) = tokio::join!(tester.round(&task.fleet), sleep(ROUND));
+            task.survival.send_modify(|found| found.links = links);
+        }
+        task.survival.send_modify(|found| found.links = None);
+    }
+    std::future::pending::<()>().await;
+}
+
+async fn look_at_machine(task: &Prober) {
+    let mut applied = task.fleet.raft.state.clone();
+    let mut modules_of = None;
+    loop {
+        let state = task.fleet.applied();
+        let revision = state.revision();
+        if let Some(own) = state.member(task.fleet.identity.id).filter(|own| own.is_director()) {
+            // The kernel of a director that is no real server has the table already.
+            let known = modules_of.replace(revision) == Some(revision)
+                && task.survival.borrow().missing_modules.is_empty();
+            let needed =
+                (own.is_real_server() && !known).then(|| task.doctor.needed_modules(&state));
+            let (config, document) = (task.config.clone(), state.document().clone());
+            let found = spawn_blocking(move || {
+                (prerequisites::lacks(&config, &document), needed.map(prerequisites::missing))
+            });
+            if let Ok((lacks, modules)) = found.await {
+                task.survival.send_modify(|found| {
+                    (found.lacks, found.missing_modules) = (lacks, modules.unwrap_or_default());
+                });
+            }
+        }
+        let changed = timeout(LOOK, applied.wait_for(|now| now.state.revision() != revision)).await;
+        if changed.is_ok_and(|changed| changed.is_err()) {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+async fn verify_scripts(task: &Prober) {
+    let (config, runner) = (&task.config, Runner::below(&task.config.run_dir));
+    if config.notify.is_empty() && config.scripts().next().is_none() {
+        return std::future::pending().await;
+    }
+    loop {
+        let mut scripts = Vec::from_iter(prerequisites::notify_command(config));
+        if config.scripts().next().is_some() {
+            let stuck = |_| Some("the script runner does not answer".to_owned());
+            scripts.extend(timeout(LOOK, runner.fault()).await.unwrap_or_else(stuck));
+        }
+        task.survival.send_modify(|found| found.scripts = scripts);
+        sleep(LOOK).await;
+    }
+}
+
+async fn count_single_points(task: &Prober) {
+    loop {
+        sleep(LOOK).await;
+        let mut count = None;
+        if task.fleet.serving.is_in_charge() {
+            let (state, voters) =
+                (task.fleet.applied(), task.fleet.raft.status.borrow().voters.clone());
+            let answers = task
+                .fleet
+                .answers_of(voters.iter().filter_map(|id| state.member(*id).cloned()))
+                .await;
+            count = Some(
+                Risks::of(&state, &voters, &answers).single_points().values().map(Vec::len).sum(),
+            );
+        }
+        task.survival.send_modify(|found| found.single_points = count);
+    }
+}

@@ -1,0 +1,89 @@
+//! What the document needs on the holder, and this director lacks. Blocks.
+
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use lvsmesh_core::doctor::modules::Presence;
+use lvsmesh_core::model::{By, Discovery, Document, HeaderValue, PoolSource, TlsFiles, WebhookUrl};
+use lvsmesh_kernel::modules;
+
+use crate::clients::secret_files::Secrets;
+use crate::config::Config;
+use crate::health::Allowed;
+
+/// More lines would hide the other warnings.
+const MOST: usize = 8;
+
+/// Check programs, discovery files, secret files and certificates, one line each.
+pub(super) fn lacks(config: &Config, document: &Document) -> Vec<String> {
+    let allowed = Allowed::with_scripts(config);
+    let checks =
+        || document.pools.iter().flat_map(|pool| &pool.checks).filter(|it| it.by != By::Agent);
+    let programs: BTreeSet<&str> = checks().filter_map(|check| check.command.as_deref()).collect();
+    let sources = sources(document).filter_map(|source| {
+        if let Discovery::File(file) = source { Some(file.path.as_str()) } else { None }
+    });
+    let files: BTreeSet<&str> = sources.collect();
+    let secrets = Secrets::below(&config.secrets);
+
+    let programs = programs.into_iter().filter_map(|name| allowed.unrunnable(name));
+    let files = files
+        .into_iter()
+        .filter(|file| !Path::new(file).exists())
+        .map(|file| format!("{file} does not exist"));
+    let secrets = secret_files(document).into_iter().filter_map(|file| secrets.whole(file).err());
+    programs.chain(files).chain(secrets).take(MOST).collect()
+}
+
+/// Why `notify.command` could not be started.
+pub(super) fn notify_command(config: &Config) -> Option<String> {
+    let program = config.notify.first()?;
+    match std::fs::metadata(program) {
+        Ok(file) => (file.mode() & 0o111 == 0)
+            .then(|| format!("notify.command: {program} is not executable")),
+        Err(error) => Some(format!("notify.command: {program}: {error}")),
+    }
+}
+
+/// Those of these kernel modules that cannot be loaded.
+pub(super) fn missing(needed: BTreeSet<String>) -> Vec<String> {
+    let all = modules::presence(needed).into_iter();
+    all.filter(|(_, presence)| *presence == Presence::Missing).map(|(name, _)| name).collect()
+}
+
+fn sources(document: &Document) -> impl Iterator<Item = &Discovery> {
+    document.pools.iter().filter_map(|pool| match &pool.source {
+        PoolSource::Discovery(source) => Some(source),
+        PoolSource::Listed(_) => None,
+    })
+}
+
+fn secret_files<'a>(document: &'a Document) -> BTreeSet<&'a str> {
+    let mut files = BTreeSet::new();
+    let mut add = |credential: Option<&'a str>, tls: Option<&'a TlsFiles>| {
+        files.extend(
+            credential
+                .into_iter()
+                .chain(tls.into_iter().flat_map(TlsFiles::files).map(|(_, file)| file)),
+        );
+    };
+    let fleet = &document.fleet;
+    sources(document).for_each(|source| add(source.credential_file(), source.tls()));
+    fleet.publish.iter().for_each(|it| add(it.registry.credential_file(), it.registry.tls()));
+    fleet.notifications.mail.iter().for_each(|mail| add(mail.password_file.as_deref(), None));
+    for hook in &fleet.notifications.webhooks {
+        add(hook.token_file.as_deref(), Some(&hook.tls));
+        if let WebhookUrl::File(file) = &hook.url {
+            add(Some(file), None);
+        }
+    }
+    let checks =
+        document.pools.iter().flat_map(|pool| &pool.checks).filter(|it| it.by != By::Agent);
+    for header in checks.flat_map(|check| &check.page).flat_map(|page| &page.headers) {
+        if let HeaderValue::File(file) = &header.value {
+            add(Some(file), None);
+        }
+    }
+    files
+}

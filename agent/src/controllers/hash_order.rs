@@ -1,0 +1,175 @@
+//! Keeps the real servers of services whose schedulers hash in the holder's order, so that a failover sends each connection where it was.
+//!
+//! *In*: this kernel's order and the holder's. *Out*: what the reconciler is to put back. Runs on directors that do not hold: nobody sends packets to them.
+//! [`lvsmesh_core::plan::hash_schedulers`] says why the order matters, and works out what to put back.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use lvsmesh_core::model::Member;
+use lvsmesh_core::plan::ServiceKey;
+use lvsmesh_core::plan::hash_schedulers::{order_digest, put_back};
+use lvsmesh_kernel::ipvs::Ipvs;
+use lvsmesh_kernel::{KernelError, chain};
+use lvsmesh_proto::internal::v1::{OrderRequest, OrderResponse, OrderedService};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tonic::Code;
+
+use crate::fleet::handle::FleetHandle;
+use crate::lease::Tenure;
+use crate::reconcile::NodeReport;
+use crate::reconcile::PutBack;
+use crate::transport::channels::one_line;
+
+/// Between two looks. The order changes when real servers come and go; reading it costs the holder a request for each such service.
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// The real servers of services, in the kernel's order.
+type Orders = BTreeMap<ServiceKey, Vec<SocketAddr>>;
+
+/// What the comparison with the holder needs.
+#[derive(Clone, Debug)]
+pub struct HashOrder {
+    pub(crate) fleet: FleetHandle,
+    pub(crate) report: watch::Receiver<NodeReport>,
+}
+
+/// Has the reconciler put back what is out of order, until `shutdown` is cancelled.
+pub async fn run(task: HashOrder, out: mpsc::Sender<PutBack>, shutdown: CancellationToken) {
+    let follow = async {
+        loop {
+            sleep(PAUSE).await;
+            if let Err(fault) = compare(&task, &out).await {
+                tracing::warn!(%fault, "the order of real servers cannot be compared with the holder's; a failover may move some connections");
+            }
+        }
+    };
+    shutdown.run_until_cancelled(follow).await;
+}
+
+/// Compares this kernel's order with the holder's once.
+async fn compare(task: &HashOrder, out: &mpsc::Sender<PutBack>) -> Result<(), String> {
+    if *task.fleet.lease.tenure.borrow() != Tenure::None {
+        return Ok(());
+    }
+    let Some(leader) = leader(&task.fleet) else { return Ok(()) };
+    let own = orders(task).await.map_err(|error| chain(&error))?;
+    if own.is_empty() {
+        return Ok(());
+    }
+    let services = own.iter().map(|(key, order)| described(key, order, false)).collect();
+    let mut peer = task.fleet.channels.peer(leader.grpc);
+    let answer = match timeout(task.fleet.pace.answer, peer.order(OrderRequest { services })).await
+    {
+        Ok(Ok(answer)) => answer.into_inner(),
+        // Its version is older; that ends with the upgrade.
+        Ok(Err(status)) if status.code() == Code::Unimplemented => return Ok(()),
+        Ok(Err(status)) => return Err(format!("{}: {}", leader.name, one_line(&status))),
+        // It may be about to be replaced, and is asked again soon.
+        Err(_) => return Ok(()),
+    };
+    if !answer.holding {
+        return Ok(());
+    }
+    for (service, real_servers) in differing(&own, &answer.services) {
+        // The reconciler ends only with the agent.
+        drop(out.send(PutBack { service, real_servers }).await);
+    }
+    Ok(())
+}
+
+/// The node that should hold, unless it is this one.
+fn leader(fleet: &FleetHandle) -> Option<Member> {
+    let leader = fleet.raft.status.borrow().leader?;
+    fleet.applied().member(leader).filter(|member| member.id != fleet.identity.id).cloned()
+}
+
+/// What to put back, by service.
+fn differing(own: &Orders, holders: &[OrderedService]) -> Vec<(ServiceKey, Vec<SocketAddr>)> {
+    let holders: BTreeMap<&str, &OrderedService> =
+        holders.iter().map(|service| (service.service.as_str(), service)).collect();
+    own.iter()
+        .filter_map(|(key, order)| {
+            let wanted = &holders.get(key.to_string().as_str())?.real_servers;
+            let wanted: Vec<SocketAddr> = wanted.iter().filter_map(|at| at.parse().ok()).collect();
+            let again = put_back(order, &wanted);
+            (!again.is_empty()).then_some((*key, again))
+        })
+        .collect()
+}
+
+/// What this node, as the holder, answers to a director that asks.
+///
+/// # Errors
+///
+/// If the kernel does not say.
+pub async fn told(task: &HashOrder, request: &OrderRequest) -> Result<OrderResponse, KernelError> {
+    if !matches!(*task.fleet.lease.tenure.borrow(), Tenure::Holding { .. }) {
+        return Ok(OrderResponse::default());
+    }
+    Ok(OrderResponse { holding: true, services: others(&orders(task).await?, request) })
+}
+
+/// The services that the caller has in another order.
+fn others(own: &Orders, request: &OrderRequest) -> Vec<OrderedService> {
+    let asked: BTreeMap<&str, u64> =
+        request.services.iter().map(|service| (service.service.as_str(), service.digest)).collect();
+    own.iter()
+        .filter(|(key, order)| {
+            asked.get(key.to_string().as_str()).is_some_and(|said| *said != order_digest(order))
+        })
+        .map(|(key, order)| described(key, order, true))
+        .collect()
+}
+
+fn described(key: &ServiceKey, order: &[SocketAddr], whole: bool) -> OrderedService {
+    let real_servers = order.iter().filter(|_| whole).map(ToString::to_string).collect();
+    OrderedService { service: key.to_string(), digest: order_digest(order), real_servers }
+}
+
+/// The order in this kernel, of services that this agent made and whose schedulers hash.
+async fn orders(task: &HashOrder) -> Result<Orders, KernelError> {
+    let keys: Vec<ServiceKey> = task.report.borrow().hashed.keys().copied().collect();
+    let mut orders = Orders::new();
+    if keys.is_empty() {
+        return Ok(orders);
+    }
+    let mut ipvs = Ipvs::open().await?;
+    for key in keys {
+        orders.insert(key, ipvs.order(key).await?);
+    }
+    Ok(orders)
+}
+
+#[cfg(test)]
+mod tests {
+    use lvsmesh_core::model::Protocol;
+
+    use super::*;
+
+    fn key(port: u16) -> ServiceKey {
+        ServiceKey::Address { protocol: Protocol::Tcp, address: [192, 0, 2, 1].into(), port }
+    }
+
+    fn order<const N: usize>(lasts: [u8; N]) -> Vec<SocketAddr> {
+        lasts.map(|last| ([10, 0, 0, last], 80).into()).to_vec()
+    }
+
+    #[test]
+    fn only_what_differs_is_told_and_put_back() {
+        let holder = Orders::from([(key(80), order([1, 2, 3])), (key(81), order([1, 2]))]);
+        let standby = Orders::from([
+            (key(80), order([3, 1, 2])),
+            (key(81), order([1, 2])),
+            (key(82), order([2, 1])),
+        ]);
+        let services = standby.iter().map(|(key, order)| described(key, order, false)).collect();
+        let told = others(&holder, &OrderRequest { services });
+        assert_eq!(told, [described(&key(80), &order([1, 2, 3]), true)]);
+        assert_eq!(differing(&standby, &told), [(key(80), order([2, 1]))]);
+        assert!(differing(&holder, &told).is_empty());
+    }
+}

@@ -1,0 +1,109 @@
+//! Finds out whether this director reaches the client networks: a link can have carrier and still be in the wrong VLAN.
+//!
+//! *In*: the VIP groups, and ARP and neighbour discovery replies of their `arbiters`, or else of their interfaces' default gateways. *Out*: by group,
+//! whether any of those answers. [`lvsmesh_core::ranking`] compares that with the other directors.
+
+mod probe;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lvsmesh_core::model::Vip;
+use lvsmesh_core::placement::Interfaces;
+use lvsmesh_kernel::gateway::gateways;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+
+use crate::fleet::verdict_inputs::Observer;
+use crate::raft::RaftHandle;
+use probe::{Probe, Target};
+
+/// Between two requests. Shorter than [`lvsmesh_core::ranking::CONFIRM`], so that all directors notice a dead gateway before one of them acts.
+const INTERVAL: Duration = Duration::from_millis(400);
+
+/// Between two looks at routes and addresses.
+const RESOLVE: Duration = Duration::from_secs(5);
+
+/// Runs until `shutdown` is cancelled.
+pub async fn run(
+    raft: RaftHandle,
+    interfaces: Interfaces,
+    observer: Observer,
+    shutdown: CancellationToken,
+) {
+    shutdown.run_until_cancelled(keep(&raft, &interfaces, &observer)).await;
+}
+
+async fn keep(raft: &RaftHandle, interfaces: &Interfaces, observer: &Observer) {
+    let mut ticks = interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut uplinks = Uplinks::default();
+    let (mut document, mut resolved) = (Arc::default(), Instant::now());
+    loop {
+        ticks.tick().await;
+        let state = Arc::clone(&raft.state.borrow().state);
+        if !Arc::ptr_eq(&document, state.document()) || resolved.elapsed() >= RESOLVE {
+            (document, resolved) = (Arc::clone(state.document()), Instant::now());
+            // A lone director has nobody to be compared with.
+            let compared = state.members().filter(|member| member.is_director()).count() > 1;
+            uplinks.resolve(&interfaces.vips(if compared { &document.vips } else { &[] }));
+        }
+        let connected = uplinks.step();
+        observer.connected.send_if_modified(|known| {
+            *known != connected && {
+                *known = connected;
+                true
+            }
+        });
+    }
+}
+
+/// Groups on one interface with the same arbiters share a probe.
+#[derive(Debug, Default)]
+struct Uplinks {
+    groups: BTreeMap<String, Target>,
+    probes: BTreeMap<Target, Probe>,
+}
+
+impl Uplinks {
+    fn resolve(&mut self, groups: &[Vip]) {
+        let vips: BTreeSet<IpAddr> = groups.iter().flat_map(|vip| vip.addresses.clone()).collect();
+        let mut targets: BTreeMap<(&str, &[IpAddr]), Option<Target>> = BTreeMap::new();
+        self.groups.clear();
+        for vip in groups {
+            let target = targets.entry((&vip.interface, &vip.arbiters)).or_insert_with(|| {
+                let listed = Some(vip.arbiters.clone()).filter(|listed| !listed.is_empty());
+                Target::find(
+                    &vip.interface,
+                    &listed.unwrap_or_else(|| gateways(&vip.interface)),
+                    &vips,
+                )
+            });
+            self.groups.extend(target.clone().map(|target| (vip.name.clone(), target)));
+        }
+        let mut before = std::mem::take(&mut self.probes);
+        for target in targets.into_values().flatten() {
+            if self.probes.contains_key(&target) {
+                continue;
+            }
+            match before.remove(&target).map_or_else(|| Probe::open(&target), Ok) {
+                Ok(probe) => drop(self.probes.insert(target, probe)),
+                Err(error) => tracing::debug!(?target, %error, "arbiters cannot be probed"),
+            }
+        }
+    }
+
+    /// Reads replies, sends the next requests, and returns what is known by group.
+    fn step(&mut self) -> BTreeMap<String, bool> {
+        let results: BTreeMap<&Target, bool> = self
+            .probes
+            .iter_mut()
+            .filter_map(|(target, probe)| Some((target, probe.step(target)?)))
+            .collect();
+        let known =
+            |(group, target): (&String, &Target)| Some((group.clone(), *results.get(target)?));
+        self.groups.iter().filter_map(known).collect()
+    }
+}

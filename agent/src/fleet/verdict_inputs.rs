@@ -1,0 +1,124 @@
+//! What a verdict needs beside the replicated state, as this node knows it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::{Facts, Holder, Holding};
+use lvsmesh_proto::internal::v1 as internal;
+use tokio::sync::watch;
+
+use crate::lease::{LeaseHandle, Outlook, Tenure};
+use crate::reconcile::NodeReport;
+
+/// Health checks without a result, on the node that runs them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CheckProgress {
+    /// The revision whose checks run; `None`: this node runs none.
+    pub revision: Option<u64>,
+    /// By pool: real servers with a check that has no result yet.
+    pub undecided: BTreeMap<String, usize>,
+    /// As in [`Facts`].
+    pub unchecked: BTreeMap<String, (usize, String)>,
+}
+
+impl CheckProgress {
+    /// One line for each pool whose checks cannot run.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let line = |(pool, (_, why)): (&String, &(usize, String))| {
+            format!(
+                "the health of pool {pool} is unknown and its last results stand, because its check cannot run: {why}"
+            )
+        };
+        self.unchecked.iter().map(line).collect()
+    }
+
+    pub(crate) fn written(&self) -> Option<internal::CheckProgress> {
+        let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
+        let undecided = self.undecided.iter().map(|(pool, it)| (pool.clone(), count(*it)));
+        let unchecked =
+            self.unchecked.iter().map(|(pool, (real_servers, reason))| internal::Unchecked {
+                pool: pool.clone(),
+                real_servers: count(*real_servers),
+                reason: reason.clone(),
+            });
+        Some(internal::CheckProgress {
+            revision: self.revision?,
+            undecided: undecided.collect(),
+            unchecked: unchecked.collect(),
+        })
+    }
+}
+
+/// This node's own knowledge. Clones share everything.
+#[derive(Clone, Debug)]
+pub struct Observer {
+    tenure: watch::Receiver<Tenure>,
+    outlook: watch::Receiver<Outlook>,
+    report: watch::Receiver<NodeReport>,
+    /// By VIP group, whether the gateway or an arbiter answers on its interface.
+    pub(crate) connected: watch::Sender<BTreeMap<String, bool>>,
+    pub(crate) checks: watch::Sender<CheckProgress>,
+}
+
+impl Observer {
+    pub(crate) fn new(lease: &LeaseHandle, report: watch::Receiver<NodeReport>) -> Self {
+        Self {
+            tenure: lease.tenure.clone(),
+            outlook: lease.outlook.clone(),
+            report,
+            ..Self::default()
+        }
+    }
+
+    /// The holder and the leader know all of it. Another node knows what the events tell.
+    pub(crate) fn facts(&self, state: &State) -> Facts {
+        let unchecked = self.checks.borrow().unchecked.clone();
+        if !matches!(*self.tenure.borrow(), Tenure::Holding { .. }) {
+            return Facts { unchecked, ..Facts::recorded(state) };
+        }
+        let (unleased, attached) = {
+            let outlook = self.outlook.borrow();
+            (
+                outlook.unleased.is_some(),
+                outlook.attached.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            )
+        };
+        let disconnected = disconnected(&self.connected.borrow());
+        let report = self.report.borrow();
+        let (unclaimable, refused) =
+            (report.unclaimable.clone(), report.refused.iter().map(ToString::to_string).collect());
+        let holder = Holder {
+            unleased,
+            unclaimable,
+            silent: silent(state, &attached),
+            disconnected,
+            refused,
+        };
+        Facts { holding: Holding::By(holder), unchecked }
+    }
+}
+
+/// Of a node that never holds.
+impl Default for Observer {
+    fn default() -> Self {
+        Self {
+            tenure: watch::channel(Tenure::None).1,
+            outlook: watch::channel(Outlook::default()).1,
+            report: watch::channel(NodeReport::default()).1,
+            connected: watch::Sender::default(),
+            checks: watch::Sender::default(),
+        }
+    }
+}
+
+pub(super) fn silent(state: &State, attached: &[String]) -> BTreeSet<String> {
+    let attached: BTreeSet<&String> = attached.iter().collect();
+    let groups = state.document().vips.iter();
+    let silent =
+        groups.filter(|vip| !vip.addresses.iter().any(|it| attached.contains(&it.to_string())));
+    silent.map(|vip| vip.name.clone()).collect()
+}
+
+pub(super) fn disconnected(connected: &BTreeMap<String, bool>) -> BTreeSet<String> {
+    connected.iter().filter(|(_, connected)| !**connected).map(|(group, _)| group.clone()).collect()
+}

@@ -1,0 +1,197 @@
+//! How a real server is probed. Each protocol has a file in `probe/`; [`How`] chooses among them.
+
+mod dns;
+pub(super) mod file;
+mod grpc;
+mod http_get;
+mod ping;
+mod smtp;
+mod udp;
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use lvsmesh_core::model::{Check, CheckKind};
+use tokio::time::{Instant, timeout};
+
+use super::command::Allowed;
+use super::connect::{Found, Target, open};
+use super::remote_probe::Errand;
+use super::tcp_connect::Knock;
+use crate::clients::tls::Encryption;
+use http_get::Question;
+
+/// What is to be probed, and how.
+#[derive(Clone, Debug)]
+pub(super) struct Probe {
+    pub(super) how: How,
+    pub(super) target: Target,
+    /// The probe has failed after this.
+    pub(super) patience: Duration,
+}
+
+/// What a check's settings ask for, prepared once for all its probes.
+#[derive(Clone, Debug)]
+pub(super) enum How {
+    /// Opens a connection, with a TLS handshake or without, and closes it.
+    Connect(Option<Encryption>),
+    /// Asks for a page.
+    Page(Arc<Question>, Option<Encryption>),
+    /// Runs the program of that name; `dynamic`: its exit status may be a weight.
+    Command { allowed: Arc<Allowed>, name: String, dynamic: bool },
+    /// Reads that file.
+    File(Arc<Path>),
+    /// Asks for a DNS record.
+    Lookup(Arc<dns::Question>),
+    /// Greets a mail server, under that name.
+    Mail(Option<String>),
+    /// Sends a datagram.
+    Datagram(Arc<udp::Question>),
+    /// Asks a gRPC server for its health.
+    Health(Arc<grpc::Question>, Option<Encryption>),
+    /// Asks the machine for an echo.
+    Ping,
+    /// Has the real server's own agent probe.
+    Delegate(Arc<Errand>),
+    /// Does nothing: that is why.
+    Unable(Found),
+}
+
+impl How {
+    pub(super) fn of(check: &Check, allowed: &Arc<Allowed>) -> Self {
+        let encryption = check.kind.is_encrypted().then(|| Encryption {
+            host: check.host.clone(),
+            verify: check.verify,
+            http2: check.kind.asks_for_health()
+                || check.page.as_ref().is_some_and(|page| page.http2),
+        });
+        match check.kind {
+            CheckKind::Tcp | CheckKind::Tls => Self::Connect(encryption),
+            CheckKind::Http | CheckKind::Https => {
+                let page = check.page.clone().unwrap_or_default();
+                Self::Page(
+                    Arc::new(Question::new(check.host.clone(), page, Arc::clone(allowed))),
+                    encryption,
+                )
+            }
+            CheckKind::Command => Self::Command {
+                allowed: Arc::clone(allowed),
+                name: check.command.clone().unwrap_or_default(),
+                dynamic: check.dynamic,
+            },
+            CheckKind::File => {
+                Self::File(Path::new(check.file.as_deref().unwrap_or_default()).into())
+            }
+            CheckKind::Dns => {
+                let lookup = check.lookup.clone().unwrap_or_default();
+                Self::Lookup(Arc::new(dns::Question::from(&lookup)))
+            }
+            CheckKind::Smtp => Self::Mail(check.helo.clone()),
+            CheckKind::Udp => {
+                let exchange = check.exchange.clone().unwrap_or_default();
+                Self::Datagram(Arc::new(udp::Question::from(&exchange)))
+            }
+            CheckKind::Grpc | CheckKind::Grpcs => {
+                let service = check.service.clone().unwrap_or_default();
+                let question = grpc::Question { host: check.host.clone(), service };
+                Self::Health(Arc::new(question), encryption)
+            }
+            CheckKind::Ping => Self::Ping,
+        }
+    }
+
+    /// What is done, for faults that do not say it themselves.
+    fn what(&self, target: SocketAddr) -> String {
+        match self {
+            Self::Connect(_) => format!("connecting to {target}"),
+            Self::Page(question, encryption) => question.url(target, encryption.is_some()),
+            Self::Command { name, .. } => format!("`{name}`"),
+            Self::File(file) => format!("reading {}", file.display()),
+            Self::Lookup(question) => question.what(target),
+            Self::Mail(_) => smtp::what(target),
+            Self::Datagram(_) => udp::Question::what(target),
+            Self::Health(question, _) => question.what(target),
+            Self::Ping => ping::what(target),
+            Self::Delegate(_) | Self::Unable(_) => format!("a probe of {target}"),
+        }
+    }
+
+    async fn ask(&self, target: &Target) -> Found {
+        match self {
+            Self::Connect(encryption) => match open(target, encryption.as_ref()).await {
+                Ok(_) => Found::Well,
+                Err(found) => found,
+            },
+            Self::Page(question, encryption) => question.ask(target, encryption.as_ref()).await,
+            Self::Command { allowed, name, dynamic } => {
+                allowed.ask(name, target.at, *dynamic).await
+            }
+            Self::File(file) => file::ask(file).await,
+            Self::Lookup(question) => question.ask(target).await,
+            Self::Mail(name) => smtp::ask(target, name.as_deref()).await,
+            Self::Datagram(question) => question.ask(target).await,
+            Self::Health(question, encryption) => question.ask(target, encryption.as_ref()).await,
+            Self::Ping => ping::ask(target.at).await,
+            Self::Delegate(errand) => errand.run().await,
+            Self::Unable(found) => found.clone(),
+        }
+    }
+}
+
+impl Probe {
+    /// Whether a [`Knock`] is all there is to it.
+    pub(super) fn only_connects(&self) -> bool {
+        matches!(self.how, How::Connect(None)) && self.target.through.is_none()
+    }
+
+    pub(super) async fn run(&self) -> Found {
+        // On the heap: it is large, and each future around it would have room for it twice.
+        self.bounded(Box::pin(self.how.ask(&self.target))).await
+    }
+
+    /// What `asking` finds in the time that the probe has.
+    async fn bounded(&self, asking: impl Future<Output = Found>) -> Found {
+        let Self { ref how, ref target, patience } = *self;
+        let found = match timeout(patience, asking).await {
+            Ok(found) => found,
+            Err(_) if let How::Delegate(errand) = how => errand.unanswered(patience),
+            Err(_) if matches!(how, How::Datagram(question) if question.needs_no_answer()) => {
+                Found::Well
+            }
+            Err(_) => {
+                Found::Failed(format!("{}: no answer within {patience:?}", how.what(target.at)))
+            }
+        };
+        match found {
+            // Its own address may well answer.
+            Found::Failed(fault) if target.through.is_some() => {
+                Found::Failed(format!("through the VIP: {fault}"))
+            }
+            found @ (Found::Well | Found::Weighs(_) | Found::Failed(_) | Found::Unasked(_)) => {
+                found
+            }
+        }
+    }
+}
+
+/// Makes a probe.
+pub(super) async fn made(probe: Probe) -> Found {
+    timely(probe.patience, probe.run()).await
+}
+
+/// Finishes a probe that began as a knock.
+pub(super) async fn finished(probe: Probe, knock: Knock) -> Found {
+    timely(probe.patience, probe.bounded(knock.answer())).await
+}
+
+/// Where even a probe's end came late by as much as it may take, this machine had no time for it, and the real server may be well.
+async fn timely(patience: Duration, probing: impl Future<Output = Found>) -> Found {
+    let started = Instant::now();
+    let found = probing.await;
+    if matches!(found, Found::Failed(_)) && started.elapsed() > patience * 2 {
+        return Found::Unasked("this machine had no processor time for its probes".to_owned());
+    }
+    found
+}

@@ -1,0 +1,75 @@
+//! A check by a file: whoever writes a number other than 0 into it takes the real server out, as with keepalived's FILE_CHECK.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::health::connect::{Found, reason};
+use crate::node::sandbox_paths;
+
+/// No number has more bytes.
+const MOST: u64 = 32;
+
+pub(super) async fn ask(file: &Arc<Path>) -> Found {
+    match number(file).await {
+        Ok(0) => Found::Well,
+        Ok(number) => Found::Failed(format!("{} says {number}", file.display())),
+        Err(why) => Found::Unasked(why),
+    }
+}
+
+/// The number in the file; 0 if it is empty or absent. Reads where a slow disk holds up nothing else.
+pub(in crate::health) async fn number(file: &Arc<Path>) -> Result<i64, String> {
+    let path = Arc::clone(file);
+    let read = tokio::task::spawn_blocking(move || read(&path)).await;
+    let shown = file.display();
+    match read.unwrap_or_else(|error| Err(io::Error::other(error))) {
+        Ok(text) if text.trim().is_empty() => Ok(0),
+        // What else is in it is nobody's business: the agent may read files that the document's author may not.
+        Ok(text) => text.trim().parse().map_err(|_| format!("{shown} has no number")),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            sandbox_paths::why(file).map_or(Ok(0), |why| Err(format!("{shown}: {why}")))
+        }
+        Err(error) => Err(format!("{shown}: {}", reason(&error))),
+    }
+}
+
+fn read(path: &Path) -> io::Result<String> {
+    // A pipe would wait for its writer.
+    if !fs::metadata(path)?.is_file() {
+        return Err(io::Error::other("is no file"));
+    }
+    let mut text = Vec::new();
+    File::open(path)?.take(MOST).read_to_end(&mut text)?;
+    Ok(String::from_utf8_lossy(&text).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_number_other_than_0_takes_a_real_server_out() {
+        let directory = tempfile::tempdir().unwrap();
+        let file: Arc<Path> = directory.path().join("out").into();
+        let shown = file.display();
+        assert_eq!(ask(&file).await, Found::Well, "there is none");
+        let endless = "7".repeat(100);
+        #[rustfmt::skip]
+        let cases = [
+            ("",        Found::Well),
+            ("0\n",     Found::Well),
+            ("1\n",     Found::Failed(format!("{shown} says 1"))),
+            ("-253",    Found::Failed(format!("{shown} says -253"))),
+            ("secret",  Found::Unasked(format!("{shown} has no number"))),
+            (&endless,  Found::Unasked(format!("{shown} has no number"))),
+        ];
+        for (text, expected) in cases {
+            fs::write(&file, text).unwrap();
+            assert_eq!(ask(&file).await, expected, "{text:?}");
+        }
+        let found = ask(&directory.path().into()).await;
+        assert_eq!(found, Found::Unasked(format!("{}: is no file", directory.path().display())));
+    }
+}

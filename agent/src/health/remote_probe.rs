@@ -1,0 +1,74 @@
+//! Has the agent of a real server probe its own machine.
+
+use std::error::Error;
+use std::io;
+use std::time::Duration;
+
+use lvsmesh_core::model::{Check, Pool, RealServer};
+use lvsmesh_core::probing::{Delegate, Query};
+use lvsmesh_proto::internal::v1::{ProbeRequest, ProbeResponse};
+use tonic::Status;
+
+use super::connect::Found;
+use crate::transport::channels::{Channels, one_line};
+
+/// What an agent is asked for.
+#[derive(Clone, Debug)]
+pub(super) struct Errand {
+    channels: Channels,
+    delegate: Delegate,
+    request: ProbeRequest,
+}
+
+impl Errand {
+    pub(super) fn new(channels: &Channels, delegate: Delegate, query: &Query) -> Self {
+        let check = Check::clone(&query.settings);
+        let real_server = RealServer::new(query.target.ip(), query.target.port(), 1);
+        let pool = Pool { checks: vec![check], ..Pool::new("probed", vec![real_server]) };
+        let request = ProbeRequest { pool: Some((&pool).into()) };
+        Self { channels: channels.clone(), delegate, request }
+    }
+
+    /// What is found if nobody answers in time.
+    pub(super) fn unanswered(&self, patience: Duration) -> Found {
+        silence(self.delegate, format!("its agent does not answer within {patience:?}"))
+    }
+
+    pub(super) async fn run(&self) -> Found {
+        let answer = self.channels.peer(self.delegate.at).probe(self.request.clone()).await;
+        let status = match answer {
+            Ok(answer) => return found(answer.into_inner()),
+            Err(status) => status,
+        };
+        let dead = cause(&status).is_some_and(|error| {
+            use io::ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut};
+            matches!(error.kind(), HostUnreachable | NetworkUnreachable | TimedOut)
+        });
+        match dead {
+            true => silence(self.delegate, "its agent cannot be reached".to_owned()),
+            // Its machine lives, and the agent may be back in a moment.
+            false => Found::Unasked(one_line(&status)),
+        }
+    }
+}
+
+/// A machine that nobody else probes is dead if nothing comes from it.
+fn silence(delegate: Delegate, fault: String) -> Found {
+    if delegate.alone { Found::Failed(fault) } else { Found::Unasked(fault) }
+}
+
+/// The error of the system that a call has failed for.
+fn cause(status: &Status) -> Option<&io::Error> {
+    let mut errors = std::iter::successors(status.source(), |&error| error.source());
+    errors.find_map(<dyn Error>::downcast_ref)
+}
+
+fn found(answer: ProbeResponse) -> Found {
+    match answer {
+        ProbeResponse { unasked, .. } if !unasked.is_empty() => Found::Unasked(unasked),
+        ProbeResponse { fault, .. } if !fault.is_empty() => {
+            Found::Failed(format!("its agent: {fault}"))
+        }
+        ProbeResponse { weight, .. } => weight.map_or(Found::Well, Found::Weighs),
+    }
+}

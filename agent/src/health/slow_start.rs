@@ -1,0 +1,47 @@
+//! Gives real servers that are back their weight step by step, on the leader.
+//!
+//! *In*: the state. *Out*: [`Command::Shares`]. [`lvsmesh_core::probing::Easing`] says when.
+
+use std::time::Duration;
+
+use lvsmesh_core::command::Command;
+use lvsmesh_core::probing::Easing;
+use lvsmesh_core::time::{Mono, nanos};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use crate::fleet::leader_task::{self, Proposer};
+use crate::fleet::served_state::Serving;
+use crate::raft::Applied;
+
+/// Runs while this node leads or holds, until `shutdown` is cancelled.
+pub async fn run(serving: Serving, shutdown: CancellationToken) {
+    leader_task::serve(serving, shutdown, lead).await;
+}
+
+async fn lead<P: Proposer>(proposer: P, mut state: watch::Receiver<Applied>) {
+    let (origin, mut easing) = (Instant::now(), Easing::default());
+    let now = || Mono(nanos(origin.elapsed()));
+    state.mark_changed();
+    loop {
+        let due = easing.deadline().map(|due| origin + Duration::from_nanos(due.0));
+        tokio::select! {
+            biased;
+            changed = state.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+                easing.update(&state.borrow_and_update().state, now());
+            }
+            () = sleep_until(due.unwrap_or(origin)), if due.is_some() => {
+                if let Err(error) = proposer.propose(Command::Shares(easing.take(now()))).await {
+                    tracing::debug!(%error, "slow start: a step was not committed, trying again");
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

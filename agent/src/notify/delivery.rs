@@ -1,0 +1,212 @@
+//! Tells people and programs what happens, as `fleet.notifications` says, on the leader, or on a holder without one.
+//!
+//! *In*: the events of the replicated state, and how far each target was told. *Out*: mail, posts, and [`Command::Seen`] with what has arrived.
+//! [`lvsmesh_core::events::Rhythm`] says when. Each target has a task of its own, and nobody waits for any of them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use lvsmesh_core::command::Command;
+use lvsmesh_core::events::{Fact, Patience, Rhythm, Turn};
+use lvsmesh_core::model::{Mail, Notifications, Webhook, redacted};
+use lvsmesh_core::state::State;
+use lvsmesh_kernel::clock::raw_now;
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::message::{Delivery, Message};
+use super::{mail, webhook};
+use crate::clients::failures::{Forgetful, Undelivered};
+use crate::clients::secret_files::Secrets;
+use crate::fleet::leader_task::{self, Proposer};
+use crate::fleet::served_state::Serving;
+use crate::fleet::verdict_inputs::Observer;
+use crate::raft::Applied;
+
+/// After a proposal that was not accepted.
+const AGAIN: Duration = Duration::from_millis(500);
+
+/// Runs until `shutdown` is cancelled.
+pub async fn run(
+    serving: Serving,
+    observer: Observer,
+    undelivered: Undelivered,
+    secrets: Secrets,
+    shutdown: CancellationToken,
+) {
+    leader_task::serve(serving, shutdown, |serving, state| {
+        lead(serving, state, undelivered.clone(), secrets.clone(), observer.clone())
+    })
+    .await;
+}
+
+/// Keeps one task for each target. Returns when the state will never change again.
+async fn lead<P: Proposer>(
+    proposer: P,
+    mut state: watch::Receiver<Applied>,
+    undelivered: Undelivered,
+    secrets: Secrets,
+    observer: Observer,
+) {
+    let mut tasks = JoinSet::new();
+    let mut running: BTreeMap<String, (Target, AbortHandle)> = BTreeMap::new();
+    let _forgets = Forgetful(undelivered.clone());
+    state.mark_changed();
+    while state.changed().await.is_ok() {
+        let wanted = targets(&state.borrow_and_update().state.document().fleet.notifications);
+        running.retain(|name, (target, task)| {
+            let stays = wanted.get(name) == Some(target);
+            if !stays {
+                task.abort();
+            }
+            stays
+        });
+        undelivered.forget(|name| running.contains_key(name));
+        for (name, target) in wanted {
+            if running.contains_key(&name) {
+                continue;
+            }
+            let teller = Teller {
+                name: name.clone(),
+                target: target.clone(),
+                proposer: proposer.clone(),
+                undelivered: undelivered.clone(),
+                secrets: secrets.clone(),
+                observer: observer.clone(),
+            };
+            let state = state.clone();
+            let task = tasks.spawn(async move { teller.run(state).await });
+            running.insert(name, (target, task));
+        }
+        // Aborted tasks are only collected.
+        while tasks.try_join_next().is_some() {}
+    }
+}
+
+/// Somebody who is told.
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Target {
+    Mail(Mail),
+    Webhook(Webhook),
+}
+
+/// By the names of [`Notifications::targets`].
+fn targets(notifications: &Notifications) -> BTreeMap<String, Target> {
+    let mail = notifications.mail.clone().map(Target::Mail);
+    let hooks = notifications.webhooks.iter().cloned().map(Target::Webhook);
+    notifications.targets().map(str::to_owned).zip(mail.into_iter().chain(hooks)).collect()
+}
+
+impl Target {
+    const fn patience(&self) -> Patience {
+        match self {
+            Self::Mail(_) => Patience::MAIL,
+            Self::Webhook(_) => Patience::WEBHOOK,
+        }
+    }
+
+    async fn send(&self, secrets: &Secrets, message: &Message) -> Result<Delivery, String> {
+        match self {
+            Self::Mail(mail) => mail::send(secrets, mail, message).await.map(|()| Delivery::Taken),
+            Self::Webhook(hook) => webhook::send(secrets, hook, message).await,
+        }
+    }
+}
+
+/// Tells one target.
+struct Teller<P> {
+    name: String,
+    target: Target,
+    proposer: P,
+    undelivered: Undelivered,
+    secrets: Secrets,
+    observer: Observer,
+}
+
+impl<P: Proposer> Teller<P> {
+    /// Returns when the state will never change again.
+    async fn run(&self, mut state: watch::Receiver<Applied>) {
+        let mut rhythm = Rhythm::new(self.target.patience());
+        loop {
+            let now = state.borrow_and_update().state.clone();
+            let turn = self.turn(&mut rhythm, &now);
+            let until = match turn {
+                Turn::Wait => Duration::MAX,
+                Turn::Until(moment) => moment.remaining(raw_now()),
+                Turn::Send(upto) => {
+                    self.send(&mut rhythm, &now, upto).await;
+                    continue;
+                }
+            };
+            tokio::select! {
+                changed = state.changed() => if changed.is_err() { return },
+                () = sleep(until) => {}
+            }
+        }
+    }
+
+    fn turn(&self, rhythm: &mut Rhythm, state: &State) -> Turn {
+        let events = state.events();
+        let Some(told) = events.known().told.get(&self.name) else { return Turn::Wait };
+        // What is not kept any more cannot be repeated.
+        let kept = events.all().next().map_or(0, |first| first.number);
+        let begun = if told.begun < kept { 0 } else { told.begun };
+        rhythm.turn(raw_now(), events.known().last, told.done, begun)
+    }
+
+    async fn send(&self, rhythm: &mut Rhythm, state: &State, upto: u64) {
+        let Some(told) = state.events().known().told.get(&self.name) else { return };
+        let Some(message) = Message::of(state, &self.observer.facts(state), told.done, upto) else {
+            return;
+        };
+        let target = self.name.clone();
+        // Before it is sent, so that another leader repeats this message and makes no other of the same events.
+        if told.begun < upto && !self.note(Fact::Sending { target, upto }).await {
+            return;
+        }
+        match self.target.send(&self.secrets, &message).await {
+            Ok(delivery) => {
+                rhythm.sent(raw_now());
+                let target = self.name.clone();
+                while !self.note(Fact::Sent { target: target.clone(), upto }).await {}
+                // Only now would another leader not repeat it.
+                let target = redacted(&self.name);
+                match delivery {
+                    Delivery::Taken => {
+                        self.undelivered.delivered(&self.name);
+                        tracing::info!(target, message = message.id, "delivered");
+                    }
+                    Delivery::Rejected(reason) => {
+                        self.undelivered.failed(&self.name, &reason);
+                        tracing::warn!(target, message = message.id, reason, "rejected");
+                    }
+                }
+            }
+            Err(reason) => {
+                rhythm.failed(raw_now());
+                if self.undelivered.failed(&self.name, &reason) {
+                    tracing::warn!(
+                        target = redacted(&self.name),
+                        reason,
+                        "cannot be delivered, trying again"
+                    );
+                }
+            }
+        }
+    }
+
+    /// Whether it is in the log.
+    async fn note(&self, fact: Fact) -> bool {
+        let noted = self.proposer.propose(Command::Seen(vec![fact])).await;
+        if let Err(error) = &noted {
+            tracing::debug!(%error, "how far a target was told is not committed, trying again");
+            sleep(AGAIN).await;
+        }
+        noted.is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests;

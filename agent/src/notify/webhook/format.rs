@@ -1,0 +1,138 @@
+//! A message as each kind of receiver expects it. No receiver takes any of its text for markup.
+
+use lvsmesh_core::events::Event;
+use lvsmesh_core::model::{WebhookFormat, text};
+use serde_json::{Map, Value, json};
+
+use super::alertmanager::alerts;
+use crate::notify::message::Message;
+
+/// Characters of text for a chat. At four bytes each that is below Teams' 28 kB and `DingTalk`'s 20 kB.
+const CHAT_TEXT: usize = 4000;
+
+/// Characters of text after the receiver has rejected the whole message.
+const SHORT_TEXT: usize = 2000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Size {
+    Whole,
+    Short,
+}
+
+pub(super) fn body(format: WebhookFormat, message: &Message, size: Size) -> Value {
+    let (subject, whole) = (&message.letter.subject, &message.letter.text);
+    let most = if size == Size::Whole { CHAT_TEXT } else { SHORT_TEXT };
+    let text: String = whole.chars().take(most).collect();
+    let chat =
+        if text == *whole { text.clone() } else { format!("{text}…\nlvsctl events shows all.") };
+    match format {
+        WebhookFormat::Json => {
+            let mut body = json!({ "id": message.id, "fleet": message.fleet, "subject": subject });
+            if size == Size::Whole {
+                (body["text"], body["events"]) =
+                    (json!(whole), message.events.iter().map(event).collect());
+            } else {
+                (body["text"], body["events"], body["truncated"]) =
+                    (json!(text), json!([]), json!(true));
+            }
+            body
+        }
+        WebhookFormat::Slack => {
+            let escaped = format!("{subject}\n\n{chat}")
+                .replace('&', "&amp;")
+                .replace('<', "&lt;")
+                .replace('>', "&gt;");
+            json!({ "text": escaped, "mrkdwn": false })
+        }
+        WebhookFormat::Dingtalk => {
+            json!({ "msgtype": "text", "text": { "content": format!("{subject}\n\n{chat}") } })
+        }
+        WebhookFormat::Teams => {
+            // Unlike a TextBlock, a TextRun is not Markdown.
+            let block = |text: &str, weight: &str| json!({ "type": "RichTextBlock", "inlines": [{ "type": "TextRun", "text": text, "weight": weight }] });
+            let card = json!({ "type": "AdaptiveCard", "version": "1.2", "body": [block(subject, "bolder"), block(&chat, "default")] });
+            json!({ "type": "message", "attachments": [{ "contentType": "application/vnd.microsoft.card.adaptive", "content": card }] })
+        }
+        WebhookFormat::Alertmanager => alerts(&message.fleet, &message.events),
+    }
+}
+
+/// As `lvsctl events` has it.
+fn event(event: &Event) -> Value {
+    let Event {
+        number,
+        unix_ms,
+        kind,
+        node,
+        from,
+        pool,
+        real_server,
+        service,
+        reason,
+        author,
+        message,
+        target,
+    } = event.clone();
+    let mut map = Map::new();
+    map.insert("number".to_owned(), number.into());
+    map.insert("unix_ms".to_owned(), unix_ms.into());
+    let said = [
+        ("time", text::time(unix_ms)),
+        ("kind", kind.name().to_owned()),
+        ("text", event.to_string()),
+        ("node", node),
+        ("from", from),
+        ("pool", pool),
+        ("real_server", real_server),
+        ("service", service),
+        ("reason", reason),
+        ("author", author),
+        ("message", message),
+        ("target", target),
+    ];
+    let said = said.into_iter().filter(|(_, text)| !text.is_empty());
+    map.extend(said.map(|(key, text)| (key.to_owned(), text.into())));
+    Value::Object(map)
+}
+
+#[cfg(test)]
+mod tests {
+    use lvsmesh_core::events::Kind;
+    use lvsmesh_core::notify::mail_text::Letter;
+
+    use super::*;
+
+    fn message(text: &str) -> Message {
+        Message {
+            id: "lab.1-1.0".into(),
+            fleet: "lab".into(),
+            letter: Letter { subject: "lab: web".into(), text: text.into() },
+            events: vec![Event { service: "web".into(), ..Event::new(Kind::Drained) }],
+            at: std::time::UNIX_EPOCH,
+        }
+    }
+
+    #[test]
+    fn each_receiver_gets_the_text_as_text() {
+        let of = |format| body(format, &message("<!channel> & *b*"), Size::Whole);
+        assert_eq!(
+            of(WebhookFormat::Slack),
+            json!({ "text": "lab: web\n\n&lt;!channel&gt; &amp; *b*", "mrkdwn": false })
+        );
+        assert_eq!(
+            of(WebhookFormat::Dingtalk),
+            json!({ "msgtype": "text", "text": { "content": "lab: web\n\n<!channel> & *b*" } })
+        );
+        let run = &of(WebhookFormat::Teams)["attachments"][0]["content"]["body"][1]["inlines"][0];
+        assert_eq!((&run["type"], &run["text"]), (&json!("TextRun"), &json!("<!channel> & *b*")));
+        assert_eq!(of(WebhookFormat::Json)["events"][0]["service"], "web");
+    }
+
+    #[test]
+    fn a_chat_message_is_bounded() {
+        for format in [WebhookFormat::Slack, WebhookFormat::Teams, WebhookFormat::Dingtalk] {
+            let sent = body(format, &message(&"𝄞".repeat(50_000)), Size::Whole).to_string();
+            assert!(sent.len() < 20_000 && sent.contains("lvsctl events shows all"), "{format:?}");
+        }
+    }
+}

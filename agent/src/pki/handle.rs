@@ -1,0 +1,58 @@
+//! The handle of everything that issues, renews and rotates certificates and keys.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lvsmesh_core::membership::Change;
+use lvsmesh_core::model::Member;
+
+use super::issuer::Issuer;
+use super::key_store::Keys;
+use super::lease_keyring::LeaseRing;
+use crate::fleet::call_error::CallError;
+use crate::fleet::handle::FleetHandle;
+use crate::tls::credentials::Credentials;
+use crate::transport::rate_limit::Tries;
+
+/// This node's certificates and keys. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Pki {
+    /// The fleet that they are valid in.
+    pub fleet: FleetHandle,
+    /// This node's certificate; `None` with `--insecure`.
+    pub credentials: Option<Credentials>,
+    /// The key store of the built-in CA; `None` with an external CA.
+    pub keys: Option<Keys>,
+    /// The HMAC keys of lease datagrams.
+    pub lease_ring: LeaseRing,
+    /// Validity of the certificates that this node issues.
+    pub certificate_lifetime: Duration,
+    /// Rate limit for clients without a certificate.
+    pub tries: Tries,
+}
+
+impl Pki {
+    /// The key with which the leader makes certificates. Real servers never have it: one that leads, because no director can hold the VIPs, lets a director
+    /// lead.
+    ///
+    /// # Errors
+    ///
+    /// [`CallError::NotLeader`] if there is none here: whoever asks tries again, and finds it at another leader, or here once this director got it.
+    pub(crate) async fn issuer(&self, keys: &Keys) -> Result<Arc<Issuer>, CallError> {
+        if let Some(issuer) = keys.issuer() {
+            return Ok(issuer);
+        }
+        let successor = {
+            let (state, status) = (self.fleet.applied(), self.fleet.raft.status.borrow());
+            let is_director = state.member(self.fleet.identity.id).is_some_and(Member::is_director);
+            let votes = |id| status.voters.contains(&id) && status.heard.contains(&id);
+            let next = state.members().find(|member| member.is_director() && votes(member.id));
+            next.map(|member| member.id).filter(|_| status.settled && !is_director)
+        };
+        if let Some(director) = successor {
+            tracing::info!(%director, "a certificate is wanted, for which a director has to lead");
+            let _tried = self.fleet.raft.change(Change::HandOver(director)).await;
+        }
+        Err(CallError::NotLeader)
+    }
+}

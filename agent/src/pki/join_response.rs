@@ -1,0 +1,37 @@
+//! What a machine needs to start that was admitted a moment ago.
+
+use lvsmesh_core::document::STRICT_PAIR;
+use lvsmesh_core::model::{NoQuorum, NodeId};
+use lvsmesh_proto::internal::v1::{JoinResponse, LeaseKey};
+
+use super::handle::Pki;
+use crate::fleet::call_error::CallError;
+
+impl Pki {
+    /// Waits until this node has applied the admission. The answer has the fleet's lease key.
+    pub(crate) async fn welcome(&self, id: NodeId) -> Result<JoinResponse, CallError> {
+        let mut state = self.fleet.raft.state.clone();
+        let applied = state
+            .wait_for(|applied| applied.state.next_id() > id)
+            .await
+            .map_err(|_| CallError::Stopping)?
+            .state
+            .clone();
+        let identity = &self.fleet.identity;
+        let keys = self.lease_ring.arranged(applied.lease_keys());
+        let key = keys.into_iter().next().ok_or(CallError::NotLeader)?;
+        let strict_pair =
+            applied.members().len() == 2 && applied.document().fleet.no_quorum == NoQuorum::Strict;
+        Ok(JoinResponse {
+            warnings: strict_pair
+                .then(|| format!("{}; {}", STRICT_PAIR.0, STRICT_PAIR.1))
+                .into_iter()
+                .collect(),
+            id: id.0,
+            fleet: identity.fleet.clone(),
+            lease_key: Some(LeaseKey { id: key.id, key: key.secret.to_vec() }),
+            members: applied.members().map(Into::into).collect(),
+            epoch: identity.epoch,
+        })
+    }
+}

@@ -1,0 +1,99 @@
+//! Has the lease thread go by the keys that the fleet has agreed on, and fetches one that this node lacks.
+
+use std::time::Duration;
+
+use lvsmesh_core::model::Member;
+use lvsmesh_core::pki::lease_keys::KeyName;
+use lvsmesh_kernel::chain;
+use lvsmesh_proto::internal::v1::FetchLeaseKeyRequest;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tonic::Request;
+
+use super::handle::Pki;
+use super::lease_keyring::digest;
+use crate::lease::Order;
+use crate::transport::channels::one_line;
+use crate::transport::lease_hmac::LeaseKey;
+
+/// Between two attempts to get a key.
+const RETRY: Duration = Duration::from_millis(500);
+
+/// Runs until `shutdown` is cancelled.
+pub async fn run(pki: Pki, shutdown: CancellationToken) {
+    shutdown.run_until_cancelled(follow(&pki)).await;
+}
+
+async fn follow(pki: &Pki) {
+    let ring = &pki.lease_ring;
+    let mut applied = pki.fleet.raft.state.clone();
+    let mut said = None;
+    loop {
+        let agreed = *applied.borrow_and_update().state.lease_keys();
+        // First: what was sealed with a retired key counts nothing from here on.
+        let keys = ring.arranged(&agreed);
+        if ring.told(&keys) {
+            tracing::info!(?keys, "going by these keys of lease datagrams");
+            pki.fleet.lease.inputs.order(Order::Keys(keys));
+        }
+        // Ids rise: a node does not need an older key than those that it has.
+        let newest = ring.ids().into_iter().max().unwrap_or(0);
+        let lacks = agreed.named().find(|key| key.id > newest);
+        let done = match lacks {
+            Some(key) => match fetch(pki, key).await {
+                Ok(()) => continue,
+                Err(error) => Err(error),
+            },
+            None => ring.forget_retired(&agreed).map_err(|error| chain(&error)),
+        };
+        let trouble = done.err();
+        if trouble != said {
+            if let Some(trouble) = &trouble {
+                tracing::warn!("this node lacks a key of lease datagrams: {trouble}; trying again");
+            }
+            said.clone_from(&trouble);
+        }
+        tokio::select! {
+            changed = applied.wait_for(|applied| *applied.state.lease_keys() != agreed) => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+            () = sleep(RETRY), if trouble.is_some() => {}
+        }
+    }
+}
+
+/// Asks the leader, then the others.
+async fn fetch(pki: &Pki, wanted: KeyName) -> Result<(), String> {
+    let state = pki.fleet.applied();
+    let leader = pki.fleet.raft.status.borrow().leader;
+    let mut others: Vec<&Member> =
+        state.members().filter(|member| member.id != pki.fleet.identity.id).collect();
+    others.sort_by_key(|member| Some(member.id) != leader);
+    let mut failure = "there is no other member".to_owned();
+    for member in others {
+        let mut peer = pki.fleet.channels.peer(member.grpc);
+        let request = Request::new(FetchLeaseKeyRequest { id: wanted.id });
+        let answer = match timeout(pki.fleet.pace.answer, peer.fetch_lease_key(request)).await {
+            Ok(Ok(answer)) => answer.into_inner().key,
+            Ok(Err(status)) => {
+                failure = format!("{}: {}", member.name, one_line(&status));
+                continue;
+            }
+            Err(_) => {
+                failure = format!("{}: no answer", member.name);
+                continue;
+            }
+        };
+        let secret = answer.and_then(|key| <[u8; 32]>::try_from(key.key).ok());
+        match secret.filter(|secret| digest(secret) == wanted.digest) {
+            Some(secret) => {
+                let key = LeaseKey { id: wanted.id, secret };
+                return pki.lease_ring.add(key).map_err(|error| chain(&error));
+            }
+            None => failure = format!("{}: its key is another one", member.name),
+        }
+    }
+    Err(failure)
+}

@@ -1,0 +1,288 @@
+//! Assembles this node's status from all subsystems.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use lvsmesh_core::model::NodeId;
+use lvsmesh_core::placement::Interfaces;
+use lvsmesh_core::probing::Opinion;
+use lvsmesh_core::ranking::{Fitness, Programs, disconnected};
+use lvsmesh_core::state::State;
+use lvsmesh_core::version::LEVEL;
+use lvsmesh_proto::convert::encode_entry_at;
+use lvsmesh_proto::internal::v1::{self as internal, Ends, HashedService, SelfResponse};
+use lvsmesh_proto::v1;
+use nix::net::if_::{Interface, if_nameindex};
+use tokio::sync::watch;
+
+use crate::clients::failures::Undelivered;
+use crate::config::Config;
+use crate::discovery::warnings::Remarks;
+use crate::fleet::clone_detection::Roster;
+use crate::fleet::failback_handle::FailbackHandle;
+use crate::fleet::failover_readiness::Survival;
+use crate::fleet::handle::LocalStatus;
+use crate::fleet::node_status::{door, listing, node_status};
+use crate::fleet::served_state;
+use crate::fleet::served_state::Serving;
+use crate::fleet::verdict_inputs::Observer;
+use crate::health::track::results::Tracked;
+use crate::lease::LeaseHandle;
+use crate::lease::{Tenure, Unleased};
+use crate::node::identity::Identity;
+use crate::node::listening_sockets::Listeners;
+use crate::pki::key_store::Keys;
+use crate::pki::lease_keyring::LeaseRing;
+use crate::raft::RaftHandle;
+use crate::reconcile::NodeReport;
+use crate::tls::credentials::Credentials;
+
+/// Read access to every subsystem that contributes to this node's status.
+#[derive(Debug)]
+pub(crate) struct LocalNode {
+    pub(crate) identity: Arc<Identity>,
+    pub(crate) incarnation: u64,
+    pub(crate) config: Arc<Config>,
+    pub(crate) differences: Arc<[String]>,
+    pub(crate) raft: RaftHandle,
+    pub(crate) serving: Serving,
+    pub(crate) lease: LeaseHandle,
+    pub(crate) report: watch::Receiver<NodeReport>,
+    pub(crate) roster: Roster,
+    pub(crate) listeners: Listeners,
+    pub(crate) failback: FailbackHandle,
+    pub(crate) observer: Observer,
+    pub(crate) survival: watch::Sender<Survival>,
+    pub(crate) tracked: watch::Sender<Tracked>,
+    pub(crate) opinion: Arc<watch::Sender<Opinion>>,
+    pub(crate) remarks: Remarks,
+    pub(crate) undelivered: Undelivered,
+    pub(crate) unpublished: Undelivered,
+    pub(crate) credentials: Option<Credentials>,
+    pub(crate) keys: Option<Keys>,
+    pub(crate) lease_ring: LeaseRing,
+    pub(crate) ui_origin: String,
+}
+
+impl LocalStatus for LocalNode {
+    fn status(&self) -> SelfResponse {
+        let applied = self.raft.state.borrow().state.clone();
+        let status = self.raft.status.borrow().clone();
+        let report = self.report.borrow().clone();
+        let tenure = *self.lease.tenure.borrow();
+        let (holding, epoch) = match tenure {
+            Tenure::None => (false, 0),
+            Tenure::Preparing { epoch } => (false, epoch),
+            Tenure::Holding { epoch } => (true, epoch),
+        };
+        let outlook = self.lease.outlook.borrow().clone();
+        let unleased = outlook.unleased.filter(|_| holding);
+        let tracked = self.tracked.borrow().clone();
+        let log = self.raft.fault();
+        let (checks, survival) =
+            (self.observer.checks.borrow().clone(), self.survival.borrow().clone());
+        let uncommitted = self.serving.net();
+        let local = self.serving.is_local().then(|| served_state::uncommitted(&uncommitted));
+        let fitness = self.fitness();
+        let unserved = unserved(&fitness, &report);
+        let member = applied.member(self.identity.id);
+        let unheard = self.listeners.unheard(&applied, self.identity.id);
+        let unheard: Vec<String> = unheard.iter().map(door).collect();
+        let node = v1::NodeStatus {
+            reachable: true,
+            revision: applied.revision(),
+            converged: report.converged_on(&applied),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            warnings: [
+                log.iter().map(|fault| failed_log(fault)).collect(),
+                local.into_iter().collect(),
+                unserved,
+                report.warnings,
+                tracked.warnings(),
+                checks.warnings(),
+                survival.warnings(&checks),
+                self.copies(&applied),
+                self.differences.to_vec(),
+                self.ending(),
+                deaf(&unheard),
+                if status.leading { self.remarks.shown() } else { vec![] },
+                self.undelivered.untold(),
+                self.unpublished.unpublished(),
+            ]
+            .concat(),
+            foreign: report.foreign.iter().map(listing).collect(),
+            drift_repaired: report.drift_repaired,
+            last_drift: report.last_drift,
+            operations: report.operations,
+            ..node_status(self.identity.id, &self.identity.name, member, &status)
+        };
+        SelfResponse {
+            status: Some(node),
+            holding,
+            epoch,
+            unleased: unleased.map(Unleased::name).unwrap_or_default().to_owned(),
+            lease_remaining_ms: if holding { self.lease_remaining_ms() } else { 0 },
+            promise_ms: millis(self.lease.counters.promise.get()),
+            gated: outlook.gated.into_iter().collect(),
+            ungated_reason: outlook
+                .gate_faults
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join("; "),
+            vips_attached: report.vips_attached.iter().map(ToString::to_string).collect(),
+            hashed: report
+                .hashed
+                .iter()
+                .map(|(service, &digest)| HashedService { service: service.to_string(), digest })
+                .collect(),
+            raft_term: status.term,
+            raft_leader: status.leader.map_or(0, |id| id.0),
+            eligible: report.ineligible.is_none() && log.is_none(),
+            ineligible_reason: log.or(report.ineligible).unwrap_or_default(),
+            commit: status.commit,
+            applied: status.applied,
+            incarnation: self.incarnation,
+            failback: self.failback.shown(),
+            level: LEVEL,
+            source_commit: lvsmesh_proto::version::COMMIT.to_owned(),
+            unix_ms: millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()),
+            certificate: self.certificate(),
+            page: self.ui_origin.clone(),
+            lease_keys: self.lease_ring.in_force(),
+            ending: self.ends(),
+            opinion: (!status.leading).then(|| (&*self.opinion.borrow()).into()),
+            unheard,
+            checks: checks.written(),
+            refused: report.refused.iter().map(ToString::to_string).collect(),
+            links: survival.links,
+            missing_modules: survival.missing_modules,
+            uncommitted: uncommitted
+                .iter()
+                .map(|command| encode_entry_at(0, command, "", 0, 0))
+                .collect(),
+            unadvertised: outlook.unadvertised.into_iter().collect(),
+            fitness: Some(internal::Fitness {
+                unclaimable: fitness.unclaimable.into_iter().collect(),
+                connected: fitness.connected.into_iter().collect(),
+                starting: fitness.programs == Programs::Unknown,
+                log: fitness.log,
+                failing: fitness.score.failing,
+                priority: fitness.score.priority.map_or(0, u32::from),
+                adjustment: fitness.score.adjustment,
+                lowered: fitness.score.lowered,
+            }),
+            doubt: tracked.doubt().unwrap_or_default(),
+            interfaces: member
+                .filter(|own| own.is_director())
+                .map_or_else(Vec::new, |_| interfaces(&self.config.interfaces)),
+        }
+    }
+
+    fn fitness(&self) -> Fitness {
+        let tracked = self.tracked.borrow().clone();
+        let leading = self.raft.status.borrow().leading;
+        let unclaimable = self.report.borrow().unclaimable.clone();
+        let connected = self.observer.connected.borrow().clone();
+        let programs = match tracked.fault() {
+            Some(fault) => Programs::Fail(fault),
+            None if tracked.doubt().is_some() => Programs::Unknown,
+            None => Programs::Pass,
+        };
+        let real_servers = if leading { Opinion::default() } else { self.opinion.borrow().clone() };
+        let score = tracked.score(self.config.track.priority);
+        Fitness { unclaimable, connected, programs, score, real_servers, log: self.raft.fault() }
+    }
+}
+
+impl LocalNode {
+    /// Certificates that end soon.
+    fn ending(&self) -> Vec<String> {
+        let credentials = self.credentials.as_ref();
+        credentials.and_then(|files| files.warning(SystemTime::now())).into_iter().collect()
+    }
+
+    /// The same, for the leader to tell everybody.
+    fn ends(&self) -> Option<Ends> {
+        let credentials = self.credentials.as_ref()?;
+        let what = credentials.warning(SystemTime::now())?;
+        let end_unix_ms = credentials.ending().at.saturating_mul(1000);
+        Some(Ends { node: 0, end_unix_ms, what })
+    }
+
+    /// What this node's certificate says, whom the node trusts, and which authorities' keys it has.
+    fn certificate(&self) -> Option<v1::NodeCertificate> {
+        let shown = self.credentials.as_ref()?.shown();
+        let issuers = self.keys.as_ref().map(Keys::issuers).unwrap_or_default();
+        Some(v1::NodeCertificate {
+            node: self.identity.name.clone(),
+            keys: issuers.iter().map(|issuer| issuer.pin().to_string()).collect(),
+            ..shown.written()
+        })
+    }
+
+    /// One warning for each node whose identity a second machine also uses.
+    fn copies(&self, state: &State) -> Vec<String> {
+        let copied = self.roster.copied(Instant::now());
+        let line = |(id, original): (NodeId, SocketAddr)| {
+            let name =
+                state.member(id).map_or_else(|| id.to_string(), |member| member.name.clone());
+            format!(
+                "a machine with a copy of the disk of node {name} is refused; the node itself runs at {original}"
+            )
+        };
+        copied.into_iter().map(line).collect()
+    }
+
+    fn lease_remaining_ms(&self) -> u64 {
+        millis(self.lease.remaining())
+    }
+}
+
+/// Warnings about VIP groups that this node could not serve, unless the report has them already.
+fn unserved(fitness: &Fitness, report: &NodeReport) -> Vec<String> {
+    let unclaimable = fitness.unclaimable.values();
+    let unclaimable =
+        unclaimable.filter(|why| report.ineligible.is_none() && !report.warnings.contains(why));
+    let silent = fitness
+        .connected
+        .iter()
+        .filter(|(group, connected)| !**connected && !fitness.unclaimable.contains_key(*group));
+    unclaimable.cloned().chain(silent.map(|(group, _)| disconnected(group))).collect()
+}
+
+/// The warning that this node's log cannot be written.
+fn failed_log(fault: &str) -> String {
+    format!(
+        "its log failed, so that it neither votes nor acknowledges until the disk recovers: {fault}"
+    )
+}
+
+/// The warning that nothing listens where clients' packets arrive.
+fn deaf(unheard: &[String]) -> Vec<String> {
+    match unheard {
+        [] => vec![],
+        [first] => vec![format!("nothing listens on {first}, for which it is a real server")],
+        [first, more @ ..] => vec![format!(
+            "nothing listens on {first} and {} more, for which it is a real server",
+            more.len()
+        )],
+    }
+}
+
+/// The interface names that a document can use on this machine; none if the kernel does not tell.
+fn interfaces(names: &Interfaces) -> Vec<String> {
+    let name = |one: &Interface| one.name().to_string_lossy().into_owned();
+    let own: Vec<String> =
+        if_nameindex().map(|all| all.iter().map(name).collect()).unwrap_or_default();
+    let usable = own
+        .iter()
+        .chain(names.0.keys())
+        .filter(|name| own.iter().any(|it| it == names.local(name)));
+    usable.cloned().collect()
+}
+
+fn millis(span: Duration) -> u64 {
+    span.as_millis().try_into().unwrap_or(u64::MAX)
+}

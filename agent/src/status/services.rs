@@ -1,0 +1,99 @@
+//! What `status` says about services and their real servers.
+
+use lvsmesh_core::placement::{RealServerView, ServiceView};
+use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::{Facts, Level, Reason};
+use lvsmesh_proto::v1;
+
+use super::warnings::{Warnings, Weight};
+use crate::fleet::node_status::{Answers, listing};
+use crate::fleet::verdict_facts::checker;
+
+pub(super) fn service(view: &ServiceView, facts: &Facts) -> v1::ServiceStatus {
+    let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+    let verdict = facts.verdict(view);
+    v1::ServiceStatus {
+        name: view.name.clone(),
+        listens: view.listens.iter().map(listing).collect(),
+        scheduler: view.scheduler.to_owned(),
+        ready: count(view.ready()),
+        total: count(view.real_servers.len()),
+        real_servers: real_servers(&view.real_servers, view.stand_in().is_none()),
+        sorry: view
+            .sorry
+            .iter()
+            .map(|sorry| v1::SorryStatus {
+                pool: sorry.pool.clone(),
+                reason: sorry.because.clone().unwrap_or_default(),
+                real_servers: real_servers(&sorry.real_servers, sorry.because.is_some()),
+            })
+            .collect(),
+        verdict: verdict.level().name().to_owned(),
+        reasons: verdict.0.iter().map(Into::into).collect(),
+        pending_checks: 0,
+    }
+}
+
+/// How many of the service's real servers wait for a result: all, unless the checks are this revision's and the state has their results.
+pub(super) fn pending_checks(view: &ServiceView, state: &State, answers: &Answers) -> u32 {
+    let checker = checker(answers);
+    let checked = state.document().pool(&view.pool).is_some_and(|pool| !pool.checks.is_empty());
+    // An agent before 0.2.0 does not say.
+    if !checked || checker.is_some_and(|it| it.level < 4) {
+        return 0;
+    }
+    let progress =
+        checker.filter(|it| it.applied <= state.applied()).and_then(|it| it.checks.as_ref());
+    let count = match progress.filter(|it| it.revision == state.revision()) {
+        Some(progress) => progress.undecided.get(&view.pool).map_or(Ok(0), |it| u32::try_from(*it)),
+        None => u32::try_from(view.real_servers.len()),
+    };
+    count.unwrap_or(u32::MAX)
+}
+
+/// Those of one pool, which serves, or another in its place.
+fn real_servers(views: &[RealServerView], pool_serves: bool) -> Vec<v1::RealServerStatus> {
+    let status = |view: &RealServerView| v1::RealServerStatus {
+        address: view.address.to_string(),
+        weight: view.weight,
+        serving: view.serving,
+        node: view.node.clone().unwrap_or_default(),
+        reason: view.reason.clone().unwrap_or_default(),
+        intended: Some(view.meant),
+        state: match () {
+            () if view.is_ready() => "serves",
+            () if view.drained && view.meant => "drains",
+            () if !pool_serves && !view.failing && (view.meant || view.reason.is_none()) => {
+                "stands-by"
+            }
+            () if view.reason.is_none() => "idle",
+            () if view.meant => "drains",
+            () => "down",
+        }
+        .to_owned(),
+    };
+    views.iter().map(status).collect()
+}
+
+/// Warnings about services and real servers without traffic.
+pub(super) fn of_services(lines: &mut Warnings, services: &[ServiceView], facts: &Facts) {
+    for view in services {
+        // VIP groups, real servers and checks have lines of their own.
+        let own = |it: &&Reason| {
+            !it.is_about_vip()
+                && !matches!(it, Reason::RealServersDown { .. } | Reason::Unchecked { .. })
+        };
+        let command = format!("lvsctl explain {}", view.name);
+        lines.follow(Weight::Trouble, &command);
+        for reason in facts.verdict(view).0.iter().filter(own) {
+            let weight =
+                if reason.level() == Level::Down { Weight::Outage } else { Weight::Trouble };
+            lines.follow(weight, &command);
+            lines.push(reason.about(&view.name));
+        }
+        lines.unserved(&view.name, view.real_servers.iter());
+    }
+    for view in services {
+        lines.unserved(&view.name, view.sorry.iter().flat_map(|sorry| &sorry.real_servers));
+    }
+}

@@ -1,0 +1,9 @@
+//! How agents and operators reach each other, and how each proves who it is.
+
+pub mod channels;
+pub mod dial;
+pub mod incoming;
+pub mod lease_hmac;
+pub mod rate_limit;
+pub mod trailers;
+pub mod unix_socket;

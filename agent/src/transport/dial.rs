@@ -1,0 +1,128 @@
+//! Connections that this agent makes to others.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper_util::rt::TokioIo;
+use rustls::pki_types::ServerName;
+use rustls::{CertificateError, ClientConfig};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tonic::transport::{Channel, Endpoint, Uri};
+use tower::service_fn;
+
+use crate::tls::credentials::{Credentials, SERVER_NAME};
+
+/// A peer that does not finish the TCP handshake, or after it the TLS handshake, within this is unreachable.
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a silent connection is asked whether it is still there, and how long the answer may take: a peer that lost its power is noticed
+/// after their sum, where TCP alone would wait for minutes.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long `lvs-agent join` waits for either handshake, and for a sign of life. It has one attempt, where a running agent tries again.
+pub const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Opens channels to agents.
+#[derive(Clone, Debug, Default)]
+pub struct Connector {
+    shown: Shown,
+    joining: bool,
+}
+
+/// What this end of a connection shows.
+#[derive(Clone, Debug, Default)]
+enum Shown {
+    /// Nothing, and nothing is encrypted.
+    #[default]
+    Nothing,
+    /// Its certificate, as it is at that time.
+    Certificate(Credentials),
+    /// Nothing: the other end alone shows a certificate.
+    Stranger(Arc<ClientConfig>),
+}
+
+impl Connector {
+    /// Channels on which both ends show certificates: this one what the credentials are at that time. Without credentials nothing is encrypted.
+    #[must_use]
+    pub fn new(credentials: Option<Credentials>) -> Self {
+        Self { shown: credentials.map_or(Shown::Nothing, Shown::Certificate), joining: false }
+    }
+
+    /// Channels of a machine without a certificate, which trusts whom that says: see [`crate::pki::anonymous_client`].
+    #[must_use]
+    pub const fn stranger(config: Arc<ClientConfig>) -> Self {
+        Self { shown: Shown::Stranger(config), joining: false }
+    }
+
+    /// Makes its channels wait [`JOIN_TIMEOUT`] for a busy agent.
+    #[must_use]
+    pub const fn for_joining(mut self) -> Self {
+        self.joining = true;
+        self
+    }
+
+    /// A channel that connects when it is first used, and again whenever it was lost. Must be called inside a tokio runtime.
+    #[must_use]
+    pub fn channel(&self, addr: SocketAddr) -> Channel {
+        let uri = |scheme| {
+            format!("{scheme}://{addr}").parse::<Uri>().expect("a socket address makes a URI")
+        };
+        let (handshake, keepalive) = match self.joining {
+            true => (JOIN_TIMEOUT, JOIN_TIMEOUT),
+            false => (HANDSHAKE_TIMEOUT, KEEPALIVE_TIMEOUT),
+        };
+        // To the channel this is a plain connection: TLS is made below it. What it says of itself in its requests is the origin.
+        let endpoint = Endpoint::from(uri("http"))
+            .tcp_nodelay(true)
+            .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+            .keep_alive_timeout(keepalive)
+            .keep_alive_while_idle(true);
+        if matches!(self.shown, Shown::Nothing) {
+            return endpoint.connect_timeout(handshake).connect_lazy();
+        }
+        let shown = self.shown.clone();
+        let connect = service_fn(move |_: Uri| {
+            let config = match &shown {
+                Shown::Certificate(credentials) => Ok(credentials.client()),
+                Shown::Stranger(config) => Ok(Arc::clone(config)),
+                Shown::Nothing => Err(io::Error::other("no TLS was asked for")),
+            };
+            async move { shake_hands(config?, addr, handshake).await.map(TokioIo::new) }
+        });
+        endpoint.origin(uri("https")).connect_with_connector_lazy(connect)
+    }
+}
+
+/// Whether that is why there is no connection: the other end's certificate is by an authority that this end does not trust.
+#[must_use]
+pub fn is_by_another_authority(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
+    // Two authorities of one fleet have the same name: then it is the signature that is wrong.
+    let unknown = [CertificateError::UnknownIssuer, CertificateError::BadSignature];
+    matches!(cause, Some(rustls::Error::InvalidCertificate(why)) if unknown.contains(why))
+}
+
+/// Connects with TLS, for somebody who wants to know why that fails. TCP and TLS may each take `limit`.
+///
+/// # Errors
+///
+/// If nobody answers there, or one end does not trust the other. In TLS 1.3 what the other end says of us comes only later.
+pub async fn shake_hands(
+    config: Arc<ClientConfig>,
+    addr: SocketAddr,
+    limit: Duration,
+) -> io::Result<TlsStream<TcpStream>> {
+    let late = |what: &'static str| {
+        move |_| io::Error::new(io::ErrorKind::TimedOut, format!("{what} did not finish in time"))
+    };
+    let tcp = timeout(limit, TcpStream::connect(addr));
+    let tcp = tcp.await.map_err(late("connecting"))??;
+    tcp.set_nodelay(true)?;
+    let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
+    let tls = TlsConnector::from(config).connect(name, tcp);
+    timeout(limit, tls).await.map_err(late("the TLS handshake"))?
+}

@@ -1,0 +1,57 @@
+//! Core's tree of plain values, made and written as text. Core itself knows no format.
+
+use lvsmesh_core::document::Value;
+use serde::ser::{Serialize, SerializeMap as _, Serializer};
+
+/// A tree to be written, its maps in their own order.
+#[derive(Debug)]
+pub struct Tree<'a>(pub &'a Value);
+
+/// The tree as YAML, ending in a newline.
+///
+/// # Errors
+///
+/// If the serializer fails.
+pub fn yaml(tree: &Value) -> Result<String, serde_saphyr::ser::Error> {
+    serde_saphyr::to_string(&Tree(tree))
+        .map(|text| if text.ends_with('\n') { text } else { text + "\n" })
+}
+
+/// A map in the order given.
+pub fn map<const N: usize>(entries: [(&str, Value); N]) -> Value {
+    Value::Map(entries.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
+}
+
+/// A list of texts.
+pub fn texts(items: &[String]) -> Value {
+    Value::List(items.iter().map(|item| Value::Text(item.clone())).collect())
+}
+
+/// A whole number.
+pub fn number(number: impl Into<i128>) -> Value {
+    Value::Integer(number.into())
+}
+
+impl Serialize for Tree<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0 {
+            Value::Null => serializer.serialize_unit(),
+            Value::Bool(value) => serializer.serialize_bool(*value),
+            Value::Integer(value) => match (i64::try_from(*value), u64::try_from(*value)) {
+                (Ok(value), _) => serializer.serialize_i64(value),
+                (Err(_), Ok(value)) => serializer.serialize_u64(value),
+                (Err(_), Err(_)) => serializer.serialize_i128(*value),
+            },
+            Value::Float(value) => serializer.serialize_f64(*value),
+            Value::Text(value) => serializer.serialize_str(value),
+            Value::List(items) => serializer.collect_seq(items.iter().map(Tree)),
+            Value::Map(entries) => {
+                let mut map = serializer.serialize_map(Some(entries.len()))?;
+                for (key, value) in entries {
+                    map.serialize_entry(key, &Tree(value))?;
+                }
+                map.end()
+            }
+        }
+    }
+}

@@ -1,0 +1,4 @@
+//! ARP and IPv6 neighbour discovery packets.
+
+pub mod arp;
+pub mod ndp;

@@ -1,0 +1,56 @@
+//! On which addresses and ports a machine's programs must listen to answer as its real servers.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr};
+
+use super::name_index::Names;
+use super::real_server_setup::{can_be_behind, mixed};
+use crate::model::{Listen, Member, Protocol};
+use crate::state::State;
+
+/// Where clients' packets arrive on a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Door {
+    /// Of the service.
+    pub protocol: Protocol,
+    /// The VIP, or the machine's own address where it is translated.
+    pub at: SocketAddr,
+}
+
+/// Every door of that member. Services of all ports or of firewall marks do not say which they use.
+#[must_use]
+pub fn doors(state: &State, member: &Member) -> BTreeSet<Door> {
+    let document = state.document();
+    let names = Names::of(document);
+    let mut doors = BTreeSet::new();
+    for (index, service) in document.services.iter().enumerate().filter(|_| member.is_real_server())
+    {
+        let Listen::Port { protocol, port: 1.. } = service.listen else { continue };
+        let Some((vip, pool)) = names.parts(index, service) else { continue };
+        for pool in names.tiers(pool) {
+            let all = state.real_servers(pool);
+            for own in all.iter().filter(|own| member.addresses.contains(&own.address)) {
+                let keeps = service.forwarding_to(own).keeps_ports();
+                let served = service.served(vip);
+                let behind = served
+                    .filter(|vip| can_be_behind(service, own, *vip, mixed(document, all, *vip)));
+                doors.extend(behind.map(|vip| {
+                    let address = if keeps { vip } else { own.address };
+                    Door { protocol, at: SocketAddr::new(address, own.port) }
+                }));
+            }
+        }
+    }
+    doors
+}
+
+/// Whether a socket that is bound there takes what arrives at a door. One of all IPv6 addresses takes IPv4 as well, unless its program has said otherwise.
+#[must_use]
+pub fn takes(socket: SocketAddr, door: SocketAddr) -> bool {
+    let bound = socket.ip().to_canonical();
+    let any = match bound {
+        IpAddr::V4(address) => address.is_unspecified() && door.is_ipv4(),
+        IpAddr::V6(address) => address.is_unspecified(),
+    };
+    socket.port() == door.port() && (any || bound == door.ip())
+}

@@ -1,0 +1,85 @@
+//! What each node must have in place in order to answer for the services of a document.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use super::host;
+use super::name_index::Names;
+use crate::model::{Document, Forwarding, Member, NodeId, RealServer, Service};
+use crate::plan::{RealServerSide, arp_sysctls};
+use crate::state::State;
+
+/// By node; of members that may be real servers.
+pub(super) type Sides = BTreeMap<NodeId, RealServerSide>;
+
+/// What that member needs in order to answer for the services of a document, with the pools that sources have filled so far.
+pub(super) fn real_server_side(
+    state: &State,
+    document: &Document,
+    names: &Names<'_>,
+    member: &Member,
+) -> RealServerSide {
+    let mut sides = real_server_sides(state, document, names, std::iter::once(member));
+    sides.remove(&member.id).unwrap_or_default()
+}
+
+/// The same of each of these members that may be a real server, in one pass.
+pub(super) fn real_server_sides<'a>(
+    state: &State,
+    document: &Document,
+    names: &Names<'_>,
+    members: impl Iterator<Item = &'a Member>,
+) -> Sides {
+    let mut sides = Sides::new();
+    let mut owners: BTreeMap<IpAddr, Vec<&Member>> = BTreeMap::new();
+    for member in members.filter(|member| member.is_real_server()) {
+        sides.insert(member.id, RealServerSide::default());
+        for address in &member.addresses {
+            owners.entry(*address).or_default().push(member);
+        }
+    }
+    for (index, service) in document.services.iter().enumerate() {
+        let Some((vip, pool)) = names.parts(index, service) else { continue };
+        // Those of a pool that stands in must be ready before it has to.
+        for pool in names.tiers(pool) {
+            let all = state.real_servers(pool);
+            for own in all {
+                for member in owners.get(&own.address).into_iter().flatten() {
+                    let side = sides.entry(member.id).or_default();
+                    if service.forwarding_to(own).keeps_ports() {
+                        side.addresses.extend(service.served(vip));
+                    }
+                    for address in service.served(vip) {
+                        let mixed = mixed(document, all, address);
+                        if can_be_behind(service, own, address, mixed) {
+                            side.paths
+                                .merge(host::share(document, service, address, own, member).paths);
+                        }
+                    }
+                }
+            }
+        }
+    }
+    for side in sides.values_mut() {
+        side.sysctls = arp_sysctls(&side.addresses).collect();
+    }
+    sides
+}
+
+/// Whether real servers of the other IP version can be behind that address: if the pool has none of its own, and no synchronisation daemon is
+/// asked for. The daemon's protocol cannot carry connections of two families, and the kernel refuses one beside the other.
+pub(super) fn mixed(document: &Document, all: &[RealServer], vip: IpAddr) -> bool {
+    document.fleet.ipvs.sync.is_none()
+        && !all.iter().any(|real_server| real_server.address.is_ipv6() == vip.is_ipv6())
+}
+
+/// Whether a real server can be behind that address: it is of the same IP version, or is reached through a tunnel and may be of the other.
+pub(super) fn can_be_behind(
+    service: &Service,
+    real_server: &RealServer,
+    vip: IpAddr,
+    mixed: bool,
+) -> bool {
+    real_server.address.is_ipv6() == vip.is_ipv6()
+        || mixed && matches!(service.forwarding_to(real_server), Forwarding::Tunnel(_))
+}

@@ -1,0 +1,172 @@
+//! Timeouts and the synchronisation daemon, as they are and as they should be, give operations.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::plan::action::{GlobalsAction, Op};
+use crate::plan::host::Raised;
+use crate::plan::ipvs_settings::{Globals, SyncDaemon, Timeout, Timeouts, WantedGlobals};
+use crate::plan::observed::Owned;
+
+/// What has to be done about IPVS as a whole.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct GlobalsDiff {
+    /// Timeouts set or given back.
+    pub(super) timeouts: Vec<Op>,
+    /// Daemons stopped; only then others are started.
+    pub(super) stops: Vec<Op>,
+    pub(super) starts: Vec<Op>,
+    /// Timeouts that are ours before the first operation.
+    pub(super) record_timeouts: BTreeMap<Timeout, Raised>,
+    /// Timeouts that are ours after the last one.
+    pub(super) settled_timeouts: BTreeMap<Timeout, Raised>,
+    /// Daemons that are ours before the first operation.
+    pub(super) record_daemons: BTreeSet<SyncDaemon>,
+    /// Daemons that are ours after the last one.
+    pub(super) settled_daemons: BTreeSet<SyncDaemon>,
+    /// What is wanted and cannot be done, each with the reason.
+    pub(super) withheld: Vec<String>,
+}
+
+/// Lists what makes timeouts and daemon as wanted, and gives back what is no longer wanted.
+///
+/// A daemon that somebody else started is never stopped: it may be keepalived's. Without an observation nothing is done, and what is recorded
+/// stays so.
+#[must_use]
+pub(super) fn diff(
+    observed: Option<&Globals>,
+    wanted: &WantedGlobals,
+    owned: &Owned,
+    source: &str,
+) -> GlobalsDiff {
+    let Some(observed) = observed else {
+        return GlobalsDiff {
+            record_timeouts: owned.timeouts.clone(),
+            settled_timeouts: owned.timeouts.clone(),
+            record_daemons: owned.daemons.clone(),
+            settled_daemons: owned.daemons.clone(),
+            ..GlobalsDiff::default()
+        };
+    };
+    let mut out = GlobalsDiff::default();
+    timeouts(&mut out, &observed.timeouts, &wanted.timeouts, owned, source);
+    daemons(&mut out, &observed.daemons, wanted.daemon.as_ref(), owned, source);
+    out
+}
+
+fn timeouts(
+    out: &mut GlobalsDiff,
+    observed: &Timeouts,
+    wanted: &BTreeMap<Timeout, u32>,
+    owned: &Owned,
+    source: &str,
+) {
+    for (&which, &seconds) in wanted {
+        let have = observed.get(which);
+        if have == 0 {
+            out.withheld.push(absent(which));
+            continue;
+        }
+        let recorded = owned.timeouts.get(&which).copied();
+        let record = if have == seconds {
+            recorded
+        } else {
+            out.timeouts.push(Op {
+                action: GlobalsAction::SetTimeout { which, seconds }.into(),
+                reason: format!("is {have} s, {source} wants {seconds} s"),
+            });
+            let before = recorded.map_or(i64::from(have), |raised| raised.before);
+            Some(Raised { before, ours: seconds.into() })
+        };
+        if let Some(record) = record {
+            out.record_timeouts.insert(which, record);
+            out.settled_timeouts.insert(which, record);
+        }
+    }
+    for (&which, &raised) in owned.timeouts.iter().filter(|(which, _)| !wanted.contains_key(which))
+    {
+        let back = u32::try_from(raised.before).unwrap_or_default();
+        // If it is another by now, somebody chose it since. 0 leaves it as it is, and cannot be set.
+        if i64::from(observed.get(which)) == raised.ours && raised.before != raised.ours && back > 0
+        {
+            out.record_timeouts.insert(which, raised);
+            out.timeouts.push(Op {
+                action: GlobalsAction::SetTimeout { which, seconds: back }.into(),
+                reason: format!("was {back} s before, not asked for by {source}"),
+            });
+        }
+    }
+}
+
+/// A timeout is 0 only where the kernel has none. Setting it would change nothing.
+fn absent(which: Timeout) -> String {
+    let option = match which {
+        Timeout::Tcp | Timeout::TcpFin => "CONFIG_IP_VS_PROTO_TCP",
+        Timeout::Udp => "CONFIG_IP_VS_PROTO_UDP",
+    };
+    format!(
+        "the IPVS timeout `{}` is not set: this kernel was built without {option}",
+        which.name()
+    )
+}
+
+fn daemons(
+    out: &mut GlobalsDiff,
+    running: &[SyncDaemon],
+    wanted: Option<&SyncDaemon>,
+    owned: &Owned,
+    source: &str,
+) {
+    let ours = |daemon: &SyncDaemon| owned.daemons.iter().any(|our| our.is_served_by(daemon));
+    let mut foreign = None;
+    let mut stands = false;
+    for daemon in running {
+        let fits = wanted.is_some_and(|wanted| {
+            let length = wanted.max_length == 0
+                || wanted.max_length == daemon.max_length
+                || owned.daemons.contains(wanted);
+            length && wanted.is_served_by(daemon)
+        });
+        if fits {
+            stands = true;
+        } else if ours(daemon) {
+            out.record_daemons
+                .extend(owned.daemons.iter().filter(|our| our.is_served_by(daemon)).cloned());
+            out.stops.push(Op {
+                action: GlobalsAction::StopDaemon(daemon.role).into(),
+                reason: match wanted {
+                    Some(wanted) => format!("it is {daemon}; {source} wants {wanted}"),
+                    None => format!("{source} wants no synchronisation daemon"),
+                },
+            });
+        } else {
+            foreign = Some(daemon);
+        }
+    }
+    let Some(wanted) = wanted else { return };
+    if let Some(foreign) = foreign {
+        out.withheld.push(format!(
+            "the synchronisation daemon ({wanted}) does not run: one that lvsmesh did not start does ({foreign}); stop it with `ipvsadm --stop-daemon {}`",
+            foreign.role
+        ));
+        if stands {
+            out.record_daemons.insert(wanted.clone());
+            out.settled_daemons.insert(wanted.clone());
+        }
+        return;
+    }
+    out.record_daemons.insert(wanted.clone());
+    out.settled_daemons.insert(wanted.clone());
+    if !stands {
+        out.starts.push(Op {
+            action: GlobalsAction::StartDaemon(wanted.clone()).into(),
+            reason: if owned.daemons.contains(wanted) {
+                "recorded as ours, but gone from the kernel".into()
+            } else {
+                format!("{source} wants it")
+            },
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,154 @@
+//! `lvsctl ipvs save` and `restore`: a table as lines of `ipvsadm -S`.
+
+use std::path::{Path, PathBuf};
+
+use lvsmesh_core::document::Value;
+use lvsmesh_proto::v1;
+
+use super::list::table;
+use crate::client::Repeat;
+use crate::completion_kinds::Names;
+use crate::failure::{Exit, Failure};
+use crate::manifest;
+use crate::options::Options;
+use crate::output::{Done, present};
+use lvsmesh_common::tree::{map, number, texts};
+use lvsmesh_interop::ipvsadm;
+use lvsmesh_interop::ipvsadm::listing as render;
+
+const RESTORED: &str = "\
+FILE has the lines of `lvsctl ipvs save` or `ipvsadm -Sn`, one service (-A) or real server (-a) a
+line, with or without `ipvsadm` before them; blank lines and lines that begin with # are passed over.
+
+What the file has and the node's kernel lacks is added. What is there already stays as it is, also
+with other settings, and nothing is removed. Services that lvsmesh made, or would make by the desired
+state, are left alone: change those with `lvsctl apply`. lvsmesh does not look after what was added:
+a restart of the machine removes it.
+
+Exits with 1 if the kernel still differs from the file.";
+
+/// Print the table as lines that `ipvsadm -R` and `lvsctl ipvs restore` take, with the thresholds that `ipvsadm -S` leaves out.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Save {
+    /// The node whose table is saved; the holder of the VIPs if not given.
+    #[arg(
+        long,
+        value_name = "NAME",
+        default_value = "",
+        hide_default_value = true,
+        add = Names::Nodes
+    )]
+    node: String,
+
+    /// Leave out the services that lvsmesh made.
+    #[arg(long)]
+    foreign: bool,
+}
+
+/// Add to a node's kernel what a saved table has and it lacks.
+#[derive(Debug, clap::Args)]
+#[command(after_help = RESTORED)]
+pub(crate) struct Restore {
+    /// The node whose kernel is changed.
+    #[arg(long, value_name = "NAME", add = Names::Nodes)]
+    node: String,
+
+    /// The saved table; `-` reads it from standard input.
+    #[arg(short, long, value_name = "FILE")]
+    file: PathBuf,
+
+    /// Show what would be added, but add nothing; exits with 3 if something would.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Save {
+    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+        let answer = table(&options.client()?, self.node).await?;
+        let render::Saved { text: lines, unsaid, refused } = render::save(&answer, self.foreign);
+        let tree = map([
+            ("node", Value::Text(answer.node.clone())),
+            (
+                "lines",
+                Value::List(lines.lines().map(|line| Value::Text(line.to_owned())).collect()),
+            ),
+            ("unsaid", texts(&unsaid)),
+            ("refused_by_ipvsadm", texts(&refused)),
+        ]);
+        let remark = |why: &String| {
+            format!("note: `ipvsadm -R` stops at {why}; `lvsctl ipvs restore` takes it\n")
+        };
+        let done = Done {
+            complaint: refused.iter().map(remark).collect(),
+            ..Done::printed(present(options.format(), &tree, || lines)?)
+        };
+        if unsaid.is_empty() {
+            return Ok(done);
+        }
+        let failure = Failure {
+            details: unsaid,
+            ..Failure::new(
+                Exit::Failed,
+                "these real servers cannot be written as options of ipvsadm, and are not saved",
+            )
+        };
+        Ok(Done {
+            complaint: done.complaint.clone() + &failure.render(),
+            exit: failure.exit,
+            ..done
+        })
+    }
+}
+
+impl Restore {
+    pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+        let services = read(&self.file)?;
+        let dry_run = self.dry_run;
+        let request = v1::RestoreIpvsRequest { node: self.node, services, dry_run };
+        let answer = options
+            .client()?
+            .call(Repeat::IfUndone, request, async |control, request| {
+                control.restore_ipvs(request).await
+            })
+            .await?;
+        let tree = map([
+            ("node", Value::Text(answer.node.clone())),
+            ("operations", texts(&answer.operations)),
+            ("kept", texts(&answer.kept)),
+            ("failed", texts(&answer.failed)),
+            ("standing", number(answer.standing)),
+        ]);
+        let text = present(options.format(), &tree, || {
+            let lead = if dry_run { "would " } else { "" };
+            let lines: String =
+                answer.operations.iter().map(|operation| format!("{lead}{operation}\n")).collect();
+            let count = answer.operations.len();
+            let done = if dry_run { "would be added" } else { "added" };
+            lines
+                + &format!(
+                    "node `{}`: {count} {done}, {} stood already\n",
+                    answer.node, answer.standing
+                )
+        })?;
+        let pending = dry_run && !answer.operations.is_empty();
+        let done = Done::printed(text).with_exit(if pending { Exit::Pending } else { Exit::Done });
+        let details: Vec<String> = [answer.failed, answer.kept].concat();
+        if details.is_empty() {
+            return Ok(done);
+        }
+        let failure = Failure {
+            details,
+            ..Failure::new(Exit::Failed, "the kernel still differs from the file")
+        };
+        Ok(Done { complaint: failure.render(), exit: failure.exit, ..done })
+    }
+}
+
+/// Reads a saved table: everything that can be found wrong without asking anybody.
+fn read(file: &Path) -> Result<Vec<v1::IpvsService>, Failure> {
+    let (name, text) = manifest::text(file)?;
+    ipvsadm::read(text.as_str()).map_err(|faults| Failure {
+        details: faults,
+        ..Failure::new(Exit::Failed, format!("{name} cannot be restored; nothing was changed"))
+    })
+}

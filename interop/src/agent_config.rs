@@ -1,0 +1,112 @@
+//! The parts of a director's `agent.toml` that stand for keepalived's scripts and tracking. The agent has its own, strict reader.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// Entries by name.
+pub type Entries = BTreeMap<String, Entry>;
+
+/// One director's file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AgentFile {
+    pub name: Option<String>,
+    pub roles: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub interfaces: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub checks: Section,
+    #[serde(skip_serializing_if = "is_default")]
+    pub track: Section,
+    #[serde(skip_serializing_if = "is_default")]
+    pub notify: Section,
+}
+
+/// `checks`, `track` or `notify`; each has some of these keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Section {
+    pub priority: Option<u8>,
+    pub fifo: Option<String>,
+    /// `user`, the timing, and `notify.command`.
+    #[serde(flatten)]
+    pub usual: Entry,
+    #[serde(skip_serializing_if = "is_default")]
+    pub commands: BTreeMap<String, Vec<String>>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub instances: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub script: Entries,
+    #[serde(skip_serializing_if = "is_default")]
+    pub process: Entries,
+    #[serde(skip_serializing_if = "is_default")]
+    pub file: Entries,
+    #[serde(skip_serializing_if = "is_default")]
+    pub interface: Entries,
+    #[serde(skip_serializing_if = "is_default")]
+    pub port: Entries,
+}
+
+/// A script or a tracked thing; each kind has some of these keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Entry {
+    pub vip: Option<String>,
+    pub service: Option<String>,
+    pub real_server: Option<String>,
+    pub on: Option<Vec<String>>,
+    pub command: Option<Vec<String>>,
+    pub user: Option<User>,
+    pub group: Option<String>,
+    pub process: Option<String>,
+    pub full_command: Option<bool>,
+    pub arguments: Option<Vec<String>>,
+    #[serde(rename = "match")]
+    pub matching: Option<String>,
+    pub quorum: Option<u32>,
+    pub quorum_max: Option<u32>,
+    pub path: Option<String>,
+    pub interface: Option<String>,
+    pub address: Option<String>,
+    pub interval: Option<String>,
+    pub timeout: Option<String>,
+    pub fall: Option<u32>,
+    pub rise: Option<u32>,
+    pub weight: Option<i32>,
+}
+
+/// Whom a script runs as.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum User {
+    One(String),
+    /// The first that exists.
+    First(Vec<String>),
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+impl AgentFile {
+    /// Whether the director needs it.
+    pub fn is_needed(&self) -> bool {
+        !(self.interfaces.is_empty()
+            && [&self.checks, &self.track, &self.notify].into_iter().all(is_default))
+    }
+
+    pub fn text(&self) -> Result<String, toml::ser::Error> {
+        let head = "# Written by lvsctl import keepalived. Install it as /etc/lvsmesh/agent.toml; `lvs-agent init` or `join` adds what is missing.";
+        Ok(format!("{head}\n\n{}", toml::to_string(self)?))
+    }
+}
+
+impl Section {
+    /// The names of all its entries.
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        [&self.script, &self.process, &self.file, &self.interface, &self.port]
+            .into_iter()
+            .flat_map(BTreeMap::keys)
+    }
+}

@@ -1,0 +1,99 @@
+//! Entry points for the targets in `fuzz/`. Not a stable interface.
+
+use std::path::Path;
+
+use lvsmesh_core::document;
+use lvsmesh_core::model::Document;
+
+use super::export;
+use super::import::Import;
+use super::import::assemble::Names;
+use super::import::keepalived::{Files, Source, Text};
+
+/// The result of an import.
+#[derive(Debug)]
+pub struct Imported {
+    /// The imported document.
+    pub document: Document,
+    /// The document as `lvsctl import` prints it; `None` if it cannot be printed.
+    pub yaml: Option<String>,
+    /// The report as `lvsctl import` prints it.
+    pub report: String,
+    /// The numbers of the lines that the report covers.
+    pub lines: Vec<usize>,
+}
+
+impl Imported {
+    fn new(Import { document, report, agents }: Import) -> Self {
+        assert!(
+            agents.iter().all(|(_, file)| file.text().is_ok()),
+            "an agent.toml cannot be written"
+        );
+        Self {
+            yaml: lvsmesh_common::tree::yaml(&document::encode(&document)).ok(),
+            document,
+            report: report.text(),
+            lines: report.lines.iter().map(|line| line.place.line).collect(),
+        }
+    }
+}
+
+/// Imports one keepalived configuration per director. Directors are named `lvs-1`, `lvs-2`, … if `named` is set.
+///
+/// The file system is never read: `include` finds only the texts in `included`, as `0.conf`, `1.conf`, … or all of them as `*`.
+#[must_use]
+pub fn import_keepalived(
+    directors: &[&str],
+    included: &[&str],
+    named: bool,
+    interface: Option<&str>,
+) -> Imported {
+    let sources = (1..).zip(directors).map(|(number, text)| Source {
+        name: named.then(|| format!("lvs-{number}")),
+        text: file(format!("lvs-{number}.conf"), text),
+    });
+    let sources: Vec<Source> = sources.collect();
+    let files = (0..).zip(included).map(|(number, text)| file(format!("{number}.conf"), text));
+    let files = Memory(files.collect());
+    Imported::new(super::import::keepalived::import(&sources, &files, None, &names(interface)))
+}
+
+/// Imports ipvsadm rules.
+#[must_use]
+pub fn import_ipvsadm(text: &str) -> Imported {
+    Imported::new(super::import::ipvsadm::import("rules", text, &names(Some("eth0"))))
+}
+
+/// Exports a document as ipvsadm rules.
+#[must_use]
+pub fn export_ipvsadm(document: &Document) -> String {
+    export::ipvsadm::export(document).text
+}
+
+/// Parses ipvsadm rules as `lvsctl ipvs restore` does, and returns whether all of them are accepted.
+#[must_use]
+pub fn is_restorable(text: &str) -> bool {
+    crate::ipvsadm::read(text).is_ok()
+}
+
+fn names(interface: Option<&str>) -> Names {
+    Names { fleet: "fuzz".to_owned(), interface: interface.map(str::to_owned), vrid: None }
+}
+
+fn file(name: String, text: &str) -> Text {
+    Text {
+        path: name.as_str().into(),
+        identity: name.as_str().into(),
+        name,
+        text: text.to_owned(),
+        replaced: text.contains(char::REPLACEMENT_CHARACTER),
+    }
+}
+
+struct Memory(Vec<Text>);
+
+impl Files for Memory {
+    fn matching(&self, _: &Path, pattern: &str) -> Result<Vec<Text>, String> {
+        Ok(self.0.iter().filter(|file| pattern == "*" || pattern == file.name).cloned().collect())
+    }
+}

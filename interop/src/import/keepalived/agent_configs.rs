@@ -1,0 +1,188 @@
+//! Each director's `agent.toml`: what keepalived ran and tracked there.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lvsmesh_core::model::{CheckKind, Document};
+
+use super::interpret::{Director, Instance, Listen, Virtual, generalise, span};
+use crate::agent_config::{AgentFile, Entries, Entry, Section};
+use crate::import::names;
+use crate::import::outcomes::Fates;
+
+/// Gives the scripts of all checks their names: a program's own, without its arguments, which may be secrets. Every director gets them all.
+pub(super) fn name_checks(directors: &mut [Director]) -> Entries {
+    let (mut names, mut taken) = (BTreeMap::<Entry, String>::new(), BTreeSet::new());
+    let reals = directors.iter_mut().flat_map(|it| &mut it.virtuals).flat_map(|it| &mut it.reals);
+    for real in reals {
+        for check in &mut real.checks {
+            let Some(mut script) = check.script.clone() else { continue };
+            let port = check.settings.port.or(real.port).map(|port| port.to_string());
+            generalise(&mut script, &real.address.to_string(), port.as_deref());
+            let program = script.command.iter().flatten().next().cloned().unwrap_or_default();
+            let stem = program
+                .rsplit('/')
+                .next()
+                .and_then(|file| file.split('.').next())
+                .unwrap_or_default();
+            let name =
+                names.entry(script).or_insert_with(|| names::unique(stem, "check", &mut taken));
+            check.settings.command = Some(name.clone());
+        }
+    }
+    names.into_iter().map(|(script, name)| (name, script)).collect()
+}
+
+/// A virtual server whose only real server differs from file to file is each director's own: a database pair, usually. A pool would balance between
+/// them, so the holder serves by itself and tracks that server.
+pub(super) fn track_own_servers(directors: &mut [Director], fates: &mut Fates) {
+    let listens = |server: &Virtual| {
+        (server.listens.iter().map(|(it, _)| *it).collect::<Vec<_>>(), server.protocol)
+    };
+    let own = |server: &Virtual| match (server.listens.as_slice(), server.reals.as_slice()) {
+        ([(Listen::Address(_, port), _)], [real])
+            if real.port.is_none_or(|it| it == *port) && server.sorry.is_none() =>
+        {
+            Some((real.address, *port))
+        }
+        _ => None,
+    };
+    let mut candidates = BTreeMap::<_, BTreeSet<_>>::new();
+    for director in &*directors {
+        let servers: BTreeMap<_, _> =
+            director.virtuals.iter().filter_map(|it| Some((listens(it), own(it)?))).collect();
+        for (key, server) in servers {
+            candidates.entry(key).or_default().insert(server);
+        }
+    }
+    candidates.retain(|_, servers| servers.len() == directors.len() && servers.len() > 1);
+    for key in candidates.into_keys() {
+        let place = |director: &Director| {
+            director.virtuals.iter().position(|it| own(it).is_some() && listens(it) == key)
+        };
+        for director in directors.iter_mut() {
+            let Some(server) = place(director).map(|at| director.virtuals.remove(at)) else {
+                continue;
+            };
+            let Some((address, port)) = own(&server) else { continue };
+            let why = format!(
+                "each file has another single real server on port {port}, which is taken to be the director itself: there is no service, the holder answers at the VIP and tracks that server, and notify_up and notify_down are not run"
+            );
+            fates.differs(server.origin, why);
+            director.notifies.retain(|notify| notify.owner != server.origin);
+            let mut names: BTreeSet<String> = director.track.names().cloned().collect();
+            for check in server.reals.iter().flat_map(|real| &real.checks) {
+                let (settings, name) =
+                    (&check.settings, names::unique(&format!("server-{port}"), "", &mut names));
+                let entry = Entry {
+                    interval: Some(span(settings.interval)),
+                    timeout: Some(span(settings.timeout)),
+                    fall: Some(settings.retries.min(99) + 1),
+                    rise: Some(1),
+                    ..check.script.clone().unwrap_or_default()
+                };
+                if settings.kind == CheckKind::Command {
+                    director.track.script.insert(name, entry);
+                } else if settings.kind.connects() {
+                    let address = std::net::SocketAddr::new(address, settings.port.unwrap_or(port));
+                    director
+                        .track
+                        .port
+                        .insert(name, Entry { address: Some(address.to_string()), ..entry });
+                    if settings.kind != CheckKind::Tcp {
+                        fates.differs(
+                            check.origin,
+                            "a director's own server is tracked by a TCP connection alone",
+                        );
+                    }
+                } else {
+                    fates.unsupported(
+                        check.origin,
+                        "a director's own server is tracked by TCP or by a script",
+                    );
+                }
+            }
+        }
+    }
+}
+
+/// The files, each with a name for its directory.
+pub(super) fn files(
+    directors: &[Director],
+    checks: &Entries,
+    document: &Document,
+) -> Vec<(String, AgentFile)> {
+    let used: BTreeSet<&String> = document
+        .pools
+        .iter()
+        .flat_map(|pool| &pool.checks)
+        .filter_map(|check| check.command.as_ref())
+        .collect();
+    let mut checks = Section { script: checks.clone(), ..Section::default() };
+    checks.script.retain(|name, _| used.contains(name));
+    // Priorities matter to weights, and are an argument of notify scripts.
+    let weighs = |track: &Section| {
+        [&track.script, &track.process, &track.file, &track.interface]
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .any(|it| it.weight.is_some())
+    };
+    let ranked = directors
+        .iter()
+        .any(|it| weighs(&it.track) || it.fifo.is_some() || !it.notifies.is_empty());
+    let mut directories = BTreeSet::new();
+    let file = |(index, director): (usize, &Director)| {
+        let file = AgentFile {
+            name: director.name.clone(),
+            roles: vec!["director".to_owned()],
+            interfaces: interfaces(director, document),
+            checks: checks.clone(),
+            track: Section {
+                priority: director.track.priority.filter(|_| ranked),
+                ..director.track.clone()
+            },
+            notify: notify(director, document),
+        };
+        let wanted = director.name.clone().unwrap_or_else(|| format!("director-{}", index + 1));
+        (names::unique(&wanted, "director", &mut directories), file)
+    };
+    directors.iter().enumerate().map(file).collect()
+}
+
+/// The document has the first file's names.
+fn interfaces(director: &Director, document: &Document) -> BTreeMap<String, String> {
+    let own = |instance: &Instance| {
+        let address = instance.addresses.iter().find(|it| it.interface.is_none())?.address;
+        let vip = document.vips.iter().find(|vip| vip.addresses.contains(&address))?;
+        (vip.interface != instance.interface)
+            .then(|| (vip.interface.clone(), instance.interface.clone()))
+    };
+    director.instances.iter().filter_map(own).collect()
+}
+
+fn notify(director: &Director, document: &Document) -> Section {
+    let group = |address| {
+        Some(document.vips.iter().find(|vip| vip.addresses.contains(&address))?.name.clone())
+    };
+    let (mut section, mut names) =
+        (Section { fifo: director.fifo.clone(), ..Section::default() }, BTreeSet::new());
+    for notify in &director.notifies {
+        let vip = notify.address.and_then(group);
+        if vip.is_some() == notify.address.is_some() {
+            section.script.insert(
+                names::unique(&notify.label, "notify", &mut names),
+                Entry { vip, ..notify.entry.clone() },
+            );
+        }
+    }
+    if section != Section::default() {
+        let named = director
+            .instances
+            .iter()
+            .filter_map(|it| Some((group(it.main_address()?)?, it.name.clone())));
+        let plain =
+            |name: &str| !name.is_empty() && !name.chars().any(|c| c.is_control() || c == '"');
+        section.instances =
+            named.filter(|(group, instance)| group != instance && plain(instance)).collect();
+    }
+    section
+}

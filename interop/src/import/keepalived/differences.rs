@@ -1,0 +1,79 @@
+//! What a keepalived did on its own directors, and the fleet will not or does otherwise.
+
+use std::collections::BTreeSet;
+
+use lvsmesh_core::model::{Attach, CheckKind, Document, NoQuorum};
+
+use super::interpret::Director;
+use crate::import::differences::some;
+
+/// A line for each.
+pub(super) fn directors(directors: &[Director], document: &Document) -> Vec<String> {
+    if document.vips.is_empty() {
+        return Vec::new();
+    }
+    let mut lines = Vec::new();
+    if document.fleet.no_quorum == NoQuorum::Auto {
+        lines.push(
+            "two directors have no majority when one fails: `fleet.no_quorum: auto` lets the other hold the VIPs; with a third voter write `strict`"
+                .to_owned(),
+        );
+    }
+    if directors.len() == 1 {
+        lines.push(
+            "one file does not show the other directors: import all with --node NAME=FILE, or set `vips[].preference` and, for a pair, `fleet.no_quorum: auto`".to_owned(),
+        );
+    }
+    lines.extend(links(directors));
+    if document.fleet.no_quorum == NoQuorum::VrrpFallback {
+        lines.push("`fleet.no_quorum: vrrp-fallback` lets the last director hold the VIPs, as keepalived does; `strict` rules out a split brain, and needs a majority".to_owned());
+    }
+    let tracked: BTreeSet<&String> = directors.iter().flat_map(|it| it.track.names()).collect();
+    if !tracked.is_empty() {
+        lines.push(format!(
+            "tracked: {}. What fails on every director leaves the VIPs where they are; keepalived gives them up. A script must report by its exit status: stopping keepalived moves nothing",
+            some(&Vec::from_iter(tracked))
+        ));
+    }
+    let on_lo = document.vips.iter().filter(|vip| vip.attach == Attach::Responder);
+    let on_lo: Vec<&String> = on_lo.map(|vip| &vip.name).collect();
+    let scripts = directors.iter().any(|it| !it.notifies.is_empty() || !it.track.script.is_empty());
+    if !on_lo.is_empty() && (scripts || document.vips.iter().any(|vip| vip.vrrp.virtual_mac)) {
+        lines.push(format!(
+            "the VIPs of {} are on `lo` of every director: `ip address` shows them on a standby too, and programs there reach their own machine",
+            some(&on_lo)
+        ));
+    }
+    if document
+        .pools
+        .iter()
+        .flat_map(|pool| &pool.checks)
+        .any(|check| check.kind == CheckKind::Https)
+    {
+        lines.push("HTTPS checks need TLS 1.3, or 1.2 with ECDHE and AES-GCM or ChaCha20; for a server with only CBC, RSA or DHE suites use a check of kind `tcp` or `command`".to_owned());
+    }
+    let guessed: Vec<&String> =
+        directors.iter().filter(|it| it.guessed).filter_map(|it| it.name.as_ref()).collect();
+    if !guessed.is_empty() {
+        lines.push(format!(
+            "`vips[].preference` has names made from router_id: {}; if nodes have others, say --node NAME=FILE",
+            some(&guessed)
+        ));
+    }
+    lines
+}
+
+/// Instances that announce their addresses on another link than that of the addresses.
+fn links(directors: &[Director]) -> Vec<String> {
+    let mut lines = BTreeSet::new();
+    for instance in directors.iter().flat_map(|director| &director.instances) {
+        let elsewhere = instance.addresses.iter().filter_map(|it| it.interface.as_deref());
+        for interface in elsewhere.collect::<BTreeSet<_>>() {
+            lines.insert(format!(
+                "{}: keepalived announces its VIPs on {interface} by adverts on {}, the fleet by adverts on {interface}: neither hears the other, so stop keepalived before the fleet takes them",
+                instance.name, instance.interface
+            ));
+        }
+    }
+    lines.into_iter().collect()
+}

@@ -1,0 +1,87 @@
+//! Real servers and their checks.
+
+use std::net::IpAddr;
+
+use lvsmesh_core::model::Forwarding;
+
+use super::check::{Check, Timing, checks};
+use super::forwarding::forwarding;
+use super::value::{self, port};
+use crate::import::keepalived::syntax_tree::Node;
+use crate::import::outcomes::Fates;
+use crate::import::report::Fate;
+
+/// One real server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Real {
+    pub address: IpAddr,
+    /// `None`: the virtual server's.
+    pub port: Option<u16>,
+    pub weight: u32,
+    pub forwarding: Option<(Forwarding, usize)>,
+    pub upper: Option<u32>,
+    pub lower: Option<u32>,
+    /// All must pass.
+    pub checks: Vec<Check>,
+    /// The statement that it comes from.
+    pub origin: usize,
+}
+
+pub(super) fn real_server(
+    block: &Node,
+    weight: u32,
+    above: Timing,
+    host: Option<&str>,
+    fates: &mut Fates,
+) -> Option<Real> {
+    let text = block.value(1).unwrap_or_default();
+    let Ok(address) = text.parse() else {
+        fates.wrong(block.id, format!("`{text}` is no address"));
+        return None;
+    };
+    let port = match block.value(2) {
+        None | Some("0") => None,
+        Some(_) => Some(port(block.value(2), block.id, fates)?),
+    };
+    let mut found = Real {
+        address,
+        port,
+        weight,
+        forwarding: None,
+        upper: None,
+        lower: None,
+        checks: Vec::new(),
+        origin: block.id,
+    };
+    let mut timing = Timing::default();
+    for node in &block.children {
+        let number = |fates: &mut Fates| value::number(node, 0, i32::MAX.unsigned_abs(), fates);
+        match node.keyword() {
+            "weight" => found.weight = number(fates).unwrap_or(weight),
+            "lvs_method" | "lb_kind" => {
+                found.forwarding = forwarding(node, fates).map(|method| (method, node.id));
+            }
+            "uthreshold" => found.upper = value::number(node, 0, u32::MAX, fates),
+            "lthreshold" => found.lower = value::number(node, 0, u32::MAX, fates),
+            _ => timing.take(node, fates),
+        }
+    }
+    let timing = timing.over(above);
+    let own = block.children.iter().find(|node| node.keyword() == "virtualhost");
+    let host = own.and_then(|node| node.value(1)).or(host);
+    found.checks = checks(block, timing, host, fates);
+    if let Some(own) = own.filter(|_| found.asks_for_no_page()) {
+        fates.set(own.id, Fate::Idle, NO_PAGE);
+    }
+    Some(found)
+}
+
+impl Real {
+    /// Whether no name of a host matters to its checks.
+    pub(super) fn asks_for_no_page(&self) -> bool {
+        self.checks.iter().all(|check| check.settings.page.is_none())
+    }
+}
+
+/// Why a name of a host matters to nothing.
+pub(super) const NO_PAGE: &str = "no check asks for a page";

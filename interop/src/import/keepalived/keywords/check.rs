@@ -1,0 +1,117 @@
+//! Words of checks.
+
+use super::keyword::{Context, Word, changed, idle, not, taken};
+
+const OWN: &str = "belongs to a check that lvsmesh does not have";
+const TLS: &str = "a connection that ends early is a failure";
+const PROGRAM: &str = "`checks.script` in `agent.toml`; the document has only its name";
+const SOURCE: &str = "probes go out as the system routes them";
+const ADDRESS: &str =
+    "each director has another address: name their network in `pools[].check.source`";
+
+/// Where a check connects to.
+pub(super) const CONNECTION: &[Word] = &[
+    taken("connect_port", "`pools[].check.port`"),
+    not("connect_ip", "a real server is probed at its own address"),
+    not("bindto", ADDRESS),
+    not("bind_to", ADDRESS).old(),
+    not("bind_if", SOURCE),
+    not("bind_port", SOURCE),
+    taken("fwmark", "`pools[].check.fwmark`"),
+];
+
+/// When it is done.
+pub(super) const TIMING: &[Word] = &[
+    taken("delay_loop", "`pools[].check.interval`"),
+    taken("connect_timeout", "`pools[].check.timeout`"),
+    taken("retry", "`pools[].check.retries`"),
+    taken("delay_before_retry", "`pools[].check.delay_before_retry`"),
+    idle("warmup", "probes of a pool are spread out by themselves"),
+    taken("alpha", "`pools[].new_servers: down`"),
+    idle("log_all_failures", "`lvsctl status` says why a real server is down"),
+];
+
+pub(super) const TCP: &[Word] = &[taken(
+    "nb_get_retry",
+    "`pools[].check.retries`; keepalived 2.2.7 does not know the word here and retries once",
+)
+.old()];
+
+/// Where another machine would be asked.
+pub(super) const FOREIGN_CONNECTION: &[Word] = &[
+    not("connect_ip", OWN),
+    not("connect_port", OWN),
+    not("bindto", OWN),
+    not("bind_if", OWN),
+    not("bind_port", OWN),
+    not("fwmark", OWN),
+];
+
+/// And when.
+pub(super) const FOREIGN_TIMING: &[Word] = &[
+    not("delay_loop", OWN),
+    not("connect_timeout", OWN),
+    not("retry", OWN),
+    not("delay_before_retry", OWN),
+    not("warmup", OWN),
+    not("alpha", OWN),
+    not("log_all_failures", OWN),
+];
+
+pub(super) const HTTP: &[Word] = &[
+    taken("url", "`pools[].check`").holding(Context::Url),
+    taken("nb_get_retry", "`pools[].check.retries`"),
+    changed("http_protocol", "probes speak HTTP/1.1"),
+    idle("fast_recovery", "`pools[].check.rise` is 1"),
+    taken("virtualhost", "`pools[].check.host`"),
+    idle("enable_sni", "the name is always sent"),
+    taken("sni_name", "`pools[].check.host`").newer(),
+    idle("tls_compliant", TLS).newer(),
+];
+
+pub(super) const URL: &[Word] = &[
+    taken("path", "`pools[].check.path`"),
+    taken("digest", "`pools[].check.digest`"),
+    taken("status_code", "`pools[].check.status`"),
+    taken("virtualhost", "`pools[].check.host`"),
+    taken("regex", "`pools[].check.body`"),
+    not("regex_no_match", "a page must have a text, and cannot be without it"),
+    not("regex_options", "write them into the expression, such as `(?i)`"),
+    idle("regex_stack", "an expression needs no stack"),
+    not("regex_min_offset", "the whole page is searched"),
+    not("regex_max_offset", "the whole page is searched"),
+    idle("tls_compliant", TLS).newer(),
+];
+
+pub(super) const SMTP: &[Word] = &[
+    taken("helo_name", "`pools[].check.helo`"),
+    not("host", "a real server is probed at its own address").holding(Context::SmtpHost),
+];
+
+pub(super) const DNS: &[Word] =
+    &[taken("type", "`pools[].check.record`"), taken("name", "`pools[].check.name`")];
+
+pub(super) const MISC: &[Word] = &[
+    taken("misc_path", PROGRAM),
+    taken("misc_timeout", "`pools[].check.timeout`"),
+    taken("misc_dynamic", "`pools[].check.dynamic`"),
+    taken("user", "`checks.script.NAME.user`"),
+];
+
+pub(super) const BFD: &[Word] = &[not("name", OWN), not("alpha", OWN)];
+
+pub(super) const UDP: &[Word] = &[
+    taken("payload", "`pools[].check.payload`"),
+    taken("require_reply", "`pools[].check.reply`"),
+    taken("min_reply_length", "`pools[].check.reply`, whose digits are then `X`"),
+    changed("max_reply_length", "an answer may be longer"),
+];
+
+pub(super) const FILE: &[Word] = &[
+    taken("track_file", "`pools[].check.file`"),
+    taken("weight", "only 0"),
+    not("dynamic", "a file cannot change a weight"),
+];
+
+pub(super) const SSL: &[Word] =
+    &[not("password", OWN), not("ca", OWN), not("certificate", OWN), not("key", OWN)];

@@ -1,0 +1,408 @@
+//! Virtual servers become services and pools.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use lvsmesh_core::document::{faults, limits};
+use lvsmesh_core::model::{
+    self, Document, Engine, Fleet, Forwarding, Header, HeaderValue, NewServers, OnFailure,
+    Persistence, Pool, Protocol, RealServer, Scheduler, SchedulerFlag, Service, Sorry, text,
+};
+
+use super::interpret::{Check, Director, Listen, Netmask, Real, Virtual, Wish};
+use super::positions::Places;
+use crate::import::draft::Entry;
+use crate::import::outcomes::Fates;
+use crate::import::report::Fate;
+
+/// keepalived's default for a persistent service, keepalived.conf(5).
+const PERSISTENCE: Duration = Duration::from_secs(360);
+/// What a document takes.
+const MOST_CHECKS: usize = *limits::CHECKS.end();
+
+/// One service for each address and mark of a virtual server.
+pub(super) fn entries(server: &Virtual, fates: &mut Fates) -> Vec<Entry> {
+    let settings = settings(server, fates);
+    let listens = server.listens.iter();
+    listens.map(|&(listen, at)| entry(server, listen, at, &settings, fates)).collect()
+}
+
+/// What the services of a virtual server share.
+fn settings(server: &Virtual, fates: &mut Fates) -> Service {
+    let scheduler = server.scheduler.unwrap_or(Scheduler::Wlc);
+    let forwarding = match server.forwarding {
+        Some((forwarding, _)) => forwarding,
+        None => {
+            fates.changed(server.origin, "no forwarding method: NAT, as keepalived takes it");
+            Forwarding::Nat
+        }
+    };
+    let mut flags = BTreeSet::new();
+    for (name, origin) in &server.flags {
+        match flag(name, scheduler) {
+            Some(flag) => {
+                flags.insert(flag);
+            }
+            None => {
+                let why = format!("no flag of scheduler {}: left out", scheduler.name());
+                fates.changed(*origin, why);
+            }
+        }
+    }
+    Service { scheduler, flags, forwarding, ..Service::new("", "", 0, "") }
+}
+
+/// The flag by a scheduler's own name for its bit.
+fn flag(name: &str, scheduler: Scheduler) -> Option<SchedulerFlag> {
+    let named = SchedulerFlag::ALL.into_iter().find(|flag| flag.name() == name)?;
+    SchedulerFlag::ALL.into_iter().find(|flag| {
+        let numbered = name.starts_with("flag-") && flag.bit() == named.bit();
+        flag.is_of(scheduler) && (*flag == named || numbered)
+    })
+}
+
+fn entry(
+    server: &Virtual,
+    listen: Listen,
+    at: usize,
+    settings: &Service,
+    fates: &mut Fates,
+) -> Entry {
+    let mut service = settings.clone();
+    let (address, port, ipv6) = match listen {
+        Listen::Address(address, port) => {
+            let protocol = server.protocol.unwrap_or_else(|| {
+                fates.changed(server.origin, "no protocol: UDP, as keepalived 2 takes it");
+                Protocol::Udp
+            });
+            service.listen = model::Listen::Port { protocol, port };
+            (Some(address), Some(port), address.is_ipv6())
+        }
+        Listen::Mark(mark, family) => {
+            service.listen = model::Listen::Mark { mark, marking: None };
+            // As keepalived finds it: real servers of another family are reached through tunnels only.
+            let of_first = || server.reals.first().is_some_and(|real| real.address.is_ipv6());
+            (None, None, family.or(server.ipv6).unwrap_or_else(of_first))
+        }
+    };
+    service.one_packet = server.one_packet.is_some();
+    if let (Some(origin), Some(_)) = (server.one_packet, port)
+        && server.protocol.is_some_and(|protocol| protocol != Protocol::Udp)
+    {
+        service.one_packet = false;
+        fates.changed(origin, "only datagrams can be scheduled one by one: left out");
+    }
+    service.persistence = persistence(server, port, fates);
+    let real_servers: Vec<RealServer> =
+        server.reals.iter().map(|real| real_server(real, port, &service, fates)).collect();
+    let checks = checks(server, &real_servers, fates);
+    let sorry = sorry_server(server, port, ipv6, &service, fates);
+    let sorry_pool = quorum(server, sorry.as_ref(), &real_servers, fates);
+    let mut pool = Pool { checks, sorry: sorry_pool, ..Pool::new("", real_servers) };
+    if wanted(&server.inhibit, &pool, fates) {
+        pool.on_failure = OnFailure::Drain;
+    }
+    if wanted(&server.alpha, &pool, fates) {
+        pool.new_servers = NewServers::Down;
+    }
+    Entry {
+        address,
+        ipv6,
+        service,
+        pool,
+        origin: server.origin,
+        listen: at,
+        real_servers: server.reals.iter().map(|real| real.origin).collect(),
+        sorry: sorry.zip(server.sorry.as_ref().map(|real| real.origin)),
+    }
+}
+
+/// The sorry server, if the fleet can have it.
+fn sorry_server(
+    server: &Virtual,
+    port: Option<u16>,
+    ipv6: bool,
+    service: &Service,
+    fates: &mut Fates,
+) -> Option<RealServer> {
+    let real = server.sorry.as_ref()?;
+    if real.address.is_ipv6() != ipv6 {
+        fates.unsupported(real.origin, "it is of another IP version than the virtual server");
+        return None;
+    }
+    if real.address.is_loopback() {
+        let why = "each director has another machine there: make a pool of machines with addresses of their own, and name it in `pools[].sorry`";
+        fates.unsupported(real.origin, why);
+        return None;
+    }
+    Some(real_server(real, port, service, fates))
+}
+
+/// What must be up, within the bounds that keepalived sets itself, and what serves otherwise.
+fn quorum(
+    server: &Virtual,
+    sorry: Option<&RealServer>,
+    real_servers: &[RealServer],
+    fates: &mut Fates,
+) -> Option<Sorry> {
+    if sorry.is_none() && server.quorum.is_none() && server.hysteresis.is_none() {
+        return None;
+    }
+    let mut at_most = |asked: Option<(u32, usize)>, most: u32, default: u32| {
+        let Some((asked, origin)) = asked else { return default };
+        if asked > most {
+            fates.changed(origin, format!("{asked} became {most}, as in keepalived"));
+        }
+        asked.min(most)
+    };
+    let all: u64 = real_servers.iter().map(|real| u64::from(real.weight)).sum();
+    let all = u32::try_from(all).unwrap_or(u32::MAX).clamp(1, i32::MAX.unsigned_abs());
+    let quorum = at_most(server.quorum, all, 1);
+    let hysteresis = at_most(server.hysteresis, quorum - 1, 0);
+    // Until the pool has a name; several files are compared by it.
+    let named = |it: &RealServer| format!("{} by {}", it.socket_addr(), service_method(server, it));
+    let pool = sorry.map(named);
+    Some(Sorry { pool, quorum, hysteresis })
+}
+
+/// How packets reach the sorry server.
+fn service_method(server: &Virtual, sorry: &RealServer) -> &'static str {
+    let own = sorry.forwarding.or(server.forwarding.map(|(forwarding, _)| forwarding));
+    own.unwrap_or(Forwarding::Nat).name()
+}
+
+fn persistence(server: &Virtual, port: Option<u16>, fates: &mut Fates) -> Persistence {
+    let mut found = Persistence::default();
+    if let Some((name, origin)) = &server.engine {
+        found.engine = Engine::ALL.into_iter().find(|engine| engine.name() == name);
+        if found.engine.is_none() {
+            fates.unsupported(*origin, format!("no persistence engine `{name}`"));
+        }
+    }
+    match server.netmask {
+        Some((Netmask::V4(bits), _)) => found.netmask = bits.into(),
+        Some((Netmask::V6(prefix), _)) => found.prefix = prefix,
+        None => {}
+    }
+    found.timeout = server.persistence.unwrap_or_default();
+    if found.timeout.is_zero() && port == Some(0) {
+        fates.changed(server.origin, "every port needs persistence: 360 s, keepalived's default");
+        found.timeout = PERSISTENCE;
+    }
+    if found.timeout.is_zero() && server.netmask.is_some() && server.persistence.is_none() {
+        found.timeout = PERSISTENCE;
+    }
+    if found.timeout.is_zero() {
+        // Nothing rests on persistence that is off.
+        if let Some((_, origin)) = server.netmask {
+            fates.changed(origin, "persistence is off: left out");
+        }
+        if let Some((_, origin)) = &server.engine {
+            fates.changed(*origin, "persistence is off: left out");
+        }
+        return Persistence::default();
+    }
+    found
+}
+
+fn real_server(real: &Real, port: Option<u16>, service: &Service, fates: &mut Fates) -> RealServer {
+    let own = real.forwarding.map(|(forwarding, _)| forwarding);
+    let forwarding = own.unwrap_or(service.forwarding);
+    let mut chosen = real.port.or(port).unwrap_or_default();
+    if let Some(port) = port.filter(|port| forwarding.keeps_ports() && *port != chosen) {
+        fates.changed(
+            real.origin,
+            format!(
+                "only translation changes ports: packets reach it on {port}, so that is its port"
+            ),
+        );
+        chosen = port;
+    }
+    RealServer {
+        address: real.address,
+        port: chosen,
+        weight: real.weight,
+        upper_threshold: real.upper.unwrap_or_default(),
+        lower_threshold: real.lower.unwrap_or_default(),
+        forwarding: own.filter(|own| *own != service.forwarding),
+    }
+}
+
+/// What a pool does for all its real servers if one of them wants it.
+fn wanted(wish: &Wish, pool: &Pool, fates: &mut Fates) -> bool {
+    for origin in &wish.origins {
+        if pool.checks.is_empty() {
+            fates.set(*origin, Fate::Idle, "no real server has a check that it is for");
+        } else if !wish.everywhere {
+            fates.differs(
+                *origin,
+                "`alpha` and `inhibit_on_failure` apply to every real server of a pool",
+            );
+        }
+    }
+    !wish.origins.is_empty() && !pool.checks.is_empty()
+}
+
+/// The checks of a pool. One that not all its real servers have names those that do.
+fn checks(server: &Virtual, real_servers: &[RealServer], fates: &mut Fates) -> Vec<model::Check> {
+    let mut chosen: Vec<model::Check> = Vec::new();
+    let mut places: BTreeMap<model::Check, usize> = BTreeMap::new();
+    for (real, made) in server.reals.iter().zip(real_servers) {
+        let portless = made.port == 0;
+        let mut own: Vec<model::Check> = Vec::new();
+        for check in &real.checks {
+            let Some(made) = translate_check(check, real, made, fates) else { continue };
+            if made.kind.has_port() && made.port.is_none() && portless {
+                fates.unsupported(check.origin, "a check needs a port (connect_port): left out");
+            } else if own.contains(&made) {
+                fates.set(check.origin, Fate::Idle, "another check asks the same");
+            } else if own.len() == MOST_CHECKS {
+                let why = format!("a real server has {MOST_CHECKS} checks at most: left out");
+                fates.unsupported(check.origin, why);
+            } else {
+                own.push(made);
+            }
+        }
+        for check in own {
+            let place = *places.entry(check.clone()).or_insert(chosen.len());
+            if place == chosen.len() {
+                chosen.push(check);
+            }
+            chosen[place].only.push(made.socket_addr());
+        }
+    }
+    for check in chosen.iter_mut().filter(|check| check.only.len() == real_servers.len()) {
+        check.only.clear();
+    }
+    chosen
+}
+
+/// `None`: a document cannot have such a check, which is then said.
+fn translate_check(
+    check: &Check,
+    real: &Real,
+    made: &RealServer,
+    fates: &mut Fates,
+) -> Option<model::Check> {
+    let mut settings = check.settings.clone();
+    for (what, span, range) in [
+        ("delay_loop", &mut settings.interval, limits::INTERVAL),
+        ("connect_timeout", &mut settings.timeout, limits::TIMEOUT),
+        ("delay_before_retry", &mut settings.delay_before_retry, limits::RETRY_DELAY),
+    ] {
+        let fits = (*span).clamp(*range.start(), *range.end());
+        if fits != *span {
+            let [had, fits] = [*span, fits].map(text::duration);
+            fates.changed(check.origin, format!("{what} {had} became {fits}"));
+        }
+        *span = fits;
+    }
+    let most = u32::try_from(*limits::RETRIES.end()).unwrap_or(u32::MAX);
+    if settings.retries > most {
+        fates.changed(check.origin, format!("retry {} became {most}", settings.retries));
+        settings.retries = most;
+    }
+    // A port that is not said is the real server's as keepalived knows it, which need not be where packets reach it.
+    let port = settings.port.or(real.port).filter(|port| *port != made.port);
+    settings.port = port.filter(|_| settings.kind.has_port());
+    // keepalived adds no port to `virtualhost`.
+    let usual = if settings.kind.is_encrypted() { 443 } else { 80 };
+    if let (Some(host), Some(page)) = (&settings.host, &mut settings.page)
+        && settings.port.unwrap_or(made.port) != usual
+    {
+        page.headers
+            .push(Header { name: "Host".to_owned(), value: HeaderValue::Text(host.clone()) });
+    }
+    let pool = Pool { checks: vec![settings.clone()], ..Pool::new("", vec![]) };
+    let faults = faults(&Document { pools: vec![pool], ..Document::default() });
+    let own = faults.iter().find_map(|it| Some((it.path.strip_prefix("pools[0].check.")?, it)));
+    if let Some((key, fault)) = own {
+        fates.wrong(check.origin, format!("left out: `{key}`: {}", fault.message));
+        return None;
+    }
+    Some(settings)
+}
+
+/// What the directors say about IPVS as a whole.
+pub(super) fn fleet(directors: &[Director], places: &Places, fates: &mut Fates) -> Fleet {
+    let mut fleet = Fleet::default();
+    let mut timeouts = directors.iter().filter_map(|director| director.timeouts);
+    if let Some(first) = timeouts.next() {
+        let span = |seconds: Option<u32>| {
+            seconds.filter(|seconds| *seconds > 0).map(|it| Duration::from_secs(it.into()))
+        };
+        fleet.ipvs.timeouts = model::Timeouts {
+            tcp: span(first.tcp),
+            tcp_fin: span(first.tcp_fin),
+            udp: span(first.udp),
+        };
+        let limit = &limits::IPVS_TIMEOUT;
+        for span in [
+            &mut fleet.ipvs.timeouts.tcp,
+            &mut fleet.ipvs.timeouts.tcp_fin,
+            &mut fleet.ipvs.timeouts.udp,
+        ] {
+            if let Some(long) = span.filter(|span| !limit.contains(span)) {
+                let (long, most) = (text::duration(long), text::duration(*limit.end()));
+                fates.changed(first.origin, format!("{long} became {most}"));
+                *span = Some(*limit.end());
+            }
+        }
+        for other in timeouts {
+            if (other.tcp, other.tcp_fin, other.udp) != (first.tcp, first.tcp_fin, first.udp) {
+                let first = places.name(first.origin);
+                fates.changed(other.origin, format!("differs from {first}, which is taken"));
+            }
+        }
+    }
+    // What the first one says of mail, and where.
+    let mut mailed: Option<(Option<model::Mail>, usize)> = None;
+    for director in directors {
+        let mut mail = director.letters.mail(fates);
+        let Some(origin) = director.letters.origin() else { continue };
+        let Some((first, there)) = &mailed else {
+            mailed = Some((mail, origin));
+            continue;
+        };
+        if let (Some(mail), Some(first)) = (&mut mail, first) {
+            // Each director may have an address of its own to send from.
+            mail.from.clone_from(&first.from);
+            mail.helo.clone_from(&first.helo);
+        }
+        if mail != *first {
+            let first = places.name(*there);
+            fates.changed(origin, format!("mail is another thing at {first}, which is taken"));
+        }
+    }
+    fleet.notifications.mail = mailed.and_then(|(mail, _)| mail);
+    let mut syncs = directors
+        .iter()
+        .filter_map(|director| Some((director.sync.as_ref()?, director.instances.first())));
+    if let Some((first, instance)) = syncs.next() {
+        let id =
+            first.id.or(instance.map(|instance| instance.vrrp.vrid.into())).unwrap_or_default();
+        let made = model::Sync {
+            interface: first.interface.clone(),
+            id: u8::try_from(id).unwrap_or_else(|_| {
+                fates.changed(first.origin, format!("id {id} became 0: 0 to 255 are possible"));
+                0
+            }),
+            group: first.group.filter(IpAddr::is_multicast).unwrap_or(model::Sync::GROUP),
+            port: first.port.filter(|port| *port > 0).unwrap_or(model::Sync::PORT),
+            ttl: first.ttl.filter(|ttl| *ttl > 0).unwrap_or(1),
+            maxlen: first
+                .max_length
+                .and_then(|length| u16::try_from(length).ok())
+                .filter(|length| limits::SYNC_MAXLEN.contains(&(*length).into())),
+        };
+        fleet.ipvs.sync = Some(made);
+        for (other, _) in syncs {
+            if (&other.interface, other.id) != (&first.interface, first.id) {
+                let first = places.name(first.origin);
+                fates.changed(other.origin, format!("differs from {first}, which is taken"));
+            }
+        }
+    }
+    fleet
+}
