@@ -43,7 +43,7 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic_health::pb::health_server::HealthServer;
 
-use authorization::Authority;
+use authorization::Authorization;
 use control::ControlService;
 use grpc_health::HealthService;
 pub use handles::Handles;
@@ -132,11 +132,11 @@ impl Api {
         let Handles { fleet, pki, shutdown, .. } = &handles;
         let credentials = pki.credentials.as_ref();
         let authority = match credentials {
-            Some(_) => Authority::Certificates {
+            Some(_) => Authorization::Certificates {
                 fleet: fleet.identity.fleet.clone(),
                 state: fleet.raft.state.clone(),
             },
-            None => Authority::Anybody,
+            None => Authorization::Anybody,
         };
         let control = ControlServer::new(ControlService::new(handles.clone()))
             .max_decoding_message_size(LONGEST_REQUEST);
@@ -159,7 +159,7 @@ impl Api {
         let local = async {
             let Some(socket) = self.local else { return Ok(()) };
             let identity = &fleet.identity;
-            let authority = Authority::Local {
+            let authority = Authorization::Local {
                 id: identity.id,
                 name: identity.name.clone(),
                 state: fleet.raft.state.clone(),

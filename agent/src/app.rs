@@ -28,37 +28,37 @@ use tokio_util::sync::CancellationToken;
 pub use error::AppError;
 use error::system;
 use preflight::{make_run_dir, warn_without_ipvs};
-use reload::Renewal;
+use reload::Reloader;
 use systemd::{Signals, notify, watchdog};
 use tasks::{Ended, Spawner, why_ended};
 use wiring::Wiring;
 
 use crate::api::Api;
-use crate::clients::failures::Undelivered;
+use crate::clients::failures::DeliveryFailures;
 use crate::config::Config;
 use crate::controllers::handover;
 use crate::controllers::handover::Handover;
-use crate::discovery::warnings::Remarks;
-use crate::fleet::clone_detection::Roster;
+use crate::discovery::warnings::SourceWarnings;
+use crate::fleet::clone_detection::CloneDetector;
 use crate::fleet::failback_handle::FailbackHandle;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Leader;
-use crate::fleet::membership_check::{self, Belonging};
-use crate::fleet::served_state::Serving;
-use crate::fleet::timeouts::Pace;
+use crate::fleet::membership_check::{self, MembershipState};
+use crate::fleet::served_state::ServedState;
+use crate::fleet::timeouts::Timeouts;
 use crate::fleet::verdict_inputs::Observer;
 use crate::guard::{self, Guard};
 use crate::health::track::results::Tracked;
 use crate::lease::{self, Demotion, LeaseThreadConfig, Order};
-use crate::metrics::endpoint::Page;
+use crate::metrics::endpoint::Endpoint;
 use crate::node::identity::Identity;
 use crate::node::listening_sockets::Listeners;
-use crate::pki::key_store::Keys;
-use crate::pki::lease_keyring::LeaseRing;
+use crate::pki::key_store::KeyStore;
+use crate::pki::lease_keyring::LeaseKeyring;
 use crate::raft::transport::Origin;
 use crate::raft::{self, RaftConfig, RaftError};
 use crate::reconcile::NodeReport;
-use crate::reconcile::applied_index::Seen;
+use crate::reconcile::applied_index::AppliedIndex;
 use crate::setup::bootstrap::{self, BootstrapError};
 use crate::setup::rejoin;
 use crate::status::local_node::LocalNode;
@@ -104,7 +104,7 @@ pub async fn run(
         "ready"
     );
     let log = telemetry.log();
-    let renewal = Renewal { path: path.to_owned(), config, credentials, log, said: None };
+    let renewal = Reloader { path: path.to_owned(), config, credentials, log, said: None };
     let renewal = renewal.run(hangups, parts.shutdown.clone());
     Spawner(&mut parts.tasks).part("the renewal of certificates", renewal);
     notify(&[NotifyState::Ready]);
@@ -129,24 +129,24 @@ impl Parts {
         config: &Config,
         identity: Arc<Identity>,
         credentials: Option<Credentials>,
-        keys: Option<Keys>,
+        keys: Option<KeyStore>,
         telemetry: &Telemetry,
     ) -> Result<Self, AppError> {
         // Ports first: another program may have them, and then nothing has to be undone.
         let api = Api::bind(config.listen.grpc).await?;
-        let page = Page::bind(config.listen.metrics).await?;
+        let page = Endpoint::bind(config.listen.metrics).await?;
         let front = match config.listen.page {
-            Some(address) => Some(crate::ui::Page::bind(address).await?),
+            Some(address) => Some(crate::ui::UiListener::bind(address).await?),
             None => None,
         };
-        let door = web_ui::door(config, &identity.fleet, credentials.is_some())?;
+        let sessions = web_ui::sessions(config, &identity.fleet, credentials.is_some())?;
         let kernel = Linux::open()?;
         if config.roles.contains(&Role::Director) {
             warn_without_ipvs().await;
         }
         make_run_dir(&config.run_dir)?;
         let api = api.and_locally(&config.run_dir);
-        let seen = Seen::open(&config.run_dir, &identity.fleet, identity.id)
+        let seen = AppliedIndex::open(&config.run_dir, &identity.fleet, identity.id)
             .map_err(system("open the record of applied entries"))?;
         let guard = start_guard(config).await?;
 
@@ -167,8 +167,8 @@ impl Parts {
         let (raft, raft_thread) =
             raft::spawn(&RaftConfig { log, priority: 0 }, tell_lease, outbox)?;
         let channels = Channels::new(connector);
-        let pace = Pace::from(&config.beat.timing);
-        let belonging = Belonging::new(raft.clone());
+        let timeouts = Timeouts::from(&config.beat.timing);
+        let membership = MembershipState::new(raft.clone());
         // Before the lease thread starts: from then on this node campaigns.
         let state = raft.state.borrow().state.clone();
         credentials.iter().for_each(|credentials| credentials.know_members(state.doors()));
@@ -179,15 +179,15 @@ impl Parts {
             incarnation,
             &state,
             place,
-            pace.answer,
+            timeouts.answer,
         );
-        if let Some(outcast) = copy.await {
-            belonging.cast_out(&outcast);
+        if let Some(non_member) = copy.await {
+            membership.cast_out(&non_member);
         }
         let member = state.member(identity.id).cloned();
-        let lease_ring = LeaseRing::of(Arc::clone(&identity), &config.data_dir);
-        let lease_keys = lease_ring.arranged(state.lease_keys());
-        lease_ring.told(&lease_keys);
+        let lease_keyring = LeaseKeyring::of(Arc::clone(&identity), &config.data_dir);
+        let lease_keys = lease_keyring.arranged(state.lease_keys());
+        lease_keyring.told(&lease_keys);
         let lease_config = LeaseThreadConfig {
             own: identity.id,
             fleet: identity.fleet.clone(),
@@ -205,7 +205,7 @@ impl Parts {
         let demotion = Demotion::register().map_err(system("listen for signals"))?;
         let (lease, lease_thread) = lease::spawn(lease_config, receiver, raft.clone())?;
 
-        let serving = Serving::new(raft.clone(), lease.tenure.clone());
+        let serving = ServedState::new(raft.clone(), lease.tenure.clone());
         let (report, report_seen) = watch::channel(NodeReport::default());
         let local = Arc::new(LocalNode {
             identity: Arc::clone(&identity),
@@ -217,35 +217,38 @@ impl Parts {
             lease: lease.clone(),
             observer: Observer::new(&lease, report_seen.clone()),
             report: report_seen,
-            roster: Roster::default(),
+            clones: CloneDetector::default(),
             listeners: Listeners::default(),
             failback: FailbackHandle::default(),
             survival: watch::Sender::default(),
             tracked: watch::Sender::new(Tracked::new(config.track.items.keys())),
             opinion: Arc::default(),
-            remarks: Remarks::default(),
-            undelivered: Undelivered::default(),
-            unpublished: Undelivered::default(),
+            remarks: SourceWarnings::default(),
+            undelivered: DeliveryFailures::default(),
+            unpublished: DeliveryFailures::default(),
             credentials,
             keys,
-            lease_ring,
-            ui_origin: door.as_ref().map(|door| door.origin.clone()).unwrap_or_default(),
+            lease_keyring,
+            ui_origin: sessions
+                .as_ref()
+                .map(|sessions| sessions.origin.clone())
+                .unwrap_or_default(),
         });
         let fleet = FleetHandle {
-            leader: Leader::new(raft.clone(), channels.clone(), pace, belonging.clone()),
+            leader: Leader::new(raft.clone(), channels.clone(), timeouts, membership.clone()),
             identity,
             incarnation,
             raft,
             serving,
             lease,
             channels,
-            pace,
-            belonging,
+            timeouts,
+            membership,
             admission: Arc::default(),
             local: local.clone(),
         };
 
-        let wiring = Wiring::new(fleet, local, door, telemetry);
+        let wiring = Wiring::new(fleet, local, sessions, telemetry);
         let mut parts = Self {
             handover: wiring.handles.handover.clone(),
             stopping: watch::Sender::new(false),

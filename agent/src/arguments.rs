@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use crate::config;
-use crate::setup::machine_config::Said;
+use crate::setup::machine_config::MachineOptions;
 
 /// The agent of an lvsmesh fleet: one runs on every director and realserver.
 #[derive(Debug, Parser)]
@@ -28,7 +28,7 @@ pub enum Command {
         #[arg(long, value_name = "NAME")]
         fleet: String,
         #[command(flatten)]
-        machine: Said,
+        machine: MachineOptions,
         #[command(flatten)]
         common: Common,
     },
@@ -45,7 +45,7 @@ pub enum Command {
         #[arg(long)]
         replace: bool,
         #[command(flatten)]
-        machine: Said,
+        machine: MachineOptions,
         #[command(flatten)]
         common: Common,
     },
@@ -80,7 +80,7 @@ pub enum Command {
     #[command(hide = true)]
     Doctor {
         #[command(flatten)]
-        machine: Said,
+        machine: MachineOptions,
         /// The configuration.
         #[arg(long, value_name = "FILE", default_value = config::PATH)]
         config: PathBuf,

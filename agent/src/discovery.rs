@@ -24,7 +24,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, SourceStatus};
-use lvsmesh_core::discovery::{Intake, Targets, note_unhealthy, usable};
+use lvsmesh_core::discovery::{Safeguards, Targets, note_unhealthy, usable};
 use lvsmesh_core::model::{Discovery, Guard, PoolSource, RealServer};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::{Mono, nanos};
@@ -36,8 +36,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::fleet::leader_task::{self, Proposer};
 use crate::clients::secret_files::Secrets;
-use crate::discovery::push_queue::Pushed;
-use crate::discovery::warnings::Remarks;
+use crate::discovery::push_queue::PushQueues;
+use crate::discovery::warnings::SourceWarnings;
 use crate::fleet::handle::FleetHandle;
 use crate::raft::Applied;
 use consul::Consul;
@@ -63,17 +63,17 @@ const MOST_LOGGED: usize = 100;
 /// What every source's task needs beside the log.
 #[derive(Clone, Debug)]
 struct Means<U> {
-    remarks: Remarks,
+    remarks: SourceWarnings,
     secrets: Secrets,
-    pushed: Pushed,
+    pushed: PushQueues,
     usage: U,
 }
 
 /// Runs the sources that pools ask for while this node leads, and proposes what changed, until `shutdown` is cancelled.
 pub async fn run(
     fleet: FleetHandle,
-    remarks: Remarks,
-    pushed: Pushed,
+    remarks: SourceWarnings,
+    pushed: PushQueues,
     secrets: Secrets,
     shutdown: CancellationToken,
 ) {
@@ -106,7 +106,7 @@ async fn lead<P: Proposer, U: Usage>(
             if running.contains_key(&pool) {
                 continue;
             }
-            let intake = Intake::new(asked.1);
+            let intake = Safeguards::new(asked.1);
             let (proposer, state, means) = (proposer.clone(), state.clone(), means.clone());
             let follower = Follower { pool: pool.clone(), intake, proposer, state, means };
             let source = asked.0.clone();
@@ -151,7 +151,7 @@ async fn ask<P: Proposer, U: Usage>(source: &Discovery, follower: Follower<P, U>
 /// Takes what one pool's source says to the log.
 struct Follower<P, U> {
     pool: String,
-    intake: Intake,
+    intake: Safeguards,
     proposer: P,
     state: watch::Receiver<Applied>,
     means: Means<U>,

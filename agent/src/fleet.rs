@@ -33,3 +33,9 @@ pub use {
     crate::status::diagnostics as portrait, crate::transport::rate_limit as tries,
     crate::ui::sessions as door,
 };
+
+#[doc(hidden)]
+pub mod context {
+    pub use super::failback_handle::FailbackHandle;
+    pub use super::handle::FleetHandle as Context;
+}

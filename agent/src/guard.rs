@@ -14,7 +14,7 @@ mod shared_memory;
 pub use lock::LOCK;
 pub use process::{GuardFault, main};
 pub use protocol::{Credentials, Goodbye, Line, Vip};
-pub use shared_memory::Page;
+pub use shared_memory::SharedMemory;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -34,7 +34,7 @@ use lvsmesh_core::plan::ServiceKey;
 #[derive(Clone, Debug)]
 pub struct Guard {
     state: Arc<Mutex<State>>,
-    page: Page,
+    page: SharedMemory,
 }
 
 #[derive(Debug)]
@@ -63,7 +63,7 @@ impl Guard {
     ///
     /// If the shared page cannot be made, the lock that shows this process's life not be taken, or the process not be started.
     pub fn start(program: PathBuf, run_dir: PathBuf) -> io::Result<Self> {
-        let page = Page::create(&run_dir)?;
+        let page = SharedMemory::create(&run_dir)?;
         let life = lock::show_life(&run_dir)?;
         let mut state = State {
             _life: life,
@@ -85,7 +85,7 @@ impl Guard {
 
     /// What the guard sees at every moment.
     #[must_use]
-    pub fn page(&self) -> Page {
+    pub fn page(&self) -> SharedMemory {
         self.page
     }
 
@@ -304,3 +304,7 @@ fn widen(pipe: &ChildStdin) {
 pub fn wait_for_old(run_dir: &Path, patience: Duration) -> io::Result<()> {
     lock::take_lock(run_dir, patience).map(drop)
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use SharedMemory as Page;

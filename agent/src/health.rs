@@ -23,20 +23,20 @@ pub mod track;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Rating};
-use lvsmesh_core::probing::{Change, Rounds};
+use lvsmesh_core::probing::{Change, ProbeScheduler};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::fleet::leader_task::{self, Proposer};
-use crate::fleet::served_state::Serving;
+use crate::fleet::served_state::ServedState;
 use crate::fleet::verdict_inputs::CheckProgress;
 use crate::raft::Applied;
+pub use checks::CheckResources;
 use checks::Checks;
-pub use checks::Means;
-pub use command::Allowed;
-use in_flight::UnderWay;
+pub use command::AllowedPrograms;
+use in_flight::InFlight;
 use pending_results::Progress;
 
 // Paths of earlier releases.
@@ -55,13 +55,13 @@ const AGAIN: Duration = Duration::from_millis(500);
 /// Probes the pools that ask for it while this node leads or holds, and proposes what changed, until `shutdown` is cancelled. `progress` says
 /// which checks have no result.
 pub async fn run(
-    serving: Serving,
-    means: Means,
+    serving: ServedState,
+    means: CheckResources,
     progress: watch::Sender<CheckProgress>,
     shutdown: CancellationToken,
 ) {
     leader_task::serve(serving, shutdown, |proposer, state| {
-        let rounds = Rounds::with_room(means.most());
+        let rounds = ProbeScheduler::with_room(means.most());
         let mut checks = Checks::new(means.clone(), rounds);
         checks.progress = Progress::shown_in(progress.clone());
         lead(proposer, state, checks, means.most())
@@ -77,7 +77,7 @@ async fn lead<P: Proposer>(
     mut checks: Checks,
     most: usize,
 ) {
-    let mut probes = UnderWay::new(most);
+    let mut probes = InFlight::new(most);
     let mut proposals = JoinSet::new();
     let (mut flush_at, mut show_at) = (Instant::now(), Instant::now());
     state.mark_changed();
@@ -136,3 +136,7 @@ async fn lead<P: Proposer>(
         }
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use {AllowedPrograms as Allowed, CheckResources as Means};

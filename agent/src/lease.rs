@@ -1,6 +1,6 @@
 //! The lease thread: a plain OS thread that alone emits ARP, neighbour advertisements and adverts, and alone adds VIPs to interfaces and removes them.
 //!
-//! *In*: [`Order`]s from the rest of the agent, lease datagrams, what is heard on the VIPs' segments. *Out*: [`Tenure`] and [`Outlook`], directives to
+//! *In*: [`Order`]s from the rest of the agent, lease datagrams, what is heard on the VIPs' segments. *Out*: [`Tenure`] and [`LeaseStatus`], directives to
 //! Raft, packets, addresses.
 //!
 //! | file | what |
@@ -41,5 +41,9 @@ pub use egress_filter::remove_gates;
 pub use failover_timing::Takeover;
 pub use handle::LeaseHandle;
 pub use realtime::{Demotion, Favoured};
-pub use status::{Foreign, Outlook, Tenure, Ungated, Unleased};
+pub use status::{Foreign, LeaseStatus, Tenure, Ungated, Unleased};
 pub use thread::spawn;
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use LeaseStatus as Outlook;

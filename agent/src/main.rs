@@ -10,10 +10,10 @@ use lvsmesh_agent::arguments::{Arguments, Command, Recover};
 use lvsmesh_agent::config::{self, Config};
 use lvsmesh_agent::node::identity::{Identity, IdentityError};
 use lvsmesh_agent::node::sandbox_paths;
-use lvsmesh_agent::pki::join_token::Ticket;
+use lvsmesh_agent::pki::join_token::JoinToken;
 use lvsmesh_agent::setup::bootstrap::Started;
 use lvsmesh_agent::setup::doctor::Examined;
-use lvsmesh_agent::setup::machine_config::{Machine, MachineError, Said};
+use lvsmesh_agent::setup::machine_config::{Machine, MachineError, MachineOptions};
 use lvsmesh_agent::setup::new_ca::Invitation;
 use lvsmesh_agent::setup::{bootstrap, doctor, enrol, leave, recover};
 use lvsmesh_agent::telemetry::{Telemetry, stderr};
@@ -88,7 +88,7 @@ fn in_fleet(config: &Path) -> Result<(), Failure> {
 }
 
 /// Without a log: what is wrong stands in the answer.
-fn examine(config: &Path, said: &Said) -> Result<(), Failure> {
+fn examine(config: &Path, said: &MachineOptions) -> Result<(), Failure> {
     // Fails only if there is one already.
     drop(rustls::crypto::ring::default_provider().install_default());
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -201,7 +201,7 @@ async fn execute(
             machine.replaces = replace;
             let hint = bootstrap::BootstrapError::hint;
             let agent = bootstrap::resolve(&address).map_err(failure(hint))?;
-            let joined = match token.as_deref().map(Ticket::read) {
+            let joined = match token.as_deref().map(JoinToken::read) {
                 None => bootstrap::join(machine, agent, insecure).await,
                 Some(Ok(ticket)) => enrol::join(machine, agent, &ticket, insecure).await,
                 Some(Err(error)) => Err(error.into()),

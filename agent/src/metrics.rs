@@ -18,9 +18,9 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use crate::clients::failures::Undelivered;
-use crate::fleet::failover_readiness::Survival;
-use crate::fleet::membership_check::Belonging;
+use crate::clients::failures::DeliveryFailures;
+use crate::fleet::failover_readiness::FailoverReadiness;
+use crate::fleet::membership_check::MembershipState;
 use crate::fleet::verdict_inputs::Observer;
 use crate::lease::{LeaseHandle, Reason, Tenure, Unleased};
 use crate::raft::{RaftHandle, RaftStatus};
@@ -47,7 +47,7 @@ pub struct Sources {
     /// The reconciler's last report.
     pub report: watch::Receiver<NodeReport>,
     /// Whether this machine is a member of the fleet.
-    pub belonging: Belonging,
+    pub membership: MembershipState,
     /// This node's certificate; none with `--insecure`.
     pub credentials: Option<Credentials>,
     /// What IPVS counted when it was last asked.
@@ -57,15 +57,15 @@ pub struct Sources {
     /// The state that this node serves.
     pub served: watch::Receiver<crate::raft::Applied>,
     /// Notification targets that fail.
-    pub undelivered: Undelivered,
+    pub undelivered: DeliveryFailures,
     /// Registries that fail.
-    pub unpublished: Undelivered,
+    pub unpublished: DeliveryFailures,
     /// This node's name.
     pub node: String,
     /// What verdicts need beside the state.
     pub observer: Observer,
     /// Whether the fleet would survive a failure.
-    pub survival: watch::Sender<Survival>,
+    pub survival: watch::Sender<FailoverReadiness>,
 }
 
 impl Sources {
@@ -128,7 +128,7 @@ const MEASURES: &[Measure] = &[
     gauge("raft.leader_known", "1 if this node knows a leader", |s| flag(status(s).leader.is_some())),
     gauge("raft.log_failed", "1 while the log cannot be written, so that this node neither votes nor acknowledges", |s| flag(s.raft.fault().is_some())),
     counter("log.dropped_lines", "Log lines that were dropped because standard error was blocked", |_| one(crate::telemetry::stderr::dropped_lines())),
-    gauge("member", "0 if this machine was told that it is no node of the fleet", |s| flag(s.belonging.outcast().is_none())),
+    gauge("member", "0 if this machine was told that it is no node of the fleet", |s| flag(s.membership.non_member().is_none())),
     gauge("raft.commit", "Index of the last committed log entry", |s| one(status(s).commit)),
     gauge("raft.applied", "Index of the last applied log entry", |s| one(status(s).applied)),
     gauge("raft.voters", "Voters of the applied Raft configuration", |s| count(status(s).voters.len())),

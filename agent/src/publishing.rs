@@ -23,11 +23,11 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::clients::failures::{Forgetful, Undelivered};
+use crate::clients::failures::{DeliveryFailures, Forgetful};
 use crate::clients::secret_files::Secrets;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::verdict_inputs::Observer;
-use crate::lease::Outlook;
+use crate::lease::LeaseStatus;
 use crate::raft::{Applied, RaftStatus};
 use consul::Consul;
 use dns::Dns;
@@ -48,7 +48,7 @@ const FAREWELL: Duration = Duration::from_secs(600);
 pub async fn run(
     fleet: FleetHandle,
     observer: Observer,
-    troubles: Undelivered,
+    troubles: DeliveryFailures,
     secrets: Secrets,
     shutdown: CancellationToken,
 ) {
@@ -64,7 +64,7 @@ pub async fn run(
 #[derive(Clone, Debug)]
 struct Means {
     observer: Observer,
-    troubles: Undelivered,
+    troubles: DeliveryFailures,
     secrets: Secrets,
 }
 
@@ -72,7 +72,7 @@ struct Means {
 /// the lease thread has ended.
 async fn while_speaking<F: Future<Output = ()>>(
     mut status: watch::Receiver<RaftStatus>,
-    mut outlook: watch::Receiver<Outlook>,
+    mut outlook: watch::Receiver<LeaseStatus>,
     duty: impl Fn() -> F,
 ) {
     while turns(&mut status, &mut outlook, true).await {
@@ -87,7 +87,7 @@ async fn while_speaking<F: Future<Output = ()>>(
 /// Waits until this node speaks for the fleet, or no longer does; false if that will never be.
 async fn turns(
     status: &mut watch::Receiver<RaftStatus>,
-    outlook: &mut watch::Receiver<Outlook>,
+    outlook: &mut watch::Receiver<LeaseStatus>,
     speaks: bool,
 ) -> bool {
     loop {
@@ -227,12 +227,12 @@ impl Publisher {
                 if self.leaving && refused == 0 {
                     return Ok(());
                 }
-                let pace = sleep(PACE);
+                let timeouts = sleep(PACE);
                 tokio::select! {
                     changed = self.state.changed() => if changed.is_err() { return Ok(()) },
                     () = sleep_until(due) => {}
                 }
-                pace.await;
+                timeouts.await;
             }
         }
     }

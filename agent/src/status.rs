@@ -28,7 +28,7 @@ use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
 use crate::fleet::failure_impact::{Risks, indispensable};
-use crate::fleet::membership_check::Outcast;
+use crate::fleet::membership_check::NonMember;
 use crate::fleet::node_status::{Answers, heard, holder, node_status};
 use crate::fleet::verdict_facts::facts;
 use crate::node::identity::Identity;
@@ -94,9 +94,10 @@ pub(crate) fn discount_outdated(status: &mut v1::StatusResponse, asked_in: &Stat
 }
 
 /// Puts a warning first if the node that answers is not a member any more: the rest of its status is then not the fleet's view.
-pub fn cast_out(status: &mut v1::StatusResponse, identity: &Identity, outcast: &Outcast) {
-    let (name, word) = (&identity.name, outcast.word());
-    let line = format!("{name} is no node of the fleet ({word}): {outcast}; {}", outcast.hint());
+pub fn cast_out(status: &mut v1::StatusResponse, identity: &Identity, non_member: &NonMember) {
+    let (name, word) = (&identity.name, non_member.word());
+    let line =
+        format!("{name} is no node of the fleet ({word}): {non_member}; {}", non_member.hint());
     let concern = v1::Concern {
         weight: Weight::Outage.name().to_owned(),
         what: line.clone(),

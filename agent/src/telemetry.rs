@@ -16,7 +16,7 @@ use std::error::Error;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use lvsmesh_common::otlp::{Signal, Unusable, Way};
+use lvsmesh_common::otlp::{Endpoint, Signal, Unusable};
 use lvsmesh_kernel::chain;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::Meter;
@@ -36,11 +36,11 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
 use sampler::Remembering;
-use trace_buffer::Memory;
+use trace_buffer::TraceBuffer;
 
 use crate::config::{LogFormat, Telemetry as Config};
 pub use exemplars::Exemplars;
-pub use log_buffer::Recent;
+pub use log_buffer::LogBuffer;
 
 // Paths of earlier releases.
 #[doc(hidden)]
@@ -68,7 +68,7 @@ pub enum TelemetryError {
     /// The exporter.
     #[error("cannot export to {endpoint}")]
     Exporter {
-        endpoint: Way,
+        endpoint: Endpoint,
         #[source]
         source: Box<dyn Error + Send + Sync>,
     },
@@ -84,9 +84,9 @@ pub struct Telemetry {
     metrics: Option<SdkMeterProvider>,
     logs: Option<SdkLoggerProvider>,
     log: LogFilter,
-    memory: Memory,
+    memory: TraceBuffer,
     exemplars: Exemplars,
-    recent: Recent,
+    recent: LogBuffer,
 }
 
 /// What is logged; can be replaced while the agent runs.
@@ -158,7 +158,7 @@ impl Telemetry {
             exporter(config, Signal::Metrics, &mut unusable, |way| way.metrics(EXPORT_TIMEOUT));
         let logs = exporter(config, Signal::Logs, &mut unusable, |way| way.logs(EXPORT_TIMEOUT));
 
-        let memory = Memory::default();
+        let memory = TraceBuffer::default();
         let exemplars = Exemplars::default();
         let mut traces = SdkTracerProvider::builder()
             .with_resource(resource.clone())
@@ -177,7 +177,7 @@ impl Telemetry {
             let logs = SdkLoggerProvider::builder().with_resource(resource.clone());
             logs.with_batch_exporter(exporter).build()
         });
-        let (traces, recent) = (traces.build(), Recent::default());
+        let (traces, recent) = (traces.build(), LogBuffer::default());
         (Self { traces, metrics, logs, log, memory, exemplars, recent }, unusable)
     }
 
@@ -201,13 +201,13 @@ impl Telemetry {
 
     /// The last changes.
     #[must_use]
-    pub fn memory(&self) -> Memory {
+    pub fn memory(&self) -> TraceBuffer {
         self.memory.clone()
     }
 
     /// Its last lines.
     #[must_use]
-    pub fn recent(&self) -> Recent {
+    pub fn recent(&self) -> LogBuffer {
         self.recent.clone()
     }
 
@@ -242,9 +242,10 @@ fn exporter<T, E: Into<Box<dyn Error + Send + Sync>>>(
     config: &Config,
     signal: Signal,
     unusable: &mut Vec<TelemetryError>,
-    make: impl FnOnce(&Way) -> Result<T, E>,
+    make: impl FnOnce(&Endpoint) -> Result<T, E>,
 ) -> Option<T> {
-    let way = Way::find(signal, config.otlp_endpoint.as_deref(), |name| std::env::var(name).ok());
+    let way =
+        Endpoint::find(signal, config.otlp_endpoint.as_deref(), |name| std::env::var(name).ok());
     let way = way.map_err(|error| unusable.push(error.into())).ok()??;
     let made = make(&way);
     made.map_err(|error| {
@@ -297,6 +298,10 @@ where
         LogFormat::Json => layer.json().boxed(),
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use LogBuffer as Recent;
 
 #[cfg(test)]
 mod tests {

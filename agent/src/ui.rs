@@ -1,4 +1,4 @@
-//! The fleet's page: read-only, for browsers that `lvsctl open` has logged in. `docs/adr/0012-the-page.md` says why its doors are as they are.
+//! The fleet's page: read-only, for browsers that `lvsctl open` has logged in. `docs/adr/0012-web-ui.md` says why its doors are as they are.
 //!
 //! | path | who | what |
 //! |---|---|---|
@@ -34,7 +34,7 @@ use serde::Deserialize;
 
 pub use access::WebUi;
 use access::{PASS, Site};
-pub use listener::{Page, PageError};
+pub use listener::{ListenError, UiListener};
 
 use super::status::{self, traffic, watch};
 
@@ -52,8 +52,8 @@ const STYLE: &str = "text/css; charset=utf-8";
 struct From(IpAddr);
 
 fn router(ui: WebUi) -> Router {
-    let status = watch::Picture::default();
-    let figures = traffic::Figures::new(status.clone());
+    let status = watch::StatusCache::default();
+    let figures = traffic::TrafficCache::new(status.clone());
     let site = Site { ui, status, figures };
     let file = |kind: &'static str, text: &'static str| get(([(CONTENT_TYPE, kind)], text));
     Router::new()
@@ -118,23 +118,23 @@ async fn login(
     Extension(From(from)): Extension<From>,
     token: Bytes,
 ) -> Response {
-    let Some(door) = &site.ui.door else { return StatusCode::NOT_FOUND.into_response() };
+    let Some(sessions) = &site.ui.sessions else { return StatusCode::NOT_FOUND.into_response() };
     let now = Instant::now();
-    if let Err(wait) = site.ui.tries.begin(from, now) {
+    if let Err(wait) = site.ui.rate_limit.begin(from, now) {
         let seconds = wait.as_secs() + 1;
         let said = format!("Too many wrong links came from here. Try again in {seconds} s.");
         return (StatusCode::TOO_MANY_REQUESTS, [(RETRY_AFTER, seconds.to_string())], said)
             .into_response();
     }
-    let visitor = std::str::from_utf8(&token).ok().and_then(|token| door.take(token, now));
+    let visitor = std::str::from_utf8(&token).ok().and_then(|token| sessions.take(token, now));
     let Some(visitor) = visitor else {
         let said = "This link was used already, or it is older than ten minutes.";
         return (StatusCode::FORBIDDEN, said).into_response();
     };
-    site.ui.tries.forgive(from);
+    site.ui.rate_limit.forgive(from);
     tracing::info!(who = visitor.name, %from, "a browser was logged in to the page");
     let left = visitor.end_ms.saturating_sub(unix_ms()) / 1000;
-    let pass = door.pass(&visitor);
+    let pass = sessions.pass(&visitor);
     let cookie =
         format!("{PASS}={pass}; Path=/; Max-Age={left}; Secure; HttpOnly; SameSite=Strict");
     (StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]).into_response()
@@ -177,6 +177,10 @@ async fn icon(Path(name): Path<String>) -> Response {
     );
     ([(CONTENT_TYPE, "image/svg+xml")], disc).into_response()
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use {ListenError as PageError, UiListener as Page};
 
 #[cfg(test)]
 mod tests {

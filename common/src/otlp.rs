@@ -17,9 +17,9 @@ use rustls::RootCertStore;
 use rustls_native_certs::{load_certs_from_paths, load_native_certs};
 use tonic::transport::ClientTlsConfig;
 
-pub use endpoint::{Signal, Unusable, Way};
+pub use endpoint::{Endpoint, Signal, Unusable};
 
-impl Way {
+impl Endpoint {
     /// An exporter of traces. To be called inside the tokio runtime that it will use.
     ///
     /// # Errors
@@ -92,6 +92,10 @@ fn authorities(endpoint: &str, file: Option<&Path>) -> RootCertStore {
     }
     authorities
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use Endpoint as Way;
 
 #[cfg(test)]
 mod tests {

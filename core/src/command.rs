@@ -21,7 +21,7 @@ use crate::document::level::level;
 use crate::events::Fact;
 use crate::health::Unhealthy;
 use crate::model::{Amendment, Document, NodeId, NodeName, RealServer, Role};
-use crate::pki::ca_rotation::Turn;
+use crate::pki::ca_rotation::RotationStep;
 use crate::pki::join_tokens::{MOST_TOKENS, Token, TokenRefusal};
 use crate::pki::lease_keys::KeyStep;
 use crate::pki::operators::{MOST_OPERATORS, Operator};
@@ -94,7 +94,7 @@ pub enum Command {
         unix_ms: u64,
     },
     /// The fleet's authority is replaced, by one step.
-    Authority(Turn),
+    Authority(RotationStep),
     /// The lease's key is replaced, by one step.
     LeaseKey(KeyStep),
     /// Take a certificate that the fleet has made for an operator.

@@ -13,7 +13,7 @@ use crate::command::{Discovered, SourceStatus};
 use crate::model::{Document, RealServer};
 
 pub use file_sd::{Targets, targets};
-pub use safeguards::{Intake, Taken};
+pub use safeguards::{Safeguards, Taken};
 
 /// Takes out of an answer what can be no real server of this document, and says why, a line for each.
 ///
@@ -106,6 +106,10 @@ pub fn note_unhealthy(
         }
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use Safeguards as Intake;
 
 #[cfg(test)]
 mod tests {

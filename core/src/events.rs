@@ -9,9 +9,9 @@ mod observation;
 
 use std::fmt;
 
-pub use crate::notify::batching::{Patience, Rhythm, Turn};
+pub use crate::notify::batching::{Batcher, Patience, Turn};
 pub use integration_failures::Partners;
-pub use node_monitor::{Leads, Look, Lookout};
+pub use node_monitor::{Leads, Look, NodeMonitor};
 pub use observation::{Fact, Partner};
 
 /// One thing that happened.
@@ -220,6 +220,10 @@ impl fmt::Display for Event {
         f.write_str(&plain.collect::<String>())
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use {Batcher as Rhythm, NodeMonitor as Lookout};
 
 #[cfg(test)]
 mod tests {

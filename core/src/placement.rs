@@ -31,6 +31,10 @@ pub use explain::{
 pub use full_plan::{needs_table, place};
 pub use incremental::{Change, Placer};
 pub use interfaces::Interfaces;
-pub use listen_addresses::{Door, doors, takes};
+pub use listen_addresses::{ListenAddress, doors, takes};
 pub use preference::{preferred, standing};
 pub use weight_chain::{Chain, Link, PoolChains, chains, listens, named, wanted};
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use ListenAddress as Door;

@@ -10,8 +10,12 @@ mod standby_results;
 mod tests;
 
 pub use encapsulation::wrap;
-pub use forwarding_paths::Way;
+pub use forwarding_paths::ForwardingPath;
 pub use probers::Delegate;
-pub use scheduler::{Change, Query, Rounds};
-pub use slow_start::Easing;
+pub use scheduler::{Change, ProbeScheduler, Query};
+pub use slow_start::SlowStart;
 pub use standby_results::{Differing, Opinion, Opinions};
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use {ForwardingPath as Way, ProbeScheduler as Rounds, SlowStart as Easing};

@@ -30,14 +30,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-pub use audit_log::{ACTS, Acts};
+pub use audit_log::{ACTS, AuditLog};
 use below_quorum::Short;
 pub(crate) use document_diff::Step;
-use drains_and_overrides::Said;
+use drains_and_overrides::DrainsAndOverrides;
 use dynamic_weights::Ratings;
 pub use events::{EVENTS, Events, Known, Told};
 pub use history::{Earlier, HISTORY, History, Revision};
-pub use idempotency::{Answer, Answered};
+pub use idempotency::{Answer, IdempotencyCache};
 pub use local_journal::{Journal, Pending, is_operators};
 use new_servers::{Before, waits};
 pub use pending_change::Trial;
@@ -56,7 +56,7 @@ use crate::events::{Event, Kind};
 use crate::health::Unhealthy;
 use crate::model::{Discovery, Document, Member, NodeId, Pool, PoolSource, RealServer, Role};
 use crate::pki::ca_rotation::Authorities;
-use crate::pki::join_tokens::{Bearer, Doors};
+use crate::pki::join_tokens::{Bearer, JoinTokens};
 use crate::pki::lease_keys::LeaseKeys;
 use crate::pki::operators::Operators;
 use crate::version::{Feature, LEVEL, OLDEST};
@@ -92,11 +92,11 @@ pub struct State {
     /// Addresses that pools name and whose agents have left.
     left: Left,
     /// What operators say of real servers.
-    said: Said,
+    said: DrainsAndOverrides,
     /// Names of pools that were below their quorum when last weighed; only of pools with a hysteresis.
     short: Short,
     /// Who may join, and by which keys members are known.
-    doors: Doors,
+    doors: JoinTokens,
     /// Who signs certificates.
     authorities: Authorities,
     /// What seals the lease's datagrams.
@@ -104,9 +104,9 @@ pub struct State {
     /// Certificates of operators; none in a fleet whose certificates are not its own.
     operators: Operators,
     /// What operators did lately.
-    acts: Acts,
+    acts: AuditLog,
     /// What came of requests that have a name.
-    answered: Answered,
+    answered: IdempotencyCache,
     /// What happened lately.
     events: Events,
     /// The document in force is taken back unless somebody confirms it.
@@ -132,14 +132,14 @@ impl Default for State {
             ratings: Ratings::default(),
             discovered: BTreeMap::new(),
             left: Left::default(),
-            said: Said::default(),
+            said: DrainsAndOverrides::default(),
             short: Short::default(),
-            doors: Doors::default(),
+            doors: JoinTokens::default(),
             authorities: Authorities::default(),
             lease_keys: LeaseKeys::default(),
             operators: Operators::default(),
-            acts: Acts::default(),
-            answered: Answered::default(),
+            acts: AuditLog::default(),
+            answered: IdempotencyCache::default(),
             events: Events::default(),
             trial: None,
             step: Step::default(),
@@ -158,7 +158,7 @@ impl State {
 
     /// The same of a fleet that makes its own certificates, with its first tokens and its first node's key.
     #[must_use]
-    pub fn with_doors(self, doors: Doors) -> Self {
+    pub fn with_doors(self, doors: JoinTokens) -> Self {
         Self { doors, ..self }
     }
 
@@ -587,7 +587,11 @@ impl State {
     }
 
     /// Takes what operators say of these places. Whoever gets new connections again starts slowly, if its pool wants that.
-    fn say(&mut self, places: &[Place], what: impl FnOnce(&mut Said, &mut Events)) -> Outcome {
+    fn say(
+        &mut self,
+        places: &[Place],
+        what: impl FnOnce(&mut DrainsAndOverrides, &mut Events),
+    ) -> Outcome {
         let slow = self.document().pools.iter().filter(|pool| pool.slow_start.is_some());
         let touched = slow.flat_map(|pool| {
             let there = self.real_servers(pool).iter();
@@ -662,6 +666,10 @@ const fn source(pool: &Pool) -> Option<&Discovery> {
         PoolSource::Discovery(discovery) => Some(discovery),
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use {AuditLog as Acts, IdempotencyCache as Answered};
 
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use lvsmesh_common::otlp::{Signal, Way};
+use lvsmesh_common::otlp::{Endpoint, Signal};
 use opentelemetry::propagation::TextMapPropagator as _;
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_sdk::Resource;
@@ -37,7 +37,7 @@ pub(crate) struct Telemetry {
 pub(crate) fn start() -> Result<Telemetry, Failure> {
     let set = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let parent = set(PARENT);
-    let way = Way::find(Signal::Traces, None, set)
+    let way = Endpoint::find(Signal::Traces, None, set)
         .map_err(|error| Failure::new(Exit::Failed, format!("cannot export traces: {error}")))?;
     if way.is_none() && parent.is_none() {
         return Ok(Telemetry { traces: None, parent });

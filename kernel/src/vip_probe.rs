@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use lvsmesh_core::model::Forwarding;
-use lvsmesh_core::probing::{Way, wrap};
+use lvsmesh_core::probing::{ForwardingPath, wrap};
 use nix::errno::Errno;
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::SockaddrStorage;
@@ -93,7 +93,11 @@ impl Passages {
     ///
     /// `EPERM` without CAP_NET_RAW, `EMFILE` and the like; `ENETUNREACH` without a route, `EHOSTUNREACH` if no machine answers under an IPv6 address;
     /// `EADDRNOTAVAIL` if this machine has no other address than the VIP from which it could ask.
-    pub async fn open(&self, way: Way, real_server: IpAddr) -> io::Result<Option<Passage>> {
+    pub async fn open(
+        &self,
+        way: ForwardingPath,
+        real_server: IpAddr,
+    ) -> io::Result<Option<Passage>> {
         let own = source(real_server)?;
         if own == real_server {
             return Ok(None);

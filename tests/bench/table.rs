@@ -24,7 +24,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use lvsmesh_agent::lease::{Favoured, LeaseHandle, Outlook, Tenure, queue};
+use lvsmesh_agent::lease::{Favoured, LeaseHandle, LeaseStatus, Tenure, queue};
 use lvsmesh_agent::node::owner_record::OwnerRecord;
 use lvsmesh_agent::raft::Applied;
 use lvsmesh_agent::reconcile::{self, NEWS, NodeReport, Reconciler};
@@ -405,7 +405,7 @@ fn run_lvsmesh(options: &Options, times: &mut Times) -> BTreeSet<u64> {
         runtime.block_on(async {
             let (inputs, _receiver) = queue().unwrap();
             let (_tenure_to, tenure) = watch::channel(Tenure::None);
-            let (_outlook_to, outlook) = watch::channel(Outlook::default());
+            let (_outlook_to, outlook) = watch::channel(LeaseStatus::default());
             let (_links_to, links) = watch::channel(reconcile::Links::default());
             let (_news_to, news) = mpsc::channel(NEWS);
             let reconciler = Reconciler {

@@ -11,7 +11,7 @@ use lvsmesh_core::model::{
     Check, CheckKind, Document, Fleet, NodeId, Pool, RealServer, Role, Service, Sorry, Vip,
 };
 use lvsmesh_core::placement::wanted;
-use lvsmesh_core::probing::{Opinions, Rounds};
+use lvsmesh_core::probing::{Opinions, ProbeScheduler};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
 
@@ -28,7 +28,7 @@ const TICK: Duration = Duration::from_millis(250);
 
 /// What one director sees.
 struct Director {
-    rounds: Rounds,
+    rounds: ProbeScheduler,
     opinions: Opinions,
     /// Real servers that it does not reach.
     lost: BTreeSet<u8>,
@@ -93,7 +93,7 @@ impl Site {
         );
         assert_eq!(outcome, lvsmesh_core::command::Outcome::Applied { revision: 1 });
         let director = |_| Director {
-            rounds: Rounds::sparse(usize::MAX),
+            rounds: ProbeScheduler::sparse(usize::MAX),
             opinions: Opinions::default(),
             lost: BTreeSet::new(),
             stalls: Mono(0),
@@ -111,9 +111,9 @@ impl Site {
 
     /// Another director leads, and knows what the fleet does.
     fn lead(&mut self, leader: usize) {
-        self.directors[self.leader].rounds = Rounds::sparse(usize::MAX);
+        self.directors[self.leader].rounds = ProbeScheduler::sparse(usize::MAX);
         self.leader = leader;
-        self.directors[leader].rounds = Rounds::default();
+        self.directors[leader].rounds = ProbeScheduler::default();
     }
 
     /// Lets a moment pass.

@@ -17,7 +17,7 @@ use super::{interface_check, pending_change};
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::status::on_voters;
 
 /// Of a revision's message, in bytes.
@@ -29,7 +29,7 @@ pub(super) async fn apply(
 ) -> Result<v1::ApplyResponse, CallError> {
     let unverified = request.get_ref().unverified_author.clone();
     let repeatable = is_repeatable(&changes.fleet, request.get_ref());
-    let errand = Errand::from_call(&request, &unverified, repeatable);
+    let context = CallContext::from_call(&request, &unverified, repeatable);
     let message = request.into_inner();
     let document = checked(&message)?;
     // Here too, because an older leader would drop what it does not know.
@@ -38,12 +38,12 @@ pub(super) async fn apply(
         .fleet
         .leader
         .call(
-            &errand,
-            || apply_here(changes, document.clone(), &message, &errand, None),
+            &context,
+            || apply_here(changes, document.clone(), &message, &context, None),
             async |channels, address| {
                 channels
                     .control(address)
-                    .apply(errand.request(message.clone()))
+                    .apply(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)
             },
@@ -99,9 +99,9 @@ pub(super) fn need(document: &Document, on_trial: bool) -> Need {
 pub(super) fn complete(
     document: &mut Document,
     state: &State,
-    errand: &Errand,
+    context: &CallContext,
 ) -> Result<Vec<String>, CallError> {
-    let kept = keep_hidden(document, state.document(), errand.level);
+    let kept = keep_hidden(document, state.document(), context.level);
     let faults = if kept.is_empty() { Vec::new() } else { document::faults(document) };
     if !faults.is_empty() {
         return Err(CallError::Document(v1::Faults::from(&*faults)));
@@ -115,7 +115,7 @@ pub(super) async fn apply_here(
     changes: &Changes,
     document: Document,
     request: &v1::ApplyRequest,
-    errand: &Errand,
+    context: &CallContext,
     within_ms: Option<u64>,
 ) -> Result<v1::ApplyResponse, CallError> {
     if request.expected_revision > Some(changes.fleet.applied().revision()) {
@@ -124,17 +124,17 @@ pub(super) async fn apply_here(
     }
     loop {
         let (state, mut document) = (changes.fleet.applied(), document.clone());
-        let kept = complete(&mut document, &state, errand)?;
+        let kept = complete(&mut document, &state, context)?;
         // What an older client cannot see is taken from one revision, so its change is valid for that revision alone.
-        let pinned = request.expected_revision.is_none() && errand.level < state.cluster_version();
+        let pinned = request.expected_revision.is_none() && context.level < state.cluster_version();
         let apply = Apply {
             document,
             expected_revision: pinned.then(|| state.revision()).or(request.expected_revision),
-            author: errand.author.clone(),
+            author: context.author.clone(),
             message: request.message.clone(),
             unix_ms: unix_ms(),
         };
-        match commit(changes, apply, request, errand, within_ms, kept).await {
+        match commit(changes, apply, request, context, within_ms, kept).await {
             // Another change came first. The call's deadline ends this loop.
             Err(CallError::Rejected(Rejection::Stale { .. })) if pinned => {}
             answer => return answer,
@@ -146,16 +146,16 @@ async fn commit(
     changes: &Changes,
     apply: Apply,
     request: &v1::ApplyRequest,
-    errand: &Errand,
+    context: &CallContext,
     within_ms: Option<u64>,
     mut warnings: Vec<String>,
 ) -> Result<v1::ApplyResponse, CallError> {
-    let author = errand.author.as_str();
+    let author = context.author.as_str();
     let need = need(&apply.document, within_ms.is_some());
     warnings.extend(remarks(&changes.fleet, &apply.document).await);
     let state = changes.fleet.applied();
     let confirms = state.trial().filter(|_| within_ms.is_none()).map_or(0, |_| state.revision());
-    if confirms > 0 && errand.level <= UNDECLARED {
+    if confirms > 0 && context.level <= UNDECLARED {
         // The `lvsctl` of level 3 matches the beginning of this sentence.
         warnings.push(format!(
             "revision {confirms} is on trial: a change without --confirm-within confirms it too"
@@ -170,12 +170,12 @@ async fn commit(
             );
             return Ok(v1::ApplyResponse { warnings, confirms, ..rehearsed });
         }
-        warnings.extend(changes.fleet.require(errand, &need).await?);
+        warnings.extend(changes.fleet.require(context, &need).await?);
     }
     let outcome = match within_ms {
-        None => propose(&changes.fleet, errand, &request.request_id, apply).await?,
+        None => propose(&changes.fleet, context, &request.request_id, apply).await?,
         Some(within_ms) => {
-            pending_change::propose(changes, errand, &request.request_id, apply, within_ms).await?
+            pending_change::propose(changes, context, &request.request_id, apply, within_ms).await?
         }
     };
     match outcome {
@@ -214,12 +214,12 @@ async fn commit(
 /// Proposes what is new alone, if the cluster version allows that: the log then grows with the change and not with the document.
 async fn propose(
     fleet: &FleetHandle,
-    errand: &Errand,
+    context: &CallContext,
     request: &str,
     apply: Apply,
 ) -> Result<Outcome, CallError> {
     // The history has what changed.
-    let propose = |command| fleet.propose_once(errand, request, String::new(), command);
+    let propose = |command| fleet.propose_once(context, request, String::new(), command);
     let state = fleet.applied();
     let base = state.revision();
     let current = apply.expected_revision.is_none_or(|expected| expected == base);

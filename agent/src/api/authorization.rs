@@ -25,7 +25,7 @@ use OperatorRole::{Admin, Editor, Operator, Viewer};
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::leader::Behalf;
-use crate::fleet::membership_check::Outcast;
+use crate::fleet::membership_check::NonMember;
 use crate::raft::Applied;
 use crate::telemetry::propagate;
 use crate::tls::fingerprint::fingerprint_of;
@@ -135,7 +135,7 @@ const PAGES: [Rpc; 2] = [
 
 /// Whose calls are accepted.
 #[derive(Clone, Debug)]
-pub enum Authority {
+pub enum Authorization {
     /// Callers with a certificate of this fleet; of nodes, those that are members.
     Certificates {
         fleet: String,
@@ -154,7 +154,7 @@ pub enum Authority {
     Anybody,
 }
 
-impl Authority {
+impl Authorization {
     /// `behalf`: for whom the caller says that it asks.
     fn decide(
         &self,
@@ -200,7 +200,7 @@ fn local(rpc: Rpc, id: NodeId, name: &str, state: &State) -> Result<Grant, CallE
     let role = if member.is_some_and(model::Member::is_director) { Admin } else { Viewer };
     let grant = match rpc.grant(role, member.map(|_| name)) {
         Err(_) if member.is_none() => {
-            return Err(CallError::NoMember(Outcast::removed(id, state.fleet())));
+            return Err(CallError::NoMember(NonMember::removed(id, state.fleet())));
         }
         Err(needed) => Err(CallError::Role {
             who: format!("root on {name}, a real server,"),
@@ -310,7 +310,7 @@ pub(super) fn permissions(role: OperatorRole, own: Option<&str>) -> Vec<v1::Perm
     RPCS.into_iter().filter_map(permission).collect()
 }
 
-impl<S> Layer<S> for Authority {
+impl<S> Layer<S> for Authorization {
     type Service = Guarded<S>;
 
     fn layer(&self, inner: S) -> Guarded<S> {
@@ -321,7 +321,7 @@ impl<S> Layer<S> for Authority {
 /// A service behind the table.
 #[derive(Clone, Debug)]
 pub struct Guarded<S> {
-    authority: Authority,
+    authority: Authorization,
     inner: S,
 }
 
@@ -403,11 +403,15 @@ fn note_outcome<R>(response: &Response<R>) {
     }
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use Authorization as Authority;
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
 
-    use lvsmesh_core::pki::join_tokens::Doors;
+    use lvsmesh_core::pki::join_tokens::JoinTokens;
     use prost::Message;
     use x509_parser::pem::Pem;
 
@@ -474,7 +478,7 @@ mod tests {
         };
         let (fleet, issuer) = (TestFleet::new(), Issuer::new());
         let (_state, state) = watch::channel(fleet.applied());
-        let authority = Authority::Certificates { fleet: "blue".into(), state };
+        let authority = Authorization::Certificates { fleet: "blue".into(), state };
         let ada = "spiffe://blue/operator/ada";
         let node = der(&issuer, &["spiffe://blue/node/lvs-1"]);
         let whole = der(&issuer, &[ada]);
@@ -522,7 +526,7 @@ mod tests {
         let der = |uri: &str| der(&issuer, &[uri]);
         let fleet = TestFleet::new();
         let (sender, state) = watch::channel(fleet.applied());
-        let authority = Authority::Certificates { fleet: "web".into(), state };
+        let authority = Authorization::Certificates { fleet: "web".into(), state };
         let (control, peer) = ("/lvsmesh.v1.Control/Apply", "/lvsmesh.internal.v1.Peer/Join");
 
         let (look, report) = ("/lvsmesh.v1.Control/Status", "/lvsmesh.internal.v1.Peer/Report");
@@ -561,7 +565,7 @@ mod tests {
         }
         // The machine that had the name before has another key than the one on record.
         let (own, other) = (der("spiffe://web/node/lvs-1"), der("spiffe://web/node/lvs-1"));
-        let mut doors = Doors::default();
+        let mut doors = JoinTokens::default();
         doors.keep(LVS_1, fingerprint_of(&own).unwrap());
         let known = Arc::new(fleet.state.clone().with_doors(doors));
         sender.send_modify(|applied| applied.state = known);
@@ -597,7 +601,7 @@ mod tests {
             let doors = ["Enrol", "Renew"].iter().any(|call| rpc.path.ends_with(call));
             assert_eq!(let_in, doors, "{} without a certificate", rpc.path);
         }
-        let (caller, ..) = Authority::Anybody.decide(peer, None, None).unwrap();
+        let (caller, ..) = Authorization::Anybody.decide(peer, None, None).unwrap();
         assert_eq!(caller, Caller::Unverified);
     }
 
@@ -605,7 +609,8 @@ mod tests {
     fn root_rules_the_fleet_from_a_director_and_looks_at_it_from_a_real_server() {
         let fleet = TestFleet::new();
         let (_state, state) = watch::channel(fleet.applied());
-        let on = |id, name: &str| Authority::Local { id, name: name.into(), state: state.clone() };
+        let on =
+            |id, name: &str| Authorization::Local { id, name: name.into(), state: state.clone() };
         #[rustfmt::skip]
         let cases = [
             // where                calls                                gets

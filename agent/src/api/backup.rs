@@ -11,7 +11,7 @@ use tonic::Status;
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 
 /// Bytes of one message.
 const PIECE: usize = 256 << 10;
@@ -22,21 +22,21 @@ pub(super) type Pieces = Pin<Box<dyn Stream<Item = Result<SaveSnapshotResponse, 
 /// Sends the leader's state, which a majority has just confirmed to be the newest; with `stale`, what this node has applied.
 pub(super) async fn save(
     fleet: &FleetHandle,
-    errand: &Errand,
+    context: &CallContext,
     stale: bool,
 ) -> Result<Pieces, CallError> {
     if stale {
-        return Ok(pieces(&here(fleet, errand, true)));
+        return Ok(pieces(&here(fleet, context, true)));
     }
     let started = Instant::now();
     let answer = fleet.leader.call(
-        errand,
+        context,
         || async {
             fleet.leader.confirm().await?;
-            Ok(pieces(&here(fleet, errand, false)))
+            Ok(pieces(&here(fleet, context, false)))
         },
         async |channels, address| {
-            let request = errand.request(SaveSnapshotRequest { stale: false });
+            let request = context.request(SaveSnapshotRequest { stale: false });
             let answer = channels.control(address).save_snapshot(request).await?;
             Ok(answer.into_inner().boxed() as Pieces)
         },
@@ -51,7 +51,7 @@ pub(super) async fn save(
     })
 }
 
-fn here(fleet: &FleetHandle, errand: &Errand, stale: bool) -> Vec<u8> {
+fn here(fleet: &FleetHandle, context: &CallContext, stale: bool) -> Vec<u8> {
     let state = fleet.raft.state.borrow().state.clone();
     let status = fleet.raft.status.borrow().clone();
     let ids = |ids: &std::collections::BTreeSet<_>| {
@@ -69,7 +69,7 @@ fn here(fleet: &FleetHandle, errand: &Errand, stale: bool) -> Vec<u8> {
         stale,
         ..SnapshotHeader::default()
     };
-    backup::encode_for(errand.level, header, &state)
+    backup::encode_for(context.level, header, &state)
 }
 
 fn pieces(file: &[u8]) -> Pieces {

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use lvsmesh_core::command::Command;
-use lvsmesh_core::pki::ca_rotation::Turn;
+use lvsmesh_core::pki::ca_rotation::RotationStep;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::internal::v1::{FetchLeaseKeyRequest, FetchLeaseKeyResponse, LeaseKey};
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use crate::fleet::call_error::CallError;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::pki::handle::Pki;
 use crate::pki::new_ca::begin;
 use crate::pki::new_ca::progress;
@@ -54,17 +54,17 @@ pub(super) async fn rotate(
         return Err(CallError::NotItsOwn);
     }
     // Whoever repeats it finds the replacement under way.
-    let errand = Errand::from_call(&request, "", true);
+    let context = CallContext::from_call(&request, "", true);
     let message = request.into_inner();
     pki.fleet
         .leader
         .call(
-            &errand,
-            || rotate_here(pki, &errand, &message),
+            &context,
+            || rotate_here(pki, &context, &message),
             async |channels, address| {
                 channels
                     .control(address)
-                    .rotate_authority(errand.request(message.clone()))
+                    .rotate_authority(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)
             },
@@ -74,7 +74,7 @@ pub(super) async fn rotate(
 
 async fn rotate_here(
     pki: &Pki,
-    errand: &Errand,
+    context: &CallContext,
     message: &v1::RotateAuthorityRequest,
 ) -> Result<v1::RotateAuthorityResponse, CallError> {
     if !pki.fleet.raft.status.borrow().settled {
@@ -90,21 +90,21 @@ async fn rotate_here(
     let (to, tokens, under_way) = match &state.authorities().rotation {
         Some(rotation) if rotation.signs => (rotation.next.pin, 0, true),
         Some(rotation) => (rotation.next.pin, tokens(), true),
-        None => (begin(pki, errand.author.clone()).await?.pin, tokens(), false),
+        None => (begin(pki, context.author.clone()).await?.pin, tokens(), false),
     };
     if !without.is_empty() {
-        pki.fleet.leader.propose(Command::Authority(Turn::Without(without))).await?;
+        pki.fleet.leader.propose(Command::Authority(RotationStep::Without(without))).await?;
     }
     let ending =
         state.operators().all().filter(|it| it.end_ms > unix_ms() && it.ahead_by != Some(to));
     let signs = state.authorities().rotation.as_ref().is_some_and(|rotation| rotation.signs);
     let ending = ending.filter(|it| it.outgoing || !signs).map(Into::into).collect();
-    let renewed = super::operators::renew(pki, errand, &message.renewal, to).await?;
+    let renewed = super::operators::renew(pki, context, &message.renewal, to).await?;
     let to = Pin::from(to).to_string();
     if !under_way {
-        pki.fleet.remember(errand, "ca rotate".to_owned()).await?;
+        pki.fleet.remember(context, "ca rotate".to_owned()).await?;
     }
-    tracing::info!(to, under_way, author = errand.author, "the fleet's authority is replaced");
+    tracing::info!(to, under_way, author = context.author, "the fleet's authority is replaced");
     Ok(v1::RotateAuthorityResponse { to, under_way, tokens, ending, renewed })
 }
 
@@ -113,7 +113,7 @@ pub(super) fn lease_key(
     pki: &Pki,
     request: &FetchLeaseKeyRequest,
 ) -> Result<FetchLeaseKeyResponse, CallError> {
-    let key = pki.lease_ring.key(request.id).ok_or(CallError::NoLeaseKey { id: request.id })?;
+    let key = pki.lease_keyring.key(request.id).ok_or(CallError::NoLeaseKey { id: request.id })?;
     let key = LeaseKey { id: key.id, key: key.secret.to_vec() };
     Ok(FetchLeaseKeyResponse { key: Some(key) })
 }

@@ -12,7 +12,7 @@ use super::apply::{apply_here, check_name, checked, is_repeatable, need};
 use super::pending_change::Changes;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::status::watch::standing;
 
 /// How long there may be to confirm a change.
@@ -24,22 +24,22 @@ pub(super) async fn apply(
 ) -> Result<v1::ApplyOnTrialResponse, CallError> {
     let change = request.get_ref().change.clone().unwrap_or_default();
     let repeatable = is_repeatable(&changes.fleet, &change);
-    let errand = Errand::from_call(&request, &change.unverified_author, repeatable);
+    let context = CallContext::from_call(&request, &change.unverified_author, repeatable);
     let within_ms = within(request.get_ref().confirm_within_ms)?;
     let document = checked(&change)?;
     let message = request.into_inner();
     changes.fleet.check_members(&need(&document, true)).await?;
     let here = async || {
         let answer =
-            apply_here(changes, document.clone(), &change, &errand, Some(within_ms)).await?;
+            apply_here(changes, document.clone(), &change, &context, Some(within_ms)).await?;
         let trial = standing(&changes.fleet.applied(), unix_ms()).filter(|_| !change.dry_run);
         Ok(v1::ApplyOnTrialResponse { change: Some(answer), trial })
     };
     changes
         .fleet
         .leader
-        .call(&errand, here, async |channels, address| {
-            let request = errand.request(message.clone());
+        .call(&context, here, async |channels, address| {
+            let request = context.request(message.clone());
             channels.control(address).apply_on_trial(request).await.map(Response::into_inner)
         })
         .await
@@ -61,14 +61,15 @@ pub(super) async fn confirm(
     request: Request<v1::ConfirmRequest>,
 ) -> Result<v1::ConfirmResponse, CallError> {
     let repeatable = !request.get_ref().request_id.is_empty() && fleet.remembers();
-    let errand = Errand::from_call(&request, &request.get_ref().unverified_author, repeatable);
+    let context =
+        CallContext::from_call(&request, &request.get_ref().unverified_author, repeatable);
     let message = request.into_inner();
     check_name(&message.request_id)?;
     let here = async || {
         fleet.leader.confirm().await?;
         let state = fleet.applied();
         let request = &message.request_id;
-        if state.answered().of(&errand.author, request).is_some() {
+        if state.answered().of(&context.author, request).is_some() {
             return Ok(v1::ConfirmResponse { revision: state.revision() });
         }
         let revision = match message.revision {
@@ -79,16 +80,16 @@ pub(super) async fn confirm(
             }
             named => named,
         };
-        let fate = Fate::Confirmed { author: errand.author.clone() };
+        let fate = Fate::Confirmed { author: context.author.clone() };
         let command = Command::Trial { revision, fate };
-        fleet.propose_once(&errand, request, format!("confirm {revision}"), command).await?;
-        tracing::info!(revision, author = errand.author, "change confirmed");
+        fleet.propose_once(&context, request, format!("confirm {revision}"), command).await?;
+        tracing::info!(revision, author = context.author, "change confirmed");
         Ok(v1::ConfirmResponse { revision })
     };
     fleet
         .leader
-        .call(&errand, here, async |channels, address| {
-            let request = errand.request(message.clone());
+        .call(&context, here, async |channels, address| {
+            let request = context.request(message.clone());
             channels.control(address).confirm(request).await.map(Response::into_inner)
         })
         .await

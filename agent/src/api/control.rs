@@ -12,7 +12,7 @@ use super::{
     apply, backup, ca, confirm, diagnostics, drain, events, explain, failover, ipvs, operators,
     overrides, plan, read, remove_node, sync_pool, tokens, trace, upgrade,
 };
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::status::{ipvs_table, traffic, watch};
 use crate::ui;
 
@@ -20,22 +20,22 @@ use crate::ui;
 #[derive(Clone, Debug)]
 pub struct ControlService {
     handles: Handles,
-    picture: watch::Picture,
-    figures: traffic::Figures,
+    picture: watch::StatusCache,
+    figures: traffic::TrafficCache,
 }
 
 impl ControlService {
     /// Answers for this node, and for the fleet through it.
     #[must_use]
     pub fn new(handles: Handles) -> Self {
-        let picture = watch::Picture::default();
-        let figures = traffic::Figures::new(picture.clone());
+        let picture = watch::StatusCache::default();
+        let figures = traffic::TrafficCache::new(picture.clone());
         Self { handles, picture, figures }
     }
 
     /// What a call to one node needs besides its message.
-    fn errand<T>(request: &Request<T>, repeatable: bool) -> Errand {
-        Errand::from_call(request, "", repeatable)
+    fn context<T>(request: &Request<T>, repeatable: bool) -> CallContext {
+        CallContext::from_call(request, "", repeatable)
     }
 }
 
@@ -59,8 +59,8 @@ impl Control for ControlService {
         &self,
         request: Request<v1::PlanRequest>,
     ) -> Result<Response<v1::PlanResponse>, Status> {
-        let errand = Self::errand(&request, true);
-        Ok(Response::new(plan::plan(&self.handles.kernel, &errand, request.into_inner()).await?))
+        let context = Self::context(&request, true);
+        Ok(Response::new(plan::plan(&self.handles.kernel, &context, request.into_inner()).await?))
     }
 
     async fn confirm(
@@ -74,14 +74,14 @@ impl Control for ControlService {
         &self,
         request: Request<v1::GetRequest>,
     ) -> Result<Response<v1::GetResponse>, Status> {
-        let (wanted, errand) = (request.get_ref().revision, Self::errand(&request, true));
-        let client = errand.level;
+        let (wanted, context) = (request.get_ref().revision, Self::context(&request, true));
+        let client = context.level;
         let (answer, stale) = read::read(
             &self.handles.fleet,
-            errand,
+            context,
             |state| read::get(state, wanted, client),
-            async |channels, address, errand| {
-                let request = errand.request(v1::GetRequest { revision: wanted });
+            async |channels, address, context| {
+                let request = context.request(v1::GetRequest { revision: wanted });
                 channels.control(address).get(request).await.map(Response::into_inner)
             },
         )
@@ -100,10 +100,10 @@ impl Control for ControlService {
         let limit = request.get_ref().limit;
         let (answer, stale) = read::read(
             &self.handles.fleet,
-            Self::errand(&request, true),
+            Self::context(&request, true),
             |state| Ok(read::history(state, limit)),
-            async |channels, address, errand| {
-                let request = errand.request(v1::HistoryRequest { limit });
+            async |channels, address, context| {
+                let request = context.request(v1::HistoryRequest { limit });
                 channels.control(address).history(request).await.map(Response::into_inner)
             },
         )
@@ -118,10 +118,10 @@ impl Control for ControlService {
         let limit = request.get_ref().limit;
         let (answer, stale) = read::read(
             &self.handles.fleet,
-            Self::errand(&request, true),
+            Self::context(&request, true),
             |state| Ok(events::list(state, limit)),
-            async |channels, address, errand| {
-                let request = errand.request(v1::ListEventsRequest { limit });
+            async |channels, address, context| {
+                let request = context.request(v1::ListEventsRequest { limit });
                 channels.control(address).list_events(request).await.map(Response::into_inner)
             },
         )
@@ -193,8 +193,8 @@ impl Control for ControlService {
         &self,
         request: Request<v1::TraceRequest>,
     ) -> Result<Response<v1::TraceResponse>, Status> {
-        let errand = Self::errand(&request, true);
-        Ok(Response::new(trace::trace(&self.handles.traces, &errand, request.into_inner()).await?))
+        let context = Self::context(&request, true);
+        Ok(Response::new(trace::trace(&self.handles.traces, &context, request.into_inner()).await?))
     }
 
     async fn drain(
@@ -222,14 +222,14 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ListIpvsRequest>,
     ) -> Result<Response<v1::ListIpvsResponse>, Status> {
-        let errand = Self::errand(&request, true);
+        let context = Self::context(&request, true);
         let name = request.into_inner().node;
         let answer = self.handles.fleet.at_node(
-            &errand,
+            &context,
             &name,
             async || ipvs_table::read(&self.handles.kernel).await,
             async |mut control, node| {
-                control.list_ipvs(errand.request(v1::ListIpvsRequest { node })).await
+                control.list_ipvs(context.request(v1::ListIpvsRequest { node })).await
             },
         );
         Ok(Response::new(answer.await?))
@@ -241,14 +241,14 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ListIpvsConnectionsRequest>,
     ) -> Result<Response<Self::ListIpvsConnectionsStream>, Status> {
-        let errand = Self::errand(&request, true);
+        let context = Self::context(&request, true);
         let name = request.into_inner().node;
         let pieces = self.handles.fleet.at_node(
-            &errand,
+            &context,
             &name,
             async || ipvs::connections(&self.handles.fleet),
             async |mut control, node| {
-                let request = errand.request(v1::ListIpvsConnectionsRequest { node });
+                let request = context.request(v1::ListIpvsConnectionsRequest { node });
                 let answer = control.list_ipvs_connections(request).await?;
                 Ok(answer.map(|pieces| -> ipvs::Pieces { pieces.boxed() }))
             },
@@ -261,14 +261,14 @@ impl Control for ControlService {
         &self,
         request: Request<v1::GetIpvsConfigRequest>,
     ) -> Result<Response<v1::GetIpvsConfigResponse>, Status> {
-        let errand = Self::errand(&request, true);
+        let context = Self::context(&request, true);
         let name = request.into_inner().node;
         let answer = self.handles.fleet.at_node(
-            &errand,
+            &context,
             &name,
             async || ipvs::config(&self.handles.fleet).await,
             async |mut control, node| {
-                control.get_ipvs_config(errand.request(v1::GetIpvsConfigRequest { node })).await
+                control.get_ipvs_config(context.request(v1::GetIpvsConfigRequest { node })).await
             },
         );
         Ok(Response::new(answer.await?))
@@ -278,11 +278,11 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ExamineRequest>,
     ) -> Result<Response<v1::ExamineResponse>, Status> {
-        let errand = Self::errand(&request, true);
+        let context = Self::context(&request, true);
         let own = &self.handles.fleet.identity.name;
         let name = Some(request.into_inner().node).filter(|name| !name.is_empty());
         let answer = self.handles.fleet.at_node(
-            &errand,
+            &context,
             name.as_ref().unwrap_or(own),
             async || {
                 let findings = self.handles.doctor.examine().await;
@@ -292,7 +292,7 @@ impl Control for ControlService {
                 })
             },
             async |mut control, node| {
-                control.examine(errand.request(v1::ExamineRequest { node })).await
+                control.examine(context.request(v1::ExamineRequest { node })).await
             },
         );
         Ok(Response::new(answer.await?))
@@ -302,15 +302,15 @@ impl Control for ControlService {
         &self,
         request: Request<v1::DescribeRequest>,
     ) -> Result<Response<v1::DescribeResponse>, Status> {
-        let errand = Self::errand(&request, true);
+        let context = Self::context(&request, true);
         let own = &self.handles.fleet.identity.name;
         let name = Some(request.into_inner().node).filter(|name| !name.is_empty());
         let answer = self.handles.fleet.at_node(
-            &errand,
+            &context,
             name.as_ref().unwrap_or(own),
-            async || Ok(diagnostics::describe(own, &self.handles.portrait).await),
+            async || Ok(diagnostics::describe(own, &self.handles.diagnostics).await),
             async |mut control, node| {
-                control.describe(errand.request(v1::DescribeRequest { node })).await
+                control.describe(context.request(v1::DescribeRequest { node })).await
             },
         );
         Ok(Response::new(answer.await?))
@@ -320,15 +320,15 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ZeroIpvsRequest>,
     ) -> Result<Response<v1::ZeroIpvsResponse>, Status> {
-        let errand = Self::errand(&request, false);
+        let context = Self::context(&request, false);
         let message = request.into_inner();
         let answer = self.handles.fleet.at_node(
-            &errand,
+            &context,
             &message.node,
-            async || ipvs::zero(&self.handles.fleet, &errand, &message).await,
+            async || ipvs::zero(&self.handles.fleet, &context, &message).await,
             async |mut control, node| {
                 let message = v1::ZeroIpvsRequest { node, ..message.clone() };
-                control.zero_ipvs(errand.request(message)).await
+                control.zero_ipvs(context.request(message)).await
             },
         );
         Ok(Response::new(answer.await?))
@@ -338,15 +338,15 @@ impl Control for ControlService {
         &self,
         request: Request<v1::RestoreIpvsRequest>,
     ) -> Result<Response<v1::RestoreIpvsResponse>, Status> {
-        let errand = Self::errand(&request, false);
+        let context = Self::context(&request, false);
         let message = request.into_inner();
         let answer = self.handles.fleet.at_node(
-            &errand,
+            &context,
             &message.node,
-            async || ipvs::bring_back(&self.handles.kernel, &errand, &message).await,
+            async || ipvs::bring_back(&self.handles.kernel, &context, &message).await,
             async |mut control, node| {
                 let message = v1::RestoreIpvsRequest { node, ..message.clone() };
-                control.restore_ipvs(errand.request(message)).await
+                control.restore_ipvs(context.request(message)).await
             },
         );
         Ok(Response::new(answer.await?))
@@ -372,8 +372,8 @@ impl Control for ControlService {
         &self,
         request: Request<v1::SaveSnapshotRequest>,
     ) -> Result<Response<Self::SaveSnapshotStream>, Status> {
-        let errand = Self::errand(&request, true);
-        let pieces = backup::save(&self.handles.fleet, &errand, request.get_ref().stale).await?;
+        let context = Self::context(&request, true);
+        let pieces = backup::save(&self.handles.fleet, &context, request.get_ref().stale).await?;
         Ok(Response::new(Box::pin(
             pieces.take_until(self.handles.shutdown.clone().cancelled_owned()),
         )))

@@ -1,19 +1,19 @@
 //! What this agent says of itself, for `lvsctl debug bundle`.
 
-use crate::status::diagnostics::Portrait;
+use crate::status::diagnostics::Diagnostics;
 use lvsmesh_proto::v1::DescribeResponse;
 
 /// Bytes of metrics. With thousands of real servers there are more.
 const METRICS: usize = 1 << 20;
 
-pub(super) async fn describe(node: &str, portrait: &Portrait) -> DescribeResponse {
-    let running = portrait.started.elapsed().as_millis();
+pub(super) async fn describe(node: &str, diagnostics: &Diagnostics) -> DescribeResponse {
+    let running = diagnostics.started.elapsed().as_millis();
     DescribeResponse {
         node: node.to_owned(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         running_ms: u64::try_from(running).unwrap_or(u64::MAX),
-        metrics: whole_lines(portrait.metrics().await, METRICS),
-        log: portrait.log.text(),
+        metrics: whole_lines(diagnostics.metrics().await, METRICS),
+        log: diagnostics.log.text(),
     }
 }
 

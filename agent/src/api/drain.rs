@@ -19,24 +19,24 @@ use super::explain;
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 
 pub(super) async fn drain(
     fleet: &FleetHandle,
     request: Request<v1::DrainRequest>,
 ) -> Result<v1::DrainResponse, CallError> {
     let unverified = request.get_ref().unverified_author.clone();
-    let errand = Errand::from_call(&request, &unverified, true);
+    let context = CallContext::from_call(&request, &unverified, true);
     let message = request.into_inner();
     check_message(&message.message)?;
     fleet
         .call_steering(
-            &errand,
-            || drain_here(fleet, &message, &errand),
+            &context,
+            || drain_here(fleet, &message, &context),
             async |channels, address| {
                 channels
                     .control(address)
-                    .drain(errand.request(message.clone()))
+                    .drain(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)
             },
@@ -47,9 +47,9 @@ pub(super) async fn drain(
 async fn drain_here(
     fleet: &FleetHandle,
     request: &v1::DrainRequest,
-    errand: &Errand,
+    context: &CallContext,
 ) -> Result<v1::DrainResponse, CallError> {
-    let author = errand.author.as_str();
+    let author = context.author.as_str();
     let state = fleet.serving.state();
     let mut places = asked(&state, request)?;
     let for_reboot = request.for_reboot;
@@ -63,13 +63,13 @@ async fn drain_here(
     if nothing_drained || for_reboot && nothing_to_do(&state, &places, &meant, request.undo) {
         return Ok(answer);
     }
-    if let Some(node) = &errand.only {
+    if let Some(node) = &context.only {
         // Of others' drains one for a reboot changes none, as the log sees to.
         let undo = request.undo && !for_reboot;
         places = own(&state, node, places, undo, author)?;
     }
     let need = cluster_version::command("drain", Feature::Drains);
-    answer.warnings.extend(fleet.require(errand, &need).await?);
+    answer.warnings.extend(fleet.require(context, &need).await?);
     let drain = (!request.undo).then(|| Drain {
         author: author.to_owned(),
         unix_ms: unix_ms(),
@@ -83,7 +83,7 @@ async fn drain_here(
     if !request.undo {
         answer.warnings.extend(harm(&state, &request.service, &meant));
     }
-    answer.warnings.extend(fleet.steer(errand, act(request), command).await?);
+    answer.warnings.extend(fleet.steer(context, act(request), command).await?);
     tracing::info!(
         what = request.what,
         service = request.service,

@@ -17,12 +17,12 @@ use tonic::{Request, Response};
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::fleet::membership_check::whoever_answers;
 use crate::pki::handle::Pki;
 use crate::pki::issuer::{self, Issuer, Subject};
 use crate::pki::join_token::Secret;
-use crate::pki::key_store::Keys;
+use crate::pki::key_store::KeyStore;
 use crate::tls::fingerprint::fingerprint_of;
 use crate::tls::peer_identity::Caller;
 
@@ -34,8 +34,8 @@ pub(super) async fn enrol(
     let keys = own(pki)?;
     let caller = request.extensions().get::<Caller>().cloned();
     // Not repeatable: a second admission uses the token a second time.
-    let errand = Errand::from_call(&request, "", false);
-    let passed_on = errand.forwarded && caller.is_some_and(|caller| caller.speaks_for_others());
+    let context = CallContext::from_call(&request, "", false);
+    let passed_on = context.forwarded && caller.is_some_and(|caller| caller.speaks_for_others());
     let source = source(&request);
     let mut message = request.into_inner();
     if !passed_on {
@@ -47,19 +47,19 @@ pub(super) async fn enrol(
         .fleet
         .leader
         .call(
-            &errand,
+            &context,
             || admit(pki, keys, &message),
             async |channels, address| {
                 channels
                     .peer(address)
-                    .enrol(errand.request(message.clone()))
+                    .enrol(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)
             },
         )
         .await;
     if let (Ok(_), Some(source)) = (&answer, source) {
-        pki.tries.forgive(source);
+        pki.rate_limit.forgive(source);
     }
     answer
 }
@@ -72,19 +72,23 @@ fn source<T>(request: &Request<T>) -> Option<IpAddr> {
 /// Counts a try of somebody who need not be anybody.
 fn begin(pki: &Pki, source: Option<IpAddr>) -> Result<(), CallError> {
     let Some(source) = source else { return Ok(()) };
-    let begun = pki.tries.begin(source, Instant::now());
+    let begun = pki.rate_limit.begin(source, Instant::now());
     begun.map_err(|wait| CallError::TooManyTries {
         source_address: source,
         seconds: wait.as_secs() + 1,
     })
 }
 
-fn own(pki: &Pki) -> Result<&Keys, CallError> {
+fn own(pki: &Pki) -> Result<&KeyStore, CallError> {
     pki.keys.as_ref().ok_or(CallError::NoAuthority)
 }
 
 /// What the leader does.
-async fn admit(pki: &Pki, keys: &Keys, message: &EnrolRequest) -> Result<EnrolResponse, CallError> {
+async fn admit(
+    pki: &Pki,
+    keys: &KeyStore,
+    message: &EnrolRequest,
+) -> Result<EnrolResponse, CallError> {
     if !pki.fleet.raft.status.borrow().settled {
         return Err(CallError::NotLeader);
     }
@@ -96,7 +100,7 @@ async fn admit(pki: &Pki, keys: &Keys, message: &EnrolRequest) -> Result<EnrolRe
     if let Some(member) = state.member_by_name(&candidate.name) {
         vacant(&pki.fleet, member).await?;
     }
-    let (request, papers) = sign(pki, &issuer, &message.request, &candidate.name)?;
+    let (request, bundle) = sign(pki, &issuer, &message.request, &candidate.name)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let enrol = Enrol {
         token: message.token.clone(),
@@ -110,7 +114,7 @@ async fn admit(pki: &Pki, keys: &Keys, message: &EnrolRequest) -> Result<EnrolRe
     let Outcome::Admitted { id } = outcome else { return Err(CallError::unexpected(&outcome)) };
     tracing::info!(%name, %id, token = message.token, from = message.from, "node admitted");
     let joined = pki.welcome(id).await?;
-    Ok(EnrolResponse { joined: Some(joined), papers: Some(papers) })
+    Ok(EnrolResponse { joined: Some(joined), papers: Some(bundle) })
 }
 
 /// The token that the machine shows, if it knows its secret.
@@ -141,7 +145,7 @@ fn candidate(mut wire: wire::Candidate, roles: &BTreeSet<Role>) -> Result<Candid
 /// Refuses a name whose node runs. Two machines with one host name are commoner than one that comes back with an empty disk.
 pub(super) async fn vacant(fleet: &FleetHandle, member: &Member) -> Result<(), CallError> {
     let runs = member.id == fleet.identity.id
-        || whoever_answers(&fleet.channels, member, fleet.pace.answer).await.is_some();
+        || whoever_answers(&fleet.channels, member, fleet.timeouts.answer).await.is_some();
     match runs {
         true => Err(CallError::NameTaken { name: member.name.clone(), address: member.grpc }),
         false => Ok(()),
@@ -180,15 +184,15 @@ pub(super) fn renew(
     let state = pki.fleet.applied();
     let unknown = || CallError::UnknownKey { id: *id };
     let member = state.member(NodeId(*id)).ok_or_else(unknown)?;
-    let (request, papers) = sign(pki, &issuer, request, &member.name)?;
+    let (request, bundle) = sign(pki, &issuer, request, &member.name)?;
     if state.doors().key(member.id) != Some(&request.fingerprint()) {
         return Err(unknown());
     }
     if let Some(source) = source {
-        pki.tries.forgive(source);
+        pki.rate_limit.forgive(source);
     }
     tracing::info!(node = member.name, "certificate renewed");
-    Ok(RenewResponse { papers: Some(papers) })
+    Ok(RenewResponse { papers: Some(bundle) })
 }
 
 /// Whether the caller has the key that is on record for that member. The name alone would do for a removed machine whose name another has now.

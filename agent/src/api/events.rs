@@ -26,7 +26,7 @@ pub(super) fn watch(
     after: u64,
 ) -> impl Stream<Item = Result<v1::WatchEventsResponse, Status>> + use<> {
     let (state, status) = (fleet.raft.state.clone(), fleet.raft.status.clone());
-    let watcher = Watcher { state, status, patience: fleet.pace.leader, after };
+    let watcher = Watcher { state, status, patience: fleet.timeouts.leader, after };
     stream::unfold(Some(watcher), async |watcher| watcher?.next().await)
 }
 

@@ -16,7 +16,7 @@ use tonic::Request;
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::drains_and_overrides::served;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::fleet::node_status::listing;
 use crate::fleet::verdict_facts::facts;
 use crate::status::ipvs_table;
@@ -38,7 +38,7 @@ pub(super) async fn explain(
     kernel: &KernelReader,
     request: Request<v1::ExplainRequest>,
 ) -> Result<v1::ExplainResponse, CallError> {
-    let errand = Errand::from_call(&request, "", true);
+    let context = CallContext::from_call(&request, "", true);
     let v1::ExplainRequest { service, real_server } = request.into_inner();
     // Refuses an unknown name without asking any node.
     chosen(&kernel.fleet.applied(), &service, &real_server)?;
@@ -50,7 +50,7 @@ pub(super) async fn explain(
     let directors = state.members().filter(|member| member.is_director()).map(async |member| {
         let found = match answers.get(&member.id) {
             Some(Err(reason)) => Err(reason.clone()),
-            Some(Ok(_)) | None => read_table(kernel, &errand, member).await,
+            Some(Ok(_)) | None => read_table(kernel, &context, member).await,
         };
         let wanted = placement::wanted(&state, &service, member.id, holds(member));
         Director { name: member.name.clone(), wanted, found }
@@ -75,15 +75,15 @@ pub(super) async fn explain(
 /// The table of one director, by service and real server.
 async fn read_table(
     kernel: &KernelReader,
-    errand: &Errand,
+    context: &CallContext,
     member: &Member,
 ) -> Result<BTreeMap<(ServiceKey, SocketAddr), v1::IpvsDestination>, String> {
     let read = kernel.fleet.at_node(
-        errand,
+        context,
         &member.name,
         async || ipvs_table::read(kernel).await,
         async |mut control, node| {
-            control.list_ipvs(errand.request(v1::ListIpvsRequest { node })).await
+            control.list_ipvs(context.request(v1::ListIpvsRequest { node })).await
         },
     );
     let answer = read.await.map_err(|error| error.to_string())?;
@@ -218,8 +218,9 @@ fn note_unheard(
     for real_server in &mut pool.real_servers {
         let address = &real_server.address;
         // Where it is translated, packets arrive at its own address.
-        let is_its = |door: &&String| {
-            listens.contains(door) || door.split_once(' ').is_some_and(|(_, at)| at == address)
+        let is_its = |sessions: &&String| {
+            listens.contains(sessions)
+                || sessions.split_once(' ').is_some_and(|(_, at)| at == address)
         };
         let missing = unheard.get(&real_server.node).into_iter().flatten().filter(is_its);
         let missing: Vec<&str> = missing.map(String::as_str).collect();

@@ -17,7 +17,7 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 use super::control::ControlService;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::membership_check::Outcast;
+use crate::fleet::membership_check::NonMember;
 use crate::raft::RaftStatus;
 use crate::status::watch::withdrawn;
 
@@ -39,9 +39,9 @@ impl HealthService {
 }
 
 /// `None`: there is no such service.
-fn serves(service: &str, status: &RaftStatus, outcast: Option<&Outcast>) -> Option<bool> {
+fn serves(service: &str, status: &RaftStatus, non_member: Option<&NonMember>) -> Option<bool> {
     // Otherwise its answers are of a fleet that goes on without it.
-    let takes_part = outcast.is_none() && status.fault.is_none();
+    let takes_part = non_member.is_none() && status.fault.is_none();
     match service {
         "" => Some(takes_part),
         CONTROL => Some(takes_part && status.is_led()),
@@ -56,8 +56,8 @@ impl Health for HealthService {
         request: Request<HealthCheckRequest>,
     ) -> Result<Response<HealthCheckResponse>, Status> {
         let service = request.into_inner().service;
-        let outcast = self.fleet.belonging.outcast();
-        let serves = serves(&service, &self.fleet.raft.status.borrow(), outcast.as_ref());
+        let non_member = self.fleet.membership.non_member();
+        let serves = serves(&service, &self.fleet.raft.status.borrow(), non_member.as_ref());
         let Some(serves) = serves else {
             return Err(CallError::NotThere {
                 what: format!("this agent has no service `{service}`"),
@@ -78,7 +78,7 @@ impl Health for HealthService {
         let watcher = Watcher {
             service: request.into_inner().service,
             status: self.fleet.raft.status.clone(),
-            outcast: self.fleet.belonging.watch(),
+            non_member: self.fleet.membership.watch(),
             told: None,
         };
         let answers = stream::unfold(watcher, Watcher::next)
@@ -92,7 +92,7 @@ impl Health for HealthService {
 struct Watcher {
     service: String,
     status: watch::Receiver<RaftStatus>,
-    outcast: watch::Receiver<Option<Outcast>>,
+    non_member: watch::Receiver<Option<NonMember>>,
     told: Option<HealthCheckResponse>,
 }
 
@@ -102,7 +102,7 @@ impl Watcher {
             let serves = serves(
                 &self.service,
                 &self.status.borrow_and_update(),
-                self.outcast.borrow_and_update().as_ref(),
+                self.non_member.borrow_and_update().as_ref(),
             );
             let answer = answer(serves);
             if self.told.as_ref() != Some(&answer) {
@@ -111,7 +111,7 @@ impl Watcher {
             }
             tokio::select! {
                 changed = self.status.changed() => changed.ok()?,
-                changed = self.outcast.changed() => changed.ok()?,
+                changed = self.non_member.changed() => changed.ok()?,
             }
         }
     }
@@ -143,7 +143,7 @@ mod tests {
         let alone = RaftStatus::default();
         let cut_off = RaftStatus { leading: true, ..follower() };
         let broken = RaftStatus { fault: Some("no space".into()), ..follower() };
-        let removed = Outcast::removed(NodeId(3), "blue");
+        let removed = NonMember::removed(NodeId(3), "blue");
         #[rustfmt::skip]
         let cases = [
             // status     outcast           the agent  Control
@@ -153,18 +153,22 @@ mod tests {
             (&broken,     None,             false,     false),
             (&follower(), Some(&removed),   false,     false),
         ];
-        for (status, outcast, agent, control) in cases {
-            assert_eq!(serves("", status, outcast), Some(agent), "{status:?}");
-            assert_eq!(serves("lvsmesh.v1.Control", status, outcast), Some(control), "{status:?}");
-            assert_eq!(serves("lvsmesh.internal.v1.Peer", status, outcast), None);
+        for (status, non_member, agent, control) in cases {
+            assert_eq!(serves("", status, non_member), Some(agent), "{status:?}");
+            assert_eq!(
+                serves("lvsmesh.v1.Control", status, non_member),
+                Some(control),
+                "{status:?}"
+            );
+            assert_eq!(serves("lvsmesh.internal.v1.Peer", status, non_member), None);
         }
     }
 
     #[tokio::test]
     async fn who_watches_is_told_of_changes_alone() {
         let (raft, status) = watch::channel(follower());
-        let (_outcast, outcast) = watch::channel(None);
-        let watcher = Watcher { service: CONTROL.into(), status, outcast, told: None };
+        let (_outcast, non_member) = watch::channel(None);
+        let watcher = Watcher { service: CONTROL.into(), status, non_member, told: None };
         let (first, watcher) = watcher.next().await.unwrap();
         assert_eq!(first.unwrap(), answer(Some(true)));
         raft.send_modify(|status| status.commit += 1);

@@ -6,12 +6,12 @@ use crate::api::trace::Traces;
 use crate::controllers::handover::Handover;
 use crate::controllers::hash_order::HashOrder;
 use crate::doctor::Doctor;
-use crate::fleet::clone_detection::Roster;
+use crate::fleet::clone_detection::CloneDetector;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::resignations::Resignations;
-use crate::health::Allowed;
+use crate::health::AllowedPrograms;
 use crate::pki::handle::Pki;
-use crate::status::diagnostics::Portrait;
+use crate::status::diagnostics::Diagnostics;
 use crate::status::ipvs_table::KernelReader;
 use crate::ui::WebUi;
 use std::sync::Arc;
@@ -29,10 +29,10 @@ pub struct Handles {
     pub(crate) pools: PoolSync,
     pub(crate) traces: Traces,
     pub(crate) doctor: Doctor,
-    pub(crate) portrait: Portrait,
+    pub(crate) diagnostics: Diagnostics,
     pub(crate) ui: WebUi,
-    pub(crate) roster: Roster,
+    pub(crate) clones: CloneDetector,
     pub(crate) resignations: Resignations,
-    pub(crate) programs: Arc<Allowed>,
+    pub(crate) programs: Arc<AllowedPrograms>,
     pub(crate) shutdown: CancellationToken,
 }

@@ -20,7 +20,7 @@ use tonic::Status;
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::ipvs_table::failed;
 
@@ -60,7 +60,7 @@ pub(super) async fn config(fleet: &FleetHandle) -> Result<v1::GetIpvsConfigRespo
 /// Sets counters of this node to zero.
 pub(super) async fn zero(
     fleet: &FleetHandle,
-    errand: &Errand,
+    context: &CallContext,
     request: &v1::ZeroIpvsRequest,
 ) -> Result<v1::ZeroIpvsResponse, CallError> {
     let service = request.service.as_ref().map(ServiceKey::try_from).transpose();
@@ -78,14 +78,14 @@ pub(super) async fn zero(
     let mut ipvs = Ipvs::open().await.map_err(failed)?;
     ipvs.zero(service).await.map_err(failed)?;
     let of = service.map_or_else(|| "all services".to_owned(), |key| key.to_string());
-    tracing::info!(of, author = errand.author, "IPVS counters zeroed");
+    tracing::info!(of, author = context.author, "IPVS counters zeroed");
     Ok(v1::ZeroIpvsResponse { node })
 }
 
 /// Adds the services and real servers of a saved table that this node's table lacks.
 pub(super) async fn bring_back(
     kernel: &KernelReader,
-    errand: &Errand,
+    context: &CallContext,
     request: &v1::RestoreIpvsRequest,
 ) -> Result<v1::RestoreIpvsResponse, CallError> {
     let saved = saved(&request.services)?;
@@ -122,7 +122,7 @@ pub(super) async fn bring_back(
         tracing::info!(
             operations = answer.operations.len(),
             failed = answer.failed.len(),
-            author = errand.author,
+            author = context.author,
             "IPVS table restored"
         );
     }

@@ -18,11 +18,11 @@ use super::authorization::permissions;
 use super::read;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::pki::handle::Pki;
 use crate::pki::issuer::Issuer;
 use crate::pki::issuer::{self, Subject};
-use crate::pki::key_store::Keys;
+use crate::pki::key_store::KeyStore;
 use crate::tls::peer_identity::{Caller, PeerKind};
 
 /// Longest life of a certificate.
@@ -64,18 +64,18 @@ pub(super) async fn create(
     request: Request<v1::CreateOperatorRequest>,
 ) -> Result<v1::CreateOperatorResponse, CallError> {
     let keys = pki.keys.as_ref().ok_or(CallError::NoOperators)?;
-    let errand = Errand::from_call(&request, "", false);
+    let context = CallContext::from_call(&request, "", false);
     let message = request.into_inner();
     let wish = Wish::of(&message)?;
     pki.fleet
         .leader
         .call(
-            &errand,
-            || async { issue(&pki.fleet, &*pki.issuer(keys).await?, None, &wish, &errand).await },
+            &context,
+            || async { issue(&pki.fleet, &*pki.issuer(keys).await?, None, &wish, &context).await },
             async |channels, address| {
                 channels
                     .control(address)
-                    .create_operator(errand.request(message.clone()))
+                    .create_operator(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)
             },
@@ -86,12 +86,12 @@ pub(super) async fn create(
 /// A certificate from the CA `to` for the operator who asks, with the same name, role and end. `None` for root on a node, who has no login.
 pub(super) async fn renew(
     pki: &Pki,
-    errand: &Errand,
+    context: &CallContext,
     request: &[u8],
     to: ca_rotation::Pin,
 ) -> Result<Option<v1::CreateOperatorResponse>, CallError> {
     let state = pki.fleet.applied();
-    let name = errand
+    let name = context
         .author
         .strip_prefix("operator/")
         .filter(|_| !request.is_empty() && state.allows(Feature::RenewalAtRotation));
@@ -99,7 +99,8 @@ pub(super) async fn renew(
         .operators()
         .all()
         .filter(|it| Some(it.name.as_str()) == name && it.role == OperatorRole::Admin);
-    let issuer = pki.keys.iter().flat_map(Keys::issuers).find(|issuer| issuer.pin() == to.into());
+    let issuer =
+        pki.keys.iter().flat_map(KeyStore::issuers).find(|issuer| issuer.pin() == to.into());
     let Some((own, issuer)) = own.max_by_key(|it| it.end_ms).zip(issuer) else { return Ok(None) };
     let wish = Wish::of(&v1::CreateOperatorRequest {
         name: own.name.clone(),
@@ -107,7 +108,7 @@ pub(super) async fn renew(
         lifetime_ms: own.end_ms.saturating_sub(unix_ms()),
         request: request.to_vec(),
     })?;
-    issue(&pki.fleet, &issuer, Some(to), &wish, errand).await.map(Some)
+    issue(&pki.fleet, &issuer, Some(to), &wish, context).await.map(Some)
 }
 
 /// What the leader does.
@@ -116,7 +117,7 @@ async fn issue(
     issuer: &Issuer,
     ahead_by: Option<ca_rotation::Pin>,
     wish: &Wish,
-    errand: &Errand,
+    context: &CallContext,
 ) -> Result<v1::CreateOperatorResponse, CallError> {
     let fleet_name = fleet.identity.fleet.clone();
     let subject = Subject { fleet: &fleet_name, name: &wish.name };
@@ -130,14 +131,14 @@ async fn issue(
         role: wish.role,
         key: wish.request.fingerprint(),
         end_ms: unix_ms.saturating_add(lifetime),
-        author: errand.author.clone(),
+        author: context.author.clone(),
         outgoing: false,
         ahead_by,
     };
     let what = format!("operator create {} --role {}", wish.name, wish.role);
     let command = Command::AddOperator { operator: operator.clone(), unix_ms };
-    fleet.propose_for(errand, what, command).await?;
-    tracing::info!(name = wish.name, role = %wish.role, author = errand.author, "operator's certificate made");
+    fleet.propose_for(context, what, command).await?;
+    tracing::info!(name = wish.name, role = %wish.role, author = context.author, "operator's certificate made");
     Ok(v1::CreateOperatorResponse {
         operator: Some((&operator).into()),
         fleet: fleet_name,
@@ -162,15 +163,15 @@ pub(super) async fn list(
     }
     let (answer, stale) = read::read(
         &pki.fleet,
-        Errand::from_call(&request, "", true),
+        CallContext::from_call(&request, "", true),
         |state| {
             let now = unix_ms();
             let valid = state.operators().all().filter(|operator| now < operator.end_ms);
             let operators = valid.map(Into::into).collect();
             Ok(v1::ListOperatorsResponse { operators, stale: false })
         },
-        async |channels, address, errand| {
-            let request = errand.request(v1::ListOperatorsRequest {});
+        async |channels, address, context| {
+            let request = context.request(v1::ListOperatorsRequest {});
             channels.control(address).list_operators(request).await.map(Response::into_inner)
         },
     )
@@ -185,25 +186,25 @@ pub(super) async fn revoke(
     if pki.keys.is_none() {
         return Err(CallError::NoOperators);
     }
-    let errand = Errand::from_call(&request, "", false);
+    let context = CallContext::from_call(&request, "", false);
     let message = request.into_inner();
     pki.fleet
         .leader
         .call(
-            &errand,
+            &context,
             || async {
                 let which = message.which.clone();
                 let state = pki.fleet.applied();
                 let operators = state.operators().called(&which).map(Into::into).collect();
                 let what = format!("operator revoke {which}");
-                pki.fleet.propose_for(&errand, what, Command::RevokeOperator { which }).await?;
-                tracing::info!(which = message.which, author = errand.author, "operator revoked");
+                pki.fleet.propose_for(&context, what, Command::RevokeOperator { which }).await?;
+                tracing::info!(which = message.which, author = context.author, "operator revoked");
                 Ok(v1::RevokeOperatorResponse { operators })
             },
             async |channels, address| {
                 channels
                     .control(address)
-                    .revoke_operator(errand.request(message.clone()))
+                    .revoke_operator(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)
             },
@@ -216,7 +217,7 @@ pub(super) fn who_am_i(
     fleet: &FleetHandle,
     request: &Request<v1::WhoAmIRequest>,
 ) -> v1::WhoAmIResponse {
-    let errand = Errand::from_call(request, &request.get_ref().unverified_author, true);
+    let context = CallContext::from_call(request, &request.get_ref().unverified_author, true);
     // A machine may do to itself what its role does not allow.
     let own = match request.extensions().get::<Caller>() {
         Some(Caller::Local(node)) => Some(node.as_str()),
@@ -233,13 +234,13 @@ pub(super) fn who_am_i(
     let passes_on = state.doors().are_unused()
         || state.member(fleet.identity.id).is_none_or(|own| own.is_director());
     v1::WhoAmIResponse {
-        name: errand.author,
-        role: errand.role.to_string(),
+        name: context.author,
+        role: context.role.to_string(),
         fleet: fleet.identity.fleet.clone(),
-        from: errand.from.map_or_else(String::new, |address| address.to_string()),
+        from: context.from.map_or_else(String::new, |address| address.to_string()),
         end_unix_ms: end.map_or(0, |seconds| seconds.saturating_mul(1000)),
         node: fleet.identity.name.clone(),
-        permissions: permissions(if passes_on { errand.role } else { OperatorRole::Viewer }, own),
+        permissions: permissions(if passes_on { context.role } else { OperatorRole::Viewer }, own),
     }
 }
 

@@ -16,7 +16,7 @@ use super::drain::{places, there};
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 
 /// What is to stand for longer belongs into the document.
 const LONGEST: Duration = Duration::from_secs(366 * 24 * 3600);
@@ -26,17 +26,17 @@ pub(super) async fn set(
     request: Request<v1::SetOverrideRequest>,
 ) -> Result<v1::SetOverrideResponse, CallError> {
     let unverified = request.get_ref().unverified_author.clone();
-    let errand = Errand::from_call(&request, &unverified, true);
+    let context = CallContext::from_call(&request, &unverified, true);
     let message = request.into_inner();
     let verdict = verdict(&message)?;
     fleet
         .call_steering(
-            &errand,
-            || set_here(fleet, &message, verdict, &errand),
+            &context,
+            || set_here(fleet, &message, verdict, &context),
             async |channels, address| {
                 channels
                     .control(address)
-                    .set_override(errand.request(message.clone()))
+                    .set_override(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)
             },
@@ -48,7 +48,7 @@ async fn set_here(
     fleet: &FleetHandle,
     request: &v1::SetOverrideRequest,
     verdict: Option<Verdict>,
-    errand: &Errand,
+    context: &CallContext,
 ) -> Result<v1::SetOverrideResponse, CallError> {
     let state = fleet.serving.state();
     let what = &request.what;
@@ -64,19 +64,19 @@ async fn set_here(
         return Ok(v1::SetOverrideResponse::default());
     }
     let raised =
-        fleet.require(errand, &cluster_version::command("override", Feature::Overrides)).await?;
+        fleet.require(context, &cluster_version::command("override", Feature::Overrides)).await?;
     let now = unix_ms();
     let end_ms = (request.lifetime_ms > 0).then(|| now.saturating_add(request.lifetime_ms));
     let said = verdict.map(|verdict| Override {
         verdict,
-        author: errand.author.clone(),
+        author: context.author.clone(),
         unix_ms: now,
         message: request.message.clone(),
         end_ms,
     });
     let act = act(request, verdict);
-    let local = fleet.steer(errand, act, Command::Override { places, said }).await?;
-    tracing::info!(what, ?verdict, author = errand.author, "override");
+    let local = fleet.steer(context, act, Command::Override { places, said }).await?;
+    tracing::info!(what, ?verdict, author = context.author, "override");
     Ok(v1::SetOverrideResponse {
         real_servers: meant.iter().map(SocketAddr::to_string).collect(),
         end_unix_ms: end_ms.unwrap_or_default(),

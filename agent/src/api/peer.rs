@@ -17,8 +17,8 @@ use super::{ca, dry_run, enrolment, trace};
 use crate::controllers::{failback, hash_order, local_changes};
 use crate::doctor::replicas;
 use crate::fleet::call_error::CallError;
-use crate::fleet::leader::Errand;
-use crate::fleet::membership_check::OutcastKind;
+use crate::fleet::leader::CallContext;
+use crate::fleet::membership_check::NonMemberKind;
 use crate::fleet::peer_check::Judgement;
 use crate::health::probe_server;
 use crate::status::ipvs_table::failed;
@@ -41,7 +41,7 @@ impl PeerService {
     async fn admit(&self, request: Request<JoinRequest>) -> Result<JoinResponse, CallError> {
         let caller = request.extensions().get::<Caller>().cloned();
         // Not repeatable: a second admission gives a second id, and the first id would be a voter that never starts.
-        let errand = Errand::from_call(&request, "", false);
+        let context = CallContext::from_call(&request, "", false);
         let message = request.into_inner();
         let candidate = Candidate::try_from(&message.candidate.clone().unwrap_or_default())
             .map_err(|error| CallError::Field { field: "candidate", reason: chain(&error) })?;
@@ -49,7 +49,7 @@ impl PeerService {
             return Err(CallError::NeedsToken);
         }
         match &caller {
-            Some(Caller::Certified(peer)) if !errand.forwarded && peer.name != candidate.name => {
+            Some(Caller::Certified(peer)) if !context.forwarded && peer.name != candidate.name => {
                 return Err(CallError::Field {
                     field: "candidate.name",
                     reason: format!("`{}` is not the caller, who is {peer}", candidate.name),
@@ -65,12 +65,12 @@ impl PeerService {
             .fleet
             .leader
             .call(
-                &errand,
+                &context,
                 || self.admit_here(candidate.clone(), message.level),
                 async |channels, address| {
                     channels
                         .peer(address)
-                        .join(errand.request(message.clone()))
+                        .join(context.request(message.clone()))
                         .await
                         .map(Response::into_inner)
                 },
@@ -102,12 +102,12 @@ impl PeerService {
         match self
             .handles
             .fleet
-            .judge(&self.handles.roster, from, batch.incarnation, batch.epoch)
+            .judge(&self.handles.clones, from, batch.incarnation, batch.epoch)
             .await
         {
             Judgement::Member => {}
-            Judgement::Outcast(outcast) | Judgement::Mine(outcast) => {
-                return Err(CallError::NoMember(outcast));
+            Judgement::Outcast(non_member) | Judgement::Mine(non_member) => {
+                return Err(CallError::NoMember(non_member));
             }
         }
         self.handles.fleet.raft.introduce(from, &batch.address);
@@ -167,20 +167,20 @@ impl Peer for PeerService {
         request: Request<wire::ReportRequest>,
     ) -> Result<Response<wire::ReportResponse>, Status> {
         let caller = request.extensions().get::<Caller>().cloned();
-        let errand = Errand::from_call(&request, "", true);
+        let context = CallContext::from_call(&request, "", true);
         let message = request.into_inner();
         let readiness = Readiness::from(message.readiness.clone().unwrap_or_default());
-        if !errand.forwarded {
+        if !context.forwarded {
             self.handles.fleet.check_sender(caller.as_ref(), readiness.node.0)?;
         }
         self.handles
             .fleet
             .leader
             .call(
-                &errand,
+                &context,
                 || self.reports.take(&self.handles.fleet, readiness.clone()),
                 async |channels, address| {
-                    channels.peer(address).report(errand.request(message.clone())).await.map(drop)
+                    channels.peer(address).report(context.request(message.clone())).await.map(drop)
                 },
             )
             .await?;
@@ -232,18 +232,18 @@ impl Peer for PeerService {
         let (verdict, reason) = match self
             .handles
             .fleet
-            .judge(&self.handles.roster, NodeId(id), incarnation, epoch)
+            .judge(&self.handles.clones, NodeId(id), incarnation, epoch)
             .await
         {
             Judgement::Member => (Verdict::Member, String::new()),
-            Judgement::Mine(outcast) => (Verdict::Unspecified, outcast.reason),
-            Judgement::Outcast(outcast) => {
-                let verdict = match outcast.kind {
-                    OutcastKind::Removed => Verdict::Removed,
-                    OutcastKind::Copy => Verdict::Copy,
-                    OutcastKind::Superseded => Verdict::Superseded,
+            Judgement::Mine(non_member) => (Verdict::Unspecified, non_member.reason),
+            Judgement::Outcast(non_member) => {
+                let verdict = match non_member.kind {
+                    NonMemberKind::Removed => Verdict::Removed,
+                    NonMemberKind::Copy => Verdict::Copy,
+                    NonMemberKind::Superseded => Verdict::Superseded,
                 };
-                (verdict, outcast.reason)
+                (verdict, non_member.reason)
             }
         };
         Ok(Response::new(wire::GreetResponse { verdict: verdict.into(), reason }))
@@ -267,7 +267,7 @@ impl Peer for PeerService {
         self.handles
             .fleet
             .check_sender(request.extensions().get::<Caller>(), request.get_ref().id)?;
-        let deadline = Errand::from_call(&request, "", true).deadline;
+        let deadline = CallContext::from_call(&request, "", true).deadline;
         self.handles
             .fleet
             .accept_resignation(&self.handles.resignations, request.into_inner(), deadline)

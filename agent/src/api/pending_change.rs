@@ -6,7 +6,7 @@ use lvsmesh_core::model::Amendment;
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::fleet::verdict_inputs::Observer;
 
 /// Other changes may come first so often.
@@ -22,7 +22,7 @@ pub(crate) struct Changes {
 /// Proposes a change as what it makes of the document in force.
 pub(super) async fn propose(
     changes: &Changes,
-    errand: &Errand,
+    context: &CallContext,
     request: &str,
     apply: Apply,
     within_ms: u64,
@@ -32,7 +32,7 @@ pub(super) async fn propose(
         // What was committed before the call counts.
         changes.fleet.leader.confirm().await?;
         let state = changes.fleet.applied();
-        if let Some(outcome) = state.answered().of(&errand.author, request) {
+        if let Some(outcome) = state.answered().of(&context.author, request) {
             return Ok(outcome);
         }
         let (base, document) = (state.revision(), state.document());
@@ -50,7 +50,7 @@ pub(super) async fn propose(
             unix_ms: apply.unix_ms,
         };
         let tried = Try { amend, within_ms, well: well(&state, &changes.observer.facts(&state)) };
-        match changes.fleet.propose_once(errand, request, String::new(), Command::Try(tried)).await
+        match changes.fleet.propose_once(context, request, String::new(), Command::Try(tried)).await
         {
             Err(CallError::Rejected(Rejection::Stale { .. }))
                 if apply.expected_revision.is_none() && attempt < ATTEMPTS =>

@@ -19,7 +19,7 @@ use super::dry_run;
 use super::interface_check;
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::status::ipvs_table::KernelReader;
 use crate::transport::channels::one_line;
 
@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(super) async fn plan(
     kernel: &KernelReader,
-    errand: &Errand,
+    context: &CallContext,
     request: v1::PlanRequest,
 ) -> Result<v1::PlanResponse, CallError> {
     let v1::PlanRequest { document, expected_revision, node } = request;
@@ -44,13 +44,13 @@ pub(super) async fn plan(
     if let Some(document) = document {
         let mut document = Document::try_from(document)
             .map_err(|Refused(faults)| CallError::Document(v1::Faults::from(&*faults)))?;
-        let mut warnings = complete(&mut document, &state, errand)?;
+        let mut warnings = complete(&mut document, &state, context)?;
         let need = need(&document, false);
         kernel.fleet.check_members(&need).await?;
         warnings.extend(remarks(&kernel.fleet, &document).await);
         warnings.extend(cluster_version::would_raise(&need, &state));
         let unclaimable = interface_check::unclaimable(&kernel.fleet, &document).await;
-        let (author, message) = (errand.author.clone(), String::new());
+        let (author, message) = (context.author.clone(), String::new());
         let amendment = Amendment::between(state.document(), &document);
         let apply =
             Apply { document, expected_revision, author: author.clone(), message, unix_ms: 0 };
@@ -69,19 +69,19 @@ pub(super) async fn plan(
             answer.outages = broken(&ahead.settled, &Facts { holding, ..Facts::default() }, &well);
         }
     }
-    answer.nodes = ask(kernel, errand, members, command, revision).await;
+    answer.nodes = ask(kernel, context, members, command, revision).await;
     Ok(answer)
 }
 
 /// Asks all at once; the answers come in the nodes' order.
 async fn ask(
     kernel: &KernelReader,
-    errand: &Errand,
+    context: &CallContext,
     members: Vec<Member>,
     command: Option<Command>,
     revision: u64,
 ) -> Vec<v1::PlannedNode> {
-    let until = errand.deadline.min(Instant::now() + PATIENCE);
+    let until = context.deadline.min(Instant::now() + PATIENCE);
     let entry = command.as_ref().map(|command| encode_entry(command, "", 0, 0)).unwrap_or_default();
     let mut tasks = JoinSet::new();
     for (place, member) in members.into_iter().enumerate() {

@@ -12,7 +12,7 @@ use tonic::Status;
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::transport::channels::Channels;
 
 /// A read that has found no leader after this is answered from what this node has applied.
@@ -21,18 +21,18 @@ const READ_PATIENCE: Duration = Duration::from_secs(2);
 /// Reads the newest state from the leader. Without one, reads what this node has applied; then the flag is true.
 pub(super) async fn read<T, R>(
     fleet: &FleetHandle,
-    mut errand: Errand,
+    mut context: CallContext,
     here: impl Fn(&State) -> Result<T, CallError>,
-    there: impl Fn(Channels, SocketAddr, Errand) -> R,
+    there: impl Fn(Channels, SocketAddr, CallContext) -> R,
 ) -> Result<(T, bool), CallError>
 where
     R: Future<Output = Result<T, Status>>,
 {
-    errand.deadline = errand.deadline.min(Instant::now() + READ_PATIENCE);
+    context.deadline = context.deadline.min(Instant::now() + READ_PATIENCE);
     let answer = fleet
         .leader
         .call(
-            &errand,
+            &context,
             || async {
                 let vouch = fleet.vouch();
                 let answer = here(&fleet.applied())?;
@@ -44,7 +44,7 @@ where
                 fleet.leader.confirm().await?;
                 here(&fleet.applied())
             },
-            |channels, address| there(channels, address, errand.clone()),
+            |channels, address| there(channels, address, context.clone()),
         )
         .await;
     match answer {

@@ -5,7 +5,7 @@ use tonic::{Request, Status};
 
 use super::{enrolment, remove_node, tokens};
 use crate::fleet::call_error::CallError;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::pki::handle::Pki;
 use crate::tls::peer_identity::Caller;
 
@@ -24,15 +24,15 @@ pub(super) async fn permit(
     enrolment::vacant(&pki.fleet, member).await?;
     // It will never vote under its old id again. Only a node that is about to elect itself waits for that.
     let forwarded = !remove_node::exclude(&pki.fleet, member).await;
-    let errand = Errand { forwarded, repeatable: false, ..Errand::own(name) };
+    let context = CallContext { forwarded, repeatable: false, ..CallContext::own(name) };
     let issue = || async {
         let token = match &pki.keys {
-            Some(keys) => tokens::for_member(&pki.fleet, keys, &errand, member).await?.to_string(),
+            Some(keys) => tokens::for_member(&pki.fleet, keys, &context, member).await?.to_string(),
             None => String::new(),
         };
         Ok(RejoinResponse { token })
     };
     // The leader has to see the caller's key itself.
     let elsewhere = async |_, _| Err(Status::from(CallError::NotLeader));
-    pki.fleet.leader.call(&errand, issue, elsewhere).await
+    pki.fleet.leader.call(&context, issue, elsewhere).await
 }

@@ -14,7 +14,7 @@ use crate::controllers::handover;
 use crate::controllers::handover::Handover;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::fleet::membership_check::whoever_answers;
 use crate::raft::RaftStatus;
 
@@ -27,32 +27,32 @@ pub(super) async fn remove(
     handover: &Handover,
     request: Request<v1::RemoveNodeRequest>,
 ) -> Result<v1::RemoveNodeResponse, CallError> {
-    let errand = Errand::from_call(&request, "", false);
+    let context = CallContext::from_call(&request, "", false);
     let message = request.into_inner();
     let name = message.name.clone();
     handover
         .fleet
         .leader
         .call(
-            &errand,
+            &context,
             || async {
-                before_removal(handover, &name, errand.deadline).await?;
+                before_removal(handover, &name, context.deadline).await?;
                 let pools = pools_with(&handover.fleet.applied(), &name);
                 let vacates = handover.fleet.applied().allows(Feature::Vacating);
                 let command = Command::Remove { name: name.clone(), vacates };
                 let what = format!("node remove {name}");
-                let outcome = handover.fleet.propose_for(&errand, what, command).await?;
+                let outcome = handover.fleet.propose_for(&context, what, command).await?;
                 let Outcome::Removed { id } = outcome else {
                     return Err(CallError::unexpected(&outcome));
                 };
-                tracing::info!(%name, %id, author = errand.author, "node removed");
-                forgotten(&handover.fleet, id, errand.deadline).await?;
+                tracing::info!(%name, %id, author = context.author, "node removed");
+                forgotten(&handover.fleet, id, context.deadline).await?;
                 Ok(v1::RemoveNodeResponse { id: id.0, pools, keeps_traffic: !vacates })
             },
             async |channels, address| {
                 channels
                     .control(address)
-                    .remove_node(errand.request(message.clone()))
+                    .remove_node(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)
             },
@@ -76,7 +76,7 @@ pub(super) async fn force(
 pub(super) async fn exclude(fleet: &FleetHandle, member: &Member) -> bool {
     let pair = fleet.raft.status.borrow().voters.len() == 2;
     let excluded = pair
-        && whoever_answers(&fleet.channels, member, fleet.pace.answer).await.is_none()
+        && whoever_answers(&fleet.channels, member, fleet.timeouts.answer).await.is_none()
         && fleet.raft.exclude(member.id).await;
     if excluded {
         tracing::warn!(

@@ -14,10 +14,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Status, Streaming};
 
 use crate::discovery::push_queue::Client;
-use crate::discovery::push_queue::Pushed;
+use crate::discovery::push_queue::PushQueues;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::raft::RaftStatus;
 
 /// What is answered.
@@ -33,7 +33,7 @@ const MOST: usize = 500_000;
 #[derive(Clone, Debug)]
 pub(crate) struct PoolSync {
     pub(crate) fleet: FleetHandle,
-    pub(crate) pushed: Pushed,
+    pub(crate) pushed: PushQueues,
 }
 
 /// Takes the stream here if this node leads, and passes it on to the leader if it does not.
@@ -41,10 +41,10 @@ pub(super) async fn sync(
     pools: &PoolSync,
     request: Request<Streaming<SyncPoolRequest>>,
 ) -> Result<Answers, Status> {
-    let errand = Errand::from_call(&request, "", false);
+    let context = CallContext::from_call(&request, "", false);
     let mut messages = request.into_inner();
     let leader = pools.fleet.leader.call(
-        &errand,
+        &context,
         || async {
             pools.fleet.leader.confirm().await?;
             Ok(None)
@@ -53,7 +53,7 @@ pub(super) async fn sync(
     );
     if let Some(leader) = leader.await? {
         let onward = messages.filter_map(|message| std::future::ready(message.ok()));
-        let mut request = errand.request(onward);
+        let mut request = context.request(onward);
         // The errand's end is that of a single answer.
         request.metadata_mut().remove("grpc-timeout");
         let answer = pools.fleet.channels.control(leader).sync_pool(request).await?;
@@ -64,7 +64,7 @@ pub(super) async fn sync(
     };
     let pool = fills(&pools.fleet, &first.pool)?;
     let found = read(&pool, &first)?;
-    tracing::info!(%pool, author = errand.author, "a client fills the pool");
+    tracing::info!(%pool, author = context.author, "a client fills the pool");
     let client = Client::of(pools.pushed.of(&pool));
     client.say(Some(found));
     let (answers, receiver) = mpsc::channel(WAITING);

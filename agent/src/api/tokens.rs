@@ -15,11 +15,11 @@ use tonic::{Request, Response};
 use super::read;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::pki::handle::Pki;
 use crate::pki::issuer::pin_of;
-use crate::pki::join_token::Ticket;
-use crate::pki::key_store::Keys;
+use crate::pki::join_token::JoinToken;
+use crate::pki::key_store::KeyStore;
 use crate::tls::fingerprint::Pin;
 
 /// Longest life of a token.
@@ -33,16 +33,16 @@ pub(super) async fn create(
 ) -> Result<v1::CreateTokenResponse, CallError> {
     let keys = pki.keys.as_ref().ok_or(CallError::NoAuthority)?;
     // Not repeatable: nobody would have the text of the first one.
-    let errand = Errand::from_call(&request, "", false);
+    let context = CallContext::from_call(&request, "", false);
     let message = request.into_inner();
     let wish = wish(&message)?;
     pki.fleet
         .leader
         .call(
-            &errand,
+            &context,
             || async {
                 let (token, ticket) =
-                    issue(&pki.fleet, keys, &errand, &wish, message.lifetime_ms).await?;
+                    issue(&pki.fleet, keys, &context, &wish, message.lifetime_ms).await?;
                 Ok(v1::CreateTokenResponse {
                     token: Some((&token).into()),
                     text: ticket.to_string(),
@@ -52,7 +52,7 @@ pub(super) async fn create(
             async |channels, address| {
                 channels
                     .control(address)
-                    .create_token(errand.request(message.clone()))
+                    .create_token(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)
             },
@@ -63,14 +63,14 @@ pub(super) async fn create(
 /// On the leader: makes a token with the roles, uses and limits of `wish`.
 async fn issue(
     fleet: &FleetHandle,
-    keys: &Keys,
-    errand: &Errand,
+    keys: &KeyStore,
+    context: &CallContext,
     wish: &Token,
     lifetime_ms: u64,
-) -> Result<(Token, Ticket), CallError> {
+) -> Result<(Token, JoinToken), CallError> {
     let signer = fleet.applied().authorities().signer().map(|one| one.pin.into());
     let pin = signer.map_or_else(|| pin(keys), Ok)?;
-    let ticket = Ticket::draw(pin).map_err(|error| CallError::Internal {
+    let ticket = JoinToken::draw(pin).map_err(|error| CallError::Internal {
         doing: "draw a token",
         reason: error.to_string(),
     })?;
@@ -79,12 +79,12 @@ async fn issue(
         id: ticket.id.clone(),
         hash: ticket.secret.hash(),
         end_ms: unix_ms.saturating_add(lifetime_ms),
-        author: errand.author.clone(),
+        author: context.author.clone(),
         ..wish.clone()
     };
     let command = Command::CreateToken { token: token.clone(), unix_ms };
     let what = format!("token create {}: {}", token.id, purpose(&token));
-    fleet.propose_for(errand, what, command).await?;
+    fleet.propose_for(context, what, command).await?;
     tracing::info!(token = token.id, author = token.author, "token made");
     Ok((token, ticket))
 }
@@ -92,10 +92,10 @@ async fn issue(
 /// On the leader: makes a token that admits this member's name and roles once, within a minute.
 pub(super) async fn for_member(
     fleet: &FleetHandle,
-    keys: &Keys,
-    errand: &Errand,
+    keys: &KeyStore,
+    context: &CallContext,
     member: &Member,
-) -> Result<Ticket, CallError> {
+) -> Result<JoinToken, CallError> {
     let roles = member.roles.iter().map(|role| match role {
         Role::Director => "director".to_owned(),
         Role::RealServer => "realserver".to_owned(),
@@ -107,7 +107,7 @@ pub(super) async fn for_member(
         names: member.name.clone(),
         ..v1::CreateTokenRequest::default()
     };
-    Ok(issue(fleet, keys, errand, &wish(&request)?, request.lifetime_ms).await?.1)
+    Ok(issue(fleet, keys, context, &wish(&request)?, request.lifetime_ms).await?.1)
 }
 
 /// Of the first director: the asked agent need not be one.
@@ -116,7 +116,7 @@ fn address(state: &State) -> String {
     director.map_or_else(String::new, |member| member.grpc.to_string())
 }
 
-fn pin(keys: &Keys) -> Result<Pin, CallError> {
+fn pin(keys: &KeyStore) -> Result<Pin, CallError> {
     let file = keys.files().ca;
     let read = std::fs::read_to_string(&file).ok().and_then(|pem| pin_of(&pem));
     read.ok_or_else(|| CallError::Internal {
@@ -201,13 +201,13 @@ pub(super) async fn list(
     }
     let (answer, stale) = read::read(
         &pki.fleet,
-        Errand::from_call(&request, "", true),
+        CallContext::from_call(&request, "", true),
         |state| {
             let tokens = state.doors().tokens().map(Into::into).collect();
             Ok(v1::ListTokensResponse { tokens, stale: false })
         },
-        async |channels, address, errand| {
-            let request = errand.request(v1::ListTokensRequest {});
+        async |channels, address, context| {
+            let request = context.request(v1::ListTokensRequest {});
             channels.control(address).list_tokens(request).await.map(Response::into_inner)
         },
     )
@@ -222,23 +222,23 @@ pub(super) async fn revoke(
     if pki.keys.is_none() {
         return Err(CallError::NoAuthority);
     }
-    let errand = Errand::from_call(&request, "", false);
+    let context = CallContext::from_call(&request, "", false);
     let message = request.into_inner();
     pki.fleet
         .leader
         .call(
-            &errand,
+            &context,
             || async {
                 let command = Command::RevokeToken { id: message.id.clone() };
                 let what = format!("token revoke {}", message.id);
-                pki.fleet.propose_for(&errand, what, command).await.map_err(unknown)?;
-                tracing::info!(token = message.id, author = errand.author, "token revoked");
+                pki.fleet.propose_for(&context, what, command).await.map_err(unknown)?;
+                tracing::info!(token = message.id, author = context.author, "token revoked");
                 Ok(v1::RevokeTokenResponse {})
             },
             async |channels, address| {
                 channels
                     .control(address)
-                    .revoke_token(errand.request(message.clone()))
+                    .revoke_token(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)
             },

@@ -10,8 +10,8 @@ use tonic::{Code, Status};
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::Errand;
-use crate::telemetry::trace_buffer::Memory;
+use crate::fleet::leader::CallContext;
+use crate::telemetry::trace_buffer::TraceBuffer;
 use crate::telemetry::trace_buffer::now_us;
 use crate::transport::channels::one_line;
 
@@ -19,7 +19,7 @@ use crate::transport::channels::one_line;
 #[derive(Clone, Debug)]
 pub(crate) struct Traces {
     pub(crate) fleet: FleetHandle,
-    pub(crate) memory: Memory,
+    pub(crate) memory: TraceBuffer,
 }
 
 /// What one node has said.
@@ -46,7 +46,7 @@ pub(super) fn recall(traces: &Traces, request: &RecallRequest) -> RecallResponse
 
 pub(super) async fn trace(
     traces: &Traces,
-    errand: &Errand,
+    context: &CallContext,
     request: v1::TraceRequest,
 ) -> Result<v1::TraceResponse, CallError> {
     let state = traces.fleet.applied();
@@ -56,7 +56,7 @@ pub(super) async fn trace(
         let oldest = state.history().summaries().next().map_or(0, |oldest| oldest.revision);
         return Err(CallError::UnknownRevision { revision, current, oldest });
     }
-    let heard = ask(traces, errand, state.members().cloned().collect(), revision).await;
+    let heard = ask(traces, context, state.members().cloned().collect(), revision).await;
 
     let mut trace_id = String::new();
     let (mut steps, mut nodes) = (Vec::new(), Vec::new());
@@ -127,8 +127,13 @@ fn corrected(node: &str, step: RememberedStep, offset: Offset) -> Step {
 }
 
 /// Asks all at once; the answers come in the nodes' order.
-async fn ask(traces: &Traces, errand: &Errand, members: Vec<Member>, revision: u64) -> Vec<Heard> {
-    let until = errand.deadline.min(Instant::now() + traces.fleet.pace.answer);
+async fn ask(
+    traces: &Traces,
+    context: &CallContext,
+    members: Vec<Member>,
+    revision: u64,
+) -> Vec<Heard> {
+    let until = context.deadline.min(Instant::now() + traces.fleet.timeouts.answer);
     let mut tasks = JoinSet::new();
     for member in members {
         let traces = traces.clone();

@@ -8,7 +8,7 @@ use tonic::{Request, Response};
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 
 pub(super) async fn status(fleet: &FleetHandle) -> v1::GetUpgradeResponse {
     let mut answers = fleet.answers().await;
@@ -39,21 +39,21 @@ pub(super) async fn finalize(
     fleet: &FleetHandle,
     request: Request<v1::FinalizeUpgradeRequest>,
 ) -> Result<v1::FinalizeUpgradeResponse, CallError> {
-    let errand = Errand::from_call(&request, &request.get_ref().unverified_author, true);
+    let context = CallContext::from_call(&request, &request.get_ref().unverified_author, true);
     let message = request.into_inner();
     let need =
         Need { path: "lvsctl".to_owned(), word: "upgrade finalize".to_owned(), level: LEVEL };
     // Here too, because an older leader does not know the call.
     fleet.check_members(&need).await?;
     let here = async || {
-        let from = fleet.raise(&errand, &need).await?;
+        let from = fleet.raise(&context, &need).await?;
         let to = fleet.applied().cluster_version();
         Ok(v1::FinalizeUpgradeResponse { from: from.unwrap_or(to), to })
     };
     fleet
         .leader
-        .call(&errand, here, async |channels, address| {
-            let request = errand.request(message.clone());
+        .call(&context, here, async |channels, address| {
+            let request = context.request(message.clone());
             channels.control(address).finalize_upgrade(request).await.map(Response::into_inner)
         })
         .await

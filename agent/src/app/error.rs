@@ -8,12 +8,12 @@ use lvsmesh_kernel::KernelError;
 
 use crate::api::ServerError;
 use crate::lease::LeaseStartError;
-use crate::metrics::endpoint::PageError;
+use crate::metrics::endpoint::EndpointError;
 use crate::node::identity::IdentityError;
 use crate::node::owner_record::OwnedError;
 use crate::raft::RaftError;
 use crate::setup::bootstrap::BootstrapError;
-use crate::ui::certificate::BrowsersError;
+use crate::ui::certificate::CertificateError;
 
 /// Why the agent cannot start, or why it ended.
 #[derive(Debug, thiserror::Error)]
@@ -29,11 +29,11 @@ pub enum AppError {
     #[error(transparent)]
     Server(#[from] ServerError),
     #[error(transparent)]
-    Page(#[from] PageError),
+    Page(#[from] EndpointError),
     #[error(transparent)]
-    Front(#[from] crate::ui::PageError),
+    Front(#[from] crate::ui::ListenError),
     #[error(transparent)]
-    Browsers(#[from] BrowsersError),
+    Browsers(#[from] CertificateError),
     #[error(transparent)]
     Kernel(#[from] KernelError),
     #[error(transparent)]

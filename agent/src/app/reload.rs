@@ -16,7 +16,7 @@ use crate::tls::credentials::{Credentials, TlsError};
 const LOOK: Duration = Duration::from_secs(10);
 
 /// What the agent was started with, and what can take over something new.
-pub(super) struct Renewal {
+pub(super) struct Reloader {
     pub(super) path: PathBuf,
     pub(super) config: Config,
     pub(super) credentials: Option<Credentials>,
@@ -25,7 +25,7 @@ pub(super) struct Renewal {
     pub(super) said: Option<String>,
 }
 
-impl Renewal {
+impl Reloader {
     /// Runs until `shutdown` is cancelled.
     pub(super) async fn run(mut self, mut hangups: Signal, shutdown: CancellationToken) {
         let mut looks = interval(LOOK);

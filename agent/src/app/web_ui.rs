@@ -8,28 +8,32 @@ use std::sync::Arc;
 use super::error::{AppError, system};
 use crate::config::Config;
 use crate::pki::key_store::PAGE;
-use crate::ui::certificate::{Pair, Shown};
-use crate::ui::sessions::Door;
+use crate::ui::certificate::{Pair, UiCertificate};
+use crate::ui::sessions::Sessions;
 
 /// The way to the page of this node; `None`: it serves none. `certified`: the fleet has certificates, so the page has TLS.
-pub(super) fn door(
+pub(super) fn sessions(
     config: &Config,
     fleet: &str,
     certified: bool,
-) -> Result<Option<Door>, AppError> {
+) -> Result<Option<Sessions>, AppError> {
     let Some(listen) = config.listen.page else { return Ok(None) };
     let dir = config.data_dir.join(PAGE);
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
     made.map_err(system(format!("make {}", dir.display())))?;
     let shown = match &config.page.files {
         _ if !certified => None,
-        Some((cert, key)) => Some(Shown::given(Pair { cert: cert.clone(), key: key.clone() })?),
-        None => Some(Shown::own(&dir, names(config, listen))?),
+        Some((cert, key)) => {
+            Some(UiCertificate::given(Pair { cert: cert.clone(), key: key.clone() })?)
+        }
+        None => Some(UiCertificate::own(&dir, names(config, listen))?),
     };
     let scheme = if certified { "https" } else { "http" };
     let origin = format!("{scheme}://{}", host(config, listen));
     let failed = |error: io::Error| system(format!("keep a secret in {}", dir.display()))(error);
-    Door::open(fleet, &dir.join("secret"), origin, shown.map(Arc::new)).map(Some).map_err(failed)
+    Sessions::open(fleet, &dir.join("secret"), origin, shown.map(Arc::new))
+        .map(Some)
+        .map_err(failed)
 }
 
 /// Where browsers find it.

@@ -17,28 +17,28 @@ use crate::controllers::{
     auto_rollback, election_priority, event_monitor, failback, failover_trace, handover,
     hash_order, local_changes, membership, override_expiry, ranking, readiness, uplinks,
 };
-use crate::discovery::push_queue::Pushed;
+use crate::discovery::push_queue::PushQueues;
 use crate::doctor::Doctor;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::membership_check::{self, Inquiry};
+use crate::fleet::membership_check::{self, MembershipCheck};
 use crate::guard::Guard;
 use crate::health::{self, slow_start};
-use crate::metrics::endpoint::Page;
+use crate::metrics::endpoint::Endpoint;
 use crate::metrics::{self, Sources, Traffic};
 use crate::node::owner_record::OwnerRecord;
 use crate::notify::{delivery, hooks};
 use crate::pki::handle::Pki;
 use crate::pki::{lease_key_sync, renewal, rotation};
 use crate::raft::Applied;
-use crate::reconcile::applied_index::{self, Seen};
+use crate::reconcile::applied_index::{self, AppliedIndex};
 use crate::reconcile::{self, NodeReport, Reconciler};
-use crate::status::diagnostics::Portrait;
+use crate::status::diagnostics::Diagnostics;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::local_node::LocalNode;
 use crate::telemetry::Telemetry;
-use crate::transport::rate_limit::Tries;
+use crate::transport::rate_limit::RateLimiter;
 use crate::ui::WebUi;
-use crate::ui::sessions::Door;
+use crate::ui::sessions::Sessions;
 use crate::{discovery, publishing};
 
 pub(super) struct Wiring {
@@ -51,7 +51,7 @@ impl Wiring {
     pub(super) fn new(
         fleet: FleetHandle,
         local: Arc<LocalNode>,
-        door: Option<Door>,
+        sessions: Option<Sessions>,
         telemetry: &Telemetry,
     ) -> Self {
         let config = &local.config;
@@ -62,7 +62,7 @@ impl Wiring {
             raft: fleet.raft.clone(),
             lease: fleet.lease.clone(),
             report: local.report.clone(),
-            belonging: fleet.belonging.clone(),
+            membership: fleet.membership.clone(),
             credentials: local.credentials.clone(),
             traffic: Traffic::new(config.telemetry.real_servers),
             exemplars: telemetry.exemplars(),
@@ -71,11 +71,11 @@ impl Wiring {
             node: config.name.clone(),
         };
         let sources = metrics.clone();
-        let portrait = Portrait::new(telemetry.recent(), move || {
+        let diagnostics = Diagnostics::new(telemetry.recent(), move || {
             let sources = sources.clone();
             async move { metrics::endpoint::text(&sources).await }
         });
-        let (shutdown, tries) = (CancellationToken::new(), Tries::default());
+        let (shutdown, rate_limit) = (CancellationToken::new(), RateLimiter::default());
         let owned = OwnerRecord::below(&config.data_dir).or_below(&config.run_dir);
         let kernel = KernelReader { fleet: fleet.clone(), owned };
         let handles = Handles {
@@ -83,9 +83,9 @@ impl Wiring {
                 fleet: fleet.clone(),
                 credentials: local.credentials.clone(),
                 keys: local.keys.clone(),
-                lease_ring: local.lease_ring.clone(),
+                lease_keyring: local.lease_keyring.clone(),
                 certificate_lifetime: config.certificate_lifetime,
-                tries: tries.clone(),
+                rate_limit: rate_limit.clone(),
             },
             changes: Changes { fleet: fleet.clone(), observer: local.observer.clone() },
             handover: handover::Handover {
@@ -98,7 +98,7 @@ impl Wiring {
                 fleet: fleet.clone(),
                 report: local.report.clone(),
             },
-            pools: PoolSync { fleet: fleet.clone(), pushed: Pushed::default() },
+            pools: PoolSync { fleet: fleet.clone(), pushed: PushQueues::default() },
             traces: Traces { fleet: fleet.clone(), memory: telemetry.memory() },
             doctor: Doctor {
                 fleet: fleet.clone(),
@@ -112,17 +112,17 @@ impl Wiring {
             ui: WebUi {
                 fleet: fleet.clone(),
                 kernel: kernel.clone(),
-                door,
+                sessions,
                 authenticated: local.credentials.is_some(),
-                tries,
+                rate_limit,
                 shutdown: shutdown.clone(),
             },
-            roster: local.roster.clone(),
+            clones: local.clones.clone(),
             resignations: watch::Sender::default(),
-            programs: Arc::new(health::Allowed::with_scripts(config)),
+            programs: Arc::new(health::AllowedPrograms::with_scripts(config)),
             fleet,
             kernel,
-            portrait,
+            diagnostics,
             shutdown,
         };
         Self { handles, local, metrics }
@@ -146,7 +146,7 @@ impl Wiring {
         spawn: &mut Spawner<'_>,
         kernel: Linux,
         report: watch::Sender<NodeReport>,
-        seen: Seen,
+        seen: AppliedIndex,
         guard: Option<Guard>,
     ) -> watch::Receiver<reconcile::Links> {
         let (fleet, interfaces) = (&self.handles.fleet, &self.local.config.interfaces);
@@ -199,10 +199,10 @@ impl Wiring {
         links: watch::Receiver<reconcile::Links>,
     ) {
         let LocalNode { config, serving, observer, opinion, tracked, .. } = &*self.local;
-        let means = health::Means {
+        let means = health::CheckResources {
             own: self.local.identity.id,
             files: open_files(),
-            programs: Arc::new(health::Allowed::with_scripts(config)),
+            programs: Arc::new(health::AllowedPrograms::with_scripts(config)),
             channels: self.handles.fleet.channels.clone(),
         };
         let standby =
@@ -253,17 +253,17 @@ impl Wiring {
             report: self.local.report.clone(),
             tracked: self.local.tracked.clone(),
         };
-        let command = hooks::Ear {
-            way: hooks::Way::Command(config.notify.clone()),
+        let command = hooks::Subscriber {
+            way: hooks::Sink::Command(config.notify.clone()),
             pools: config.notify_pools,
             real_servers: config.notify_real_servers,
         };
-        let fifo = config.notify_fifo.clone().map(|path| hooks::Ear {
-            way: hooks::Way::Fifo(path),
+        let fifo = config.notify_fifo.clone().map(|path| hooks::Subscriber {
+            way: hooks::Sink::Fifo(path),
             pools: true,
             real_servers: true,
         });
-        let scripts = hooks::Ear::of_scripts(&config.notify_scripts, stopping);
+        let scripts = hooks::Subscriber::of_scripts(&config.notify_scripts, stopping);
         for subscriber in [command].into_iter().chain(fifo).chain(scripts) {
             spawn.part("notify hooks", hooks::run(subscriber, hooks.clone(), self.stop()));
         }
@@ -297,13 +297,13 @@ impl Wiring {
             resignations: handles.resignations.clone(),
         };
         spawn.part("membership", membership::run(membership, stop()));
-        let inquiry = Inquiry {
+        let inquiry = MembershipCheck {
             identity: Arc::clone(identity),
             incarnation: handles.fleet.incarnation,
             raft: raft.clone(),
             channels: handles.fleet.channels.clone(),
-            patience: handles.fleet.pace.answer,
-            belonging: handles.fleet.belonging.clone(),
+            patience: handles.fleet.timeouts.answer,
+            membership: handles.fleet.membership.clone(),
         };
         spawn.part("membership check", membership_check::run(inquiry, stop()));
         spawn.part("commit of local changes", local_changes::run(self.fleet(), stop()));
@@ -346,8 +346,8 @@ impl Wiring {
         &self,
         spawn: &mut Spawner<'_>,
         api: Api,
-        endpoint: Page,
-        ui: Option<crate::ui::Page>,
+        endpoint: Endpoint,
+        ui: Option<crate::ui::UiListener>,
         telemetry: &Telemetry,
     ) {
         let sources = || self.metrics.clone();

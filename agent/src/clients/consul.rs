@@ -7,7 +7,7 @@ use lvsmesh_core::model::TlsFiles;
 use tokio::time::timeout;
 
 use super::http::Request;
-use super::http_exchange::Answer;
+use super::http_exchange::HttpResponse;
 use super::secret_files::Secrets;
 
 /// Of an answer, in bytes: half a million instances take less.
@@ -57,7 +57,7 @@ impl Consul {
         path: &str,
         sent: Option<(Method, String)>,
         patience: Duration,
-    ) -> Result<Answer, String> {
+    ) -> Result<HttpResponse, String> {
         let (url, token) = (format!("{}{path}", self.url), self.token_file.as_deref());
         let request = Request::with_files(url, token, (&self.tls, self.verify), &self.secrets);
         let mut request = request.map_err(|reason| self.failed(&reason))?;

@@ -7,9 +7,9 @@ use lvsmesh_core::model::redacted;
 
 /// By target. One node alone tells, so that what others remember says nothing.
 #[derive(Clone, Debug, Default)]
-pub struct Undelivered(Arc<Mutex<BTreeMap<String, String>>>);
+pub struct DeliveryFailures(Arc<Mutex<BTreeMap<String, String>>>);
 
-impl Undelivered {
+impl DeliveryFailures {
     /// Takes note of a failure; true if it is another than the last.
     pub(crate) fn failed(&self, target: &str, reason: &str) -> bool {
         let before = self.lock().insert(target.to_owned(), reason.to_owned());
@@ -63,10 +63,14 @@ impl Undelivered {
 }
 
 /// Forgets all failures when it is dropped: a node that no longer sends has no failing targets.
-pub(crate) struct Forgetful(pub(crate) Undelivered);
+pub(crate) struct Forgetful(pub(crate) DeliveryFailures);
 
 impl Drop for Forgetful {
     fn drop(&mut self) {
         self.0.forget(|_| false);
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use DeliveryFailures as Undelivered;

@@ -12,7 +12,7 @@ use lvsmesh_core::model::{Secret, TlsFiles};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Response, Url};
 
-use super::http_exchange::{Answer, Extent, read};
+use super::http_exchange::{Extent, HttpResponse, read};
 use super::secret_files::Secrets;
 use super::tls::{Tls, reason};
 
@@ -71,13 +71,13 @@ impl Request {
     /// # Errors
     ///
     /// If there is no answer, in one line and without the URL.
-    pub async fn answer(self, extent: impl Into<Extent>) -> Result<Answer, String> {
+    pub async fn answer(self, extent: impl Into<Extent>) -> Result<HttpResponse, String> {
         let (head, body) = http::Response::from(self.send().await?).into_parts();
         let (body, whole) = match extent.into() {
             Extent { bytes: 0, .. } => (Vec::new(), false),
             extent => read(body, extent).await.map_err(cause)?,
         };
-        Ok(Answer { status: head.status, headers: head.headers, body, whole })
+        Ok(HttpResponse { status: head.status, headers: head.headers, body, whole })
     }
 
     /// Sends it, for an answer that goes on, and whose lines are no longer than that.

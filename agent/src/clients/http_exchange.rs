@@ -21,7 +21,7 @@ const MOST_WORDS: usize = 200;
 
 /// An answer, as far as it was read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct HttpResponse {
     pub status: StatusCode,
     pub headers: HeaderMap,
     pub body: Vec<u8>,
@@ -29,7 +29,7 @@ pub struct Answer {
     pub whole: bool,
 }
 
-impl Answer {
+impl HttpResponse {
     /// The page, if that is what came.
     ///
     /// # Errors
@@ -76,7 +76,7 @@ pub async fn exchange<B>(
     connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<B>,
     extent: impl Into<Extent>,
-) -> Result<Answer, hyper::Error>
+) -> Result<HttpResponse, hyper::Error>
 where
     B: Body<Data = Bytes, Error = Infallible> + Send + 'static,
 {
@@ -99,7 +99,7 @@ pub async fn exchange_http2<B>(
     connection: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<B>,
     extent: Extent,
-) -> Result<Answer, hyper::Error>
+) -> Result<HttpResponse, hyper::Error>
 where
     B: Body<Data = Bytes, Error = Infallible> + Send + Unpin + 'static,
 {
@@ -114,7 +114,7 @@ async fn answered(
     answer: impl Future<Output = Result<Response<Incoming>, hyper::Error>>,
     connection: impl Future<Output = Result<(), hyper::Error>>,
     extent: Extent,
-) -> Result<Answer, hyper::Error> {
+) -> Result<HttpResponse, hyper::Error> {
     // The connection's end reaches the exchange as the end of its answer.
     let driven = async {
         let _ended = connection.await;
@@ -126,7 +126,7 @@ async fn answered(
         let mut body = Vec::new();
         let whole =
             extent.bytes > 0 && fill(&mut body, answer.into_body(), extent).await.unwrap_or(true);
-        Ok(Answer { status, headers, body, whole })
+        Ok(HttpResponse { status, headers, body, whole })
     };
     tokio::select! {
         answer = exchanged => answer,
@@ -178,6 +178,10 @@ pub fn encoded(text: &str) -> String {
         encoded
     })
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use HttpResponse as Answer;
 
 #[cfg(test)]
 mod tests {

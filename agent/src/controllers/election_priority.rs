@@ -13,7 +13,7 @@ use lvsmesh_core::vrrp::fallback::Policy;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::lease::{LeaseHandle, LeaseInputs, Order, Outlook, WithoutQuorum};
+use crate::lease::{LeaseHandle, LeaseInputs, LeaseStatus, Order, WithoutQuorum};
 use crate::raft::{RaftHandle, RaftStatus};
 use crate::reconcile::NodeReport;
 
@@ -67,7 +67,7 @@ async fn follow(
     mut state: watch::Receiver<crate::raft::Applied>,
     mut status: watch::Receiver<RaftStatus>,
     mut report: watch::Receiver<NodeReport>,
-    mut outlook: watch::Receiver<Outlook>,
+    mut outlook: watch::Receiver<LeaseStatus>,
     lease: LeaseInputs,
     set_priority: impl Fn(i64),
 ) {
@@ -227,7 +227,7 @@ mod tests {
         let (reports, reports_seen) = watch::channel(report(None));
         let (inputs, orders) = queue().unwrap();
         let priorities = RefCell::new(vec![]);
-        let (outlooks, outlook) = watch::channel(Outlook::default());
+        let (outlooks, outlook) = watch::channel(LeaseStatus::default());
         let interfaces = Interfaces::default();
         let follow =
             follow((LVS_1, &interfaces), seen, status, reports_seen, outlook, inputs, |priority| {

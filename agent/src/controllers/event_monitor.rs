@@ -1,13 +1,13 @@
 //! Puts into the log what only the leader sees, so that everybody is told: who holds the VIPs, who does not answer, whose kernel others have changed.
 //!
 //! *In*: Raft's status, the tenure, and what each node says of itself. *Out*: [`Command::Seen`] with what is news to the replicated state.
-//! [`lvsmesh_core::events::Lookout`] says which silence is one.
+//! [`lvsmesh_core::events::NodeMonitor`] says which silence is one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, SourceStatus};
-use lvsmesh_core::events::{Fact, Leads, Look, Lookout, Partner, Partners};
+use lvsmesh_core::events::{Fact, Leads, Look, NodeMonitor, Partner, Partners};
 use lvsmesh_core::model::{Member, NodeId, redacted};
 use lvsmesh_core::probing::Opinion;
 use lvsmesh_core::state::State;
@@ -17,7 +17,7 @@ use lvsmesh_proto::internal::v1::SelfResponse;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use crate::clients::failures::Undelivered;
+use crate::clients::failures::DeliveryFailures;
 use crate::fleet::handle::FleetHandle;
 use crate::lease::Tenure;
 use crate::raft::RaftStatus;
@@ -30,8 +30,8 @@ const ASK: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub struct EventMonitor {
     pub(crate) fleet: FleetHandle,
-    pub(crate) undelivered: Undelivered,
-    pub(crate) unpublished: Undelivered,
+    pub(crate) undelivered: DeliveryFailures,
+    pub(crate) unpublished: DeliveryFailures,
 }
 
 /// Runs until `shutdown` is cancelled.
@@ -40,7 +40,7 @@ pub async fn run(monitor: EventMonitor, shutdown: CancellationToken) {
 }
 
 async fn keep(monitor: &EventMonitor) {
-    let mut lookout = Lookout::new(monitor.fleet.identity.id, monitor.fleet.pace.leader);
+    let mut lookout = NodeMonitor::new(monitor.fleet.identity.id, monitor.fleet.timeouts.leader);
     let mut tenure = monitor.fleet.lease.tenure.clone();
     let mut looks = interval(LOOK);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);

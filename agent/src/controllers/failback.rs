@@ -21,7 +21,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::handover::Handover;
-use super::handover::{self, Wish};
+use super::handover::{self, Trigger};
 use crate::fleet::handle::FleetHandle;
 use crate::lease::Tenure;
 use crate::transport::channels::one_line;
@@ -146,7 +146,7 @@ impl Guide {
         let moving =
             FailbackStatus { to: name.clone(), waits_for: "move".into(), ..Default::default() };
         handover.failback.show(Some(moving));
-        match handover::to(handover, name, Instant::now() + MOVE, Wish::Failback).await {
+        match handover::to(handover, name, Instant::now() + MOVE, Trigger::Failback).await {
             Ok(moved) => {
                 tracing::info!(to = name, epoch = moved.epoch, "the VIPs are back");
                 self.machine.moved(to.id, raw_now());

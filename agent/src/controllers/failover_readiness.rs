@@ -1,6 +1,6 @@
 //! Finds out before a failure whether this node would do its part: it tests its links to the other voters, and that it has what a holder needs.
 //!
-//! *In*: the voters, the document, this machine. *Out*: [`crate::fleet::failover_readiness::Survival`].
+//! *In*: the voters, the document, this machine. *Out*: [`crate::fleet::failover_readiness::FailoverReadiness`].
 
 mod prerequisites;
 mod voter_links;
@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
 use crate::doctor::Doctor;
-use crate::fleet::failover_readiness::Survival;
+use crate::fleet::failover_readiness::FailoverReadiness;
 use crate::fleet::failure_impact::Risks;
 use crate::fleet::handle::FleetHandle;
 use crate::scripts::Runner;
@@ -32,7 +32,7 @@ const LOOK: Duration = Duration::from_secs(5);
 pub struct Prober {
     pub(crate) fleet: FleetHandle,
     pub(crate) config: Arc<Config>,
-    pub(crate) survival: watch::Sender<Survival>,
+    pub(crate) survival: watch::Sender<FailoverReadiness>,
     pub(crate) doctor: Doctor,
 }
 

@@ -22,7 +22,7 @@ use tonic::Code;
 use crate::fleet::call_error::CallError;
 use crate::fleet::failback_handle::FailbackHandle;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::fleet::node_status::heard;
 use crate::fleet::node_status::ranked;
 use crate::health::track::results::Tracked;
@@ -69,9 +69,9 @@ pub struct Moved {
 
 /// Who wants the VIPs to move.
 #[derive(Clone, Copy, Debug)]
-pub enum Wish<'a> {
+pub enum Trigger<'a> {
     /// An operator, who is remembered. The target is told so, and then does not give the VIPs back by itself.
-    Operator(&'a Errand),
+    Operator(&'a CallContext),
     /// The fleet's policy.
     Failback,
     /// The holder itself, which is cut off from real servers that the target reaches. The target does not give the VIPs back by itself either.
@@ -80,11 +80,11 @@ pub enum Wish<'a> {
     Ranking(&'a str),
 }
 
-impl Wish<'_> {
+impl Trigger<'_> {
     /// In one line, for everybody to be told.
     fn why(self, target: &str) -> String {
         match self {
-            Self::Operator(errand) => format!("{} asked for it", errand.author),
+            Self::Operator(context) => format!("{} asked for it", context.author),
             Self::Failback => format!("{target} is back, and `fleet.failback` prefers it"),
             Self::Reach => format!("{target} reaches most real servers, and the holder did not"),
             Self::Ranking(why) => why.to_owned(),
@@ -101,7 +101,7 @@ pub async fn to(
     handover: &Handover,
     name: &str,
     deadline: Instant,
-    wish: Wish<'_>,
+    wish: Trigger<'_>,
 ) -> Result<Moved, CallError> {
     if !handover.fleet.raft.status.borrow().leading {
         return Err(CallError::NotLeader);
@@ -115,8 +115,8 @@ pub async fn to(
         "" => named(handover, &best(&handover.fleet).await?.name).await?,
         name => named(handover, name).await?,
     };
-    if let Wish::Operator(errand) = wish {
-        handover.fleet.remember(errand, format!("failover --to {}", target.name)).await?;
+    if let Trigger::Operator(context) = wish {
+        handover.fleet.remember(context, format!("failover --to {}", target.name)).await?;
     }
     if target.name == from {
         announce(handover, &target, wish).await;
@@ -238,8 +238,8 @@ pub(crate) async fn stand_down(fleet: &FleetHandle, successor: NodeId) {
 }
 
 /// Tells the target that an operator wants it to hold. A target that does not get the message also holds, but may give the VIPs back.
-async fn announce(handover: &Handover, target: &Member, wish: Wish<'_>) {
-    if matches!(wish, Wish::Failback | Wish::Ranking(_)) {
+async fn announce(handover: &Handover, target: &Member, wish: Trigger<'_>) {
+    if matches!(wish, Trigger::Failback | Trigger::Ranking(_)) {
         return;
     }
     if target.id == handover.fleet.identity.id {
@@ -247,7 +247,7 @@ async fn announce(handover: &Handover, target: &Member, wish: Wish<'_>) {
         return;
     }
     let mut peer = handover.fleet.channels.peer(target.grpc);
-    let told = timeout(handover.fleet.pace.answer, peer.announce(AnnounceRequest {})).await;
+    let told = timeout(handover.fleet.timeouts.answer, peer.announce(AnnounceRequest {})).await;
     let reason = match told {
         Ok(Ok(_)) => return,
         Ok(Err(status)) => one_line(&status),
@@ -427,6 +427,10 @@ async fn arrived(
 async fn holding(fleet: &FleetHandle, member: &Member) -> Option<u64> {
     fleet.ask(member).await.ok().filter(|answer| answer.holding).map(|answer| answer.epoch)
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use Trigger as Wish;
 
 #[cfg(test)]
 mod tests {

@@ -62,15 +62,15 @@ async fn compare(task: &HashOrder, out: &mpsc::Sender<PutBack>) -> Result<(), St
     }
     let services = own.iter().map(|(key, order)| described(key, order, false)).collect();
     let mut peer = task.fleet.channels.peer(leader.grpc);
-    let answer = match timeout(task.fleet.pace.answer, peer.order(OrderRequest { services })).await
-    {
-        Ok(Ok(answer)) => answer.into_inner(),
-        // Its version is older; that ends with the upgrade.
-        Ok(Err(status)) if status.code() == Code::Unimplemented => return Ok(()),
-        Ok(Err(status)) => return Err(format!("{}: {}", leader.name, one_line(&status))),
-        // It may be about to be replaced, and is asked again soon.
-        Err(_) => return Ok(()),
-    };
+    let answer =
+        match timeout(task.fleet.timeouts.answer, peer.order(OrderRequest { services })).await {
+            Ok(Ok(answer)) => answer.into_inner(),
+            // Its version is older; that ends with the upgrade.
+            Ok(Err(status)) if status.code() == Code::Unimplemented => return Ok(()),
+            Ok(Err(status)) => return Err(format!("{}: {}", leader.name, one_line(&status))),
+            // It may be about to be replaced, and is asked again soon.
+            Err(_) => return Ok(()),
+        };
     if !answer.holding {
         return Ok(());
     }

@@ -1,6 +1,6 @@
 //! Keeps the served state in step with the log, and commits what the holder has decided without it.
 //!
-//! *In*: the applied state, and the journal of [`Serving`](crate::fleet::served_state::Serving). *Out*: its commands, in order and with their original
+//! *In*: the applied state, and the journal of [`Serving`](crate::fleet::served_state::ServedState). *Out*: its commands, in order and with their original
 //! times. If another node leads by then, only drains and overrides are sent there.
 
 use std::time::Duration;
@@ -86,7 +86,7 @@ async fn offer(
         from: fleet.identity.id.0,
         entry: encode_entry_at(unix_ms, &command, "", 0, 0),
     };
-    let answer = timeout(fleet.pace.leader, fleet.channels.peer(address).merge(request)).await;
+    let answer = timeout(fleet.timeouts.leader, fleet.channels.peer(address).merge(request)).await;
     answer.map_err(|_| "no answer")?.map(drop).map_err(|status| one_line(&status))
 }
 

@@ -111,7 +111,7 @@ async fn perform(fleet: &FleetHandle, change: Change) -> bool {
         Ok(()) => {
             // Learners have no vote, so the lease need not be renewed before the next change.
             if !matches!(change, Change::AddLearner(_)) {
-                sleep(fleet.pace.settle).await;
+                sleep(fleet.timeouts.settle).await;
             }
             true
         }

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::fleet::leader_task::{self, Proposer};
-use crate::fleet::served_state::Serving;
+use crate::fleet::served_state::ServedState;
 use crate::raft::Applied;
 
 /// The wall clock may be set meanwhile, so it is looked at again after this at the latest.
@@ -22,7 +22,7 @@ const LOOK: Duration = Duration::from_secs(5);
 const AGAIN: Duration = Duration::from_millis(500);
 
 /// Works while this node, which has that name, leads; until `shutdown` is cancelled.
-pub async fn run(serving: Serving, node: String, shutdown: CancellationToken) {
+pub async fn run(serving: ServedState, node: String, shutdown: CancellationToken) {
     leader_task::serve(serving, shutdown, |proposer, state| {
         lead(proposer, state, node.clone(), unix_ms)
     })

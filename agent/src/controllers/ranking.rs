@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::handover::Handover;
-use super::handover::{self, Wish};
+use super::handover::{self, Trigger};
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::node_status::heard;
@@ -86,7 +86,8 @@ async fn give(handover: &Handover, to: &Member, deficit: &Deficit) {
     let Deficit { criterion, reason } = deficit;
     tracing::warn!(to = to.name, reason, "handing the VIPs over to a better director");
     let why = format!("on {} {reason}", handover.fleet.identity.name);
-    let wish = if *criterion == Criterion::RealServers { Wish::Reach } else { Wish::Ranking(&why) };
+    let wish =
+        if *criterion == Criterion::RealServers { Trigger::Reach } else { Trigger::Ranking(&why) };
     match handover::to(handover, &to.name, Instant::now() + MOVE, wish).await {
         Ok(_) => {}
         Err(CallError::Unfit { .. }) if deficit.outweighs_lease(policy(&handover.fleet)) => {

@@ -15,7 +15,7 @@ use tracing::Instrument;
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::reconcile::NodeReport;
 use crate::telemetry::propagate;
 
@@ -61,7 +61,7 @@ pub async fn run(task: ReadinessReporter, shutdown: CancellationToken) {
 /// The readiness to report; `None` if the replicated state has it already, or this node is no real server.
 fn due(task: &ReadinessReporter) -> Option<Readiness> {
     // Others refuse the report of a machine that is not a member.
-    if task.fleet.belonging.outcast().is_some() {
+    if task.fleet.membership.non_member().is_some() {
         return None;
     }
     let node = task.fleet.identity.id;
@@ -87,7 +87,7 @@ fn due(task: &ReadinessReporter) -> Option<Readiness> {
 async fn send(fleet: &FleetHandle, readiness: &Readiness) -> bool {
     let span = tracing::info_span!("report.ready", otel.kind = "client");
     propagate::set_parent(&span, &fleet.raft.state.borrow().traceparent);
-    let errand = Errand::own(&fleet.identity.name);
+    let context = CallContext::own(&fleet.identity.name);
     let answer = async {
         let request = ReportRequest {
             readiness: Some(readiness.into()),
@@ -96,12 +96,12 @@ async fn send(fleet: &FleetHandle, readiness: &Readiness) -> bool {
         fleet
             .leader
             .call(
-                &errand,
+                &context,
                 || async {
                     fleet.leader.propose(Command::Ready(readiness.clone())).await.map(drop)
                 },
                 async |channels, address| {
-                    channels.peer(address).report(errand.request(request.clone())).await.map(drop)
+                    channels.peer(address).report(context.request(request.clone())).await.map(drop)
                 },
             )
             .await

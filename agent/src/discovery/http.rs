@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::source::Source;
 use crate::clients::http::Request;
-use crate::clients::http_exchange::Answer;
+use crate::clients::http_exchange::HttpResponse;
 use crate::clients::secret_files::Secrets;
 
 /// A page that is not there by then is taken for a failure.
@@ -42,7 +42,7 @@ impl Http {
         let failed = |reason: String| format!("{shown}: {reason}");
         let request =
             Request::with_files(url, token_file.as_deref(), (tls, *verify), &self.secrets);
-        let Answer { status, body, whole, .. } =
+        let HttpResponse { status, body, whole, .. } =
             request.map_err(failed)?.answer(MOST).await.map_err(failed)?;
         if status != StatusCode::OK {
             return Err(failed(format!("answered {status}")));

@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::source::Source;
 use crate::clients::http::Lines;
 use crate::clients::secret_files::Secrets;
-use api::{Api, Inside, Lost};
-use slices::{Heard, Slices};
+use api::{Api, InCluster, Lost};
+use slices::{Slices, WatchEvent};
 
 /// The server ends a watch after so long, and the next one goes on from there.
 const WATCH: Duration = Duration::from_secs(60);
@@ -38,10 +38,10 @@ pub(super) struct Kubernetes {
 
 impl Kubernetes {
     pub(super) fn new(source: &KubernetesSource, secrets: &Secrets) -> Self {
-        Self::within(Inside::of_this_process(), source, secrets)
+        Self::within(InCluster::of_this_process(), source, secrets)
     }
 
-    fn within(inside: Inside, source: &KubernetesSource, secrets: &Secrets) -> Self {
+    fn within(inside: InCluster, source: &KubernetesSource, secrets: &Secrets) -> Self {
         let api = Api::new(inside, source, secrets);
         Self { api, port: source.port.clone(), slices: None, watch: None }
     }
@@ -72,9 +72,9 @@ async fn change(api: &Api, slices: &mut Slices, watch: &mut Option<Lines>) -> Re
             continue;
         };
         match slices.hear(&line) {
-            Heard::Change => _ = end.get_or_insert(Instant::now() + PAUSE),
-            Heard::Nothing => {}
-            Heard::Lost(reason) => return Err(Lost { reason, for_good: false }),
+            WatchEvent::Change => _ = end.get_or_insert(Instant::now() + PAUSE),
+            WatchEvent::Nothing => {}
+            WatchEvent::Lost(reason) => return Err(Lost { reason, for_good: false }),
         }
     }
 }

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::source::Source;
 use crate::clients::http::Request;
-use crate::clients::http_exchange::{Answer, encoded};
+use crate::clients::http_exchange::{HttpResponse, encoded};
 use crate::clients::secret_files::Secrets;
 
 /// An answer that is not there by then is taken for a failure.
@@ -108,7 +108,7 @@ impl Nacos {
         paths: [&str; 2],
         query: &str,
         form: Option<String>,
-    ) -> Result<Answer, String> {
+    ) -> Result<HttpResponse, String> {
         for path in paths {
             let url = format!("{}{path}{query}", self.source.url.trim_end_matches('/'));
             let tls = (&self.source.tls, self.source.verify);
@@ -143,11 +143,11 @@ impl Source for Nacos {
     }
 }
 
-fn is_refusal(answer: &Answer) -> bool {
+fn is_refusal(answer: &HttpResponse) -> bool {
     [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&answer.status)
 }
 
-fn read<T: DeserializeOwned>(answer: Answer) -> Result<T, String> {
+fn read<T: DeserializeOwned>(answer: HttpResponse) -> Result<T, String> {
     // Its own words for a failure have the time in them, and each new reason is an entry of the log.
     if answer.status != StatusCode::OK {
         return Err(format!("answered {}", answer.status));

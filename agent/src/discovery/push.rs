@@ -3,19 +3,19 @@
 use lvsmesh_core::discovery::Targets;
 use tokio::sync::watch;
 
-use super::push_queue::{Pushed, Said};
+use super::push_queue::{PushQueues, PushedPool};
 use super::source::Source;
 
 /// What is said of one pool.
 #[derive(Debug)]
 pub(super) struct Push {
-    said: watch::Sender<Said>,
+    said: watch::Sender<PushedPool>,
     /// How much of it the last snapshot had.
     count: u64,
 }
 
 impl Push {
-    pub(super) fn new(pushed: &Pushed, pool: &str) -> Self {
+    pub(super) fn new(pushed: &PushQueues, pool: &str) -> Self {
         Self { said: pushed.of(pool), count: 0 }
     }
 }

@@ -8,11 +8,11 @@ use tokio::sync::watch;
 
 /// By pool. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Pushed(Arc<Mutex<BTreeMap<String, watch::Sender<Said>>>>);
+pub struct PushQueues(Arc<Mutex<BTreeMap<String, watch::Sender<PushedPool>>>>);
 
 /// What is said of one pool.
 #[derive(Clone, Debug, Default)]
-pub struct Said {
+pub struct PushedPool {
     /// Grows with each client.
     pub client: u64,
     /// Grows with each message, and when a client ends.
@@ -23,9 +23,9 @@ pub struct Said {
     pub real_servers: Option<Vec<RealServer>>,
 }
 
-impl Pushed {
+impl PushQueues {
     /// The place for what is said of that pool.
-    pub(crate) fn of(&self, pool: &str) -> watch::Sender<Said> {
+    pub(crate) fn of(&self, pool: &str) -> watch::Sender<PushedPool> {
         // Nothing panics while it is locked.
         let mut pools = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         pools.entry(pool.to_owned()).or_default().clone()
@@ -35,7 +35,7 @@ impl Pushed {
 /// Somebody who fills a pool. When it is dropped there is nobody any more, unless another one has come meanwhile.
 #[derive(Debug)]
 pub(crate) struct Client {
-    said: watch::Sender<Said>,
+    said: watch::Sender<PushedPool>,
     number: u64,
     /// How much had been said before it came.
     pub(crate) before: u64,
@@ -43,7 +43,7 @@ pub(crate) struct Client {
 
 impl Client {
     /// Takes the place of whoever filled the pool before.
-    pub(crate) fn of(said: watch::Sender<Said>) -> Self {
+    pub(crate) fn of(said: watch::Sender<PushedPool>) -> Self {
         let (mut number, mut before) = (0, 0);
         said.send_modify(|said| {
             said.client += 1;
@@ -67,7 +67,7 @@ impl Client {
     /// Returns when more was taken than before, with how much that is; `None` if another client has come.
     pub(crate) async fn taken(&self, before: u64) -> Option<u64> {
         let mut said = self.said.subscribe();
-        let news = |said: &Said| said.client != self.number || said.taken > before;
+        let news = |said: &PushedPool| said.client != self.number || said.taken > before;
         let said = said.wait_for(news).await.ok()?;
         (said.client == self.number).then_some(said.taken)
     }
@@ -79,13 +79,17 @@ impl Drop for Client {
     }
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use {PushQueues as Pushed, PushedPool as Said};
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[tokio::test]
     async fn the_last_client_counts() {
-        let pushed = Pushed::default();
+        let pushed = PushQueues::default();
         let found = || Some(vec![RealServer::new([10, 0, 0, 1].into(), 80, 1)]);
         let (said, first) = (pushed.of("web"), Client::of(pushed.of("web")));
         assert!(first.say(found()));

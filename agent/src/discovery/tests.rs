@@ -92,10 +92,10 @@ impl Usage for Idle {
     }
 }
 
-async fn follows(log: Log, seen: watch::Receiver<RaftStatus>, remarks: Remarks) {
+async fn follows(log: Log, seen: watch::Receiver<RaftStatus>, remarks: SourceWarnings) {
     let state = log.state.subscribe();
     let secrets = Secrets::below("/".as_ref());
-    let means = Means { remarks, secrets, pushed: Pushed::default(), usage: Idle };
+    let means = Means { remarks, secrets, pushed: PushQueues::default(), usage: Idle };
     while_leading(log, state, seen, |proposer, state| lead(proposer, state, means.clone())).await;
 }
 
@@ -110,7 +110,7 @@ async fn a_pool_follows_its_file_and_outlives_what_is_wrong_with_it() {
     let put = |text: &str| std::fs::write(&path, text).unwrap();
     let log = Log::new(found_by(file(&path)));
     let (_status, seen) = watch::channel(leads());
-    let remarks = Remarks::default();
+    let remarks = SourceWarnings::default();
     let task = tokio::spawn(follows(log.clone(), seen, remarks.clone()));
 
     log.until("lost", &[]).await;
@@ -144,7 +144,7 @@ async fn another_source_takes_over_when_the_document_names_it() {
     std::fs::write(&two, r#"[{"targets": ["10.0.0.1:81"]}]"#).unwrap();
     let log = Log::new(found_by(file(&one)));
     let (status, seen) = watch::channel(leads());
-    let task = tokio::spawn(follows(log.clone(), seen, Remarks::default()));
+    let task = tokio::spawn(follows(log.clone(), seen, SourceWarnings::default()));
     log.until("synced", &[80]).await;
     log.change(|fleet| fleet.apply(found_by(file(&two))));
     log.until("synced", &[81]).await;
@@ -415,7 +415,7 @@ async fn a_pool_follows_its_name() {
     let source = Discovery::Dns(dns(server.at, DnsRecord::Srv, "_web._tcp.example."));
     let log = Log::new(found_by(source));
     let (_status, seen) = watch::channel(leads());
-    let task = tokio::spawn(follows(log.clone(), seen, Remarks::default()));
+    let task = tokio::spawn(follows(log.clone(), seen, SourceWarnings::default()));
     log.until("synced", &[80]).await;
     server.set(vec![srv(0, 1, 81, "one.example."), a("one.example.", 1)]);
     log.until("synced", &[81]).await;

@@ -7,15 +7,15 @@ use tokio::sync::watch;
 
 /// By pool, a line for each thing. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Remarks(Arc<watch::Sender<BTreeMap<String, Vec<String>>>>);
+pub struct SourceWarnings(Arc<watch::Sender<BTreeMap<String, Vec<String>>>>);
 
-impl Default for Remarks {
+impl Default for SourceWarnings {
     fn default() -> Self {
         Self(Arc::new(watch::Sender::new(BTreeMap::new())))
     }
 }
 
-impl Remarks {
+impl SourceWarnings {
     /// Takes the place of what was said of that pool. Returns whether it is news.
     pub(crate) fn say(&self, pool: &str, lines: &[String]) -> bool {
         self.0.send_if_modified(|all| {
@@ -51,13 +51,17 @@ impl Remarks {
     }
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use SourceWarnings as Remarks;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_pool_has_one_line_whatever_its_source_says() {
-        let (remarks, one) = (Remarks::default(), ["[0].colour".to_owned()]);
+        let (remarks, one) = (SourceWarnings::default(), ["[0].colour".to_owned()]);
         assert!(remarks.say("web", &one) && !remarks.say("web", &one));
         assert!(remarks.say("mail", &vec!["[0].port".to_owned(); 9]));
         let shown = remarks.shown();

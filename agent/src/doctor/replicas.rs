@@ -31,7 +31,7 @@ async fn compare_with(
     let indexes = states.iter().map(|state| state.applied()).collect();
     let request = HashStateRequest { build: BUILD.to_owned(), indexes };
     let mut peer = fleet.channels.peer(member.grpc);
-    let answer = timeout(fleet.pace.answer, peer.hash_state(request)).await.ok()?.ok()?;
+    let answer = timeout(fleet.timeouts.answer, peer.hash_state(request)).await.ok()?.ok()?;
     let HashStateResponse { index, hashes: theirs } = answer.into_inner();
     let own = hashes(states.iter().find(|state| index > 0 && state.applied() == index)?).await?;
     let differing = own.into_iter().zip(theirs).filter(|((_, own), theirs)| own != theirs);

@@ -21,11 +21,11 @@ use tokio::task::JoinSet;
 
 use super::{read, replicas};
 use crate::config::Config;
-use crate::fleet::failover_readiness::Survival;
+use crate::fleet::failover_readiness::FailoverReadiness;
 use crate::fleet::failure_impact::Risks;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::verdict_inputs::Observer;
-use crate::lease::{Outlook, Ungated};
+use crate::lease::{LeaseStatus, Ungated};
 use crate::reconcile::NodeReport;
 use crate::tls::credentials::Credentials;
 
@@ -38,7 +38,7 @@ pub struct Doctor {
     pub(crate) credentials: Option<Credentials>,
     pub(crate) report: watch::Receiver<NodeReport>,
     pub(crate) observer: Observer,
-    pub(crate) survival: watch::Sender<Survival>,
+    pub(crate) survival: watch::Sender<FailoverReadiness>,
 }
 
 impl Doctor {
@@ -73,8 +73,8 @@ impl Doctor {
                 "change it back in agent.toml, or stop the agent and run `lvs-agent join ADDRESS --replace`";
             Finding::warning(Check::Configuration, difference, remedy)
         }));
-        findings.extend(self.fleet.belonging.outcast().map(|outcast| {
-            Finding::fault(Check::Membership, outcast.reason.clone(), outcast.hint())
+        findings.extend(self.fleet.membership.non_member().map(|non_member| {
+            Finding::fault(Check::Membership, non_member.reason.clone(), non_member.hint())
         }));
         findings.extend(self.fleet.raft.fault().map(|fault| {
             let what = format!("the log failed, and this node takes no part in the fleet: {fault}");
@@ -175,7 +175,7 @@ impl Doctor {
         unclaimable.chain(silent).collect()
     }
 
-    fn purpose(&self, state: &State, member: Option<&Member>, outlook: &Outlook) -> Purpose {
+    fn purpose(&self, state: &State, member: Option<&Member>, outlook: &LeaseStatus) -> Purpose {
         let pools = state.document().pools.iter().filter(|pool| !pool.checks.is_empty());
         let probed = pools.map(|pool| state.real_servers(pool).len()).sum();
         Purpose {
@@ -248,7 +248,7 @@ fn ahead(asked: u64, took: Duration, said: u64) -> i64 {
 }
 
 /// Routers outside the fleet that the lease thread hears, with what the document says of the groups.
-fn foreign(document: &Document, outlook: &Outlook) -> Vec<Foreign> {
+fn foreign(document: &Document, outlook: &LeaseStatus) -> Vec<Foreign> {
     let groups: BTreeMap<&str, _> =
         document.vips.iter().map(|vip| (vip.name.as_str(), vip)).collect();
     let heard = outlook.foreign.iter().filter_map(|foreign| {

@@ -6,7 +6,7 @@ use lvsmesh_kernel::clock::unix_ms;
 
 use super::call_error::CallError;
 use super::handle::FleetHandle;
-use super::leader::Errand;
+use super::leader::CallContext;
 
 impl FleetHandle {
     /// Proposes what an operator asked for. `what`: the command of `lvsctl` that does it, without `lvsctl`.
@@ -16,11 +16,11 @@ impl FleetHandle {
     /// As [`super::leader::Leader::propose`].
     pub(crate) async fn propose_for(
         &self,
-        errand: &Errand,
+        context: &CallContext,
         what: String,
         command: Command,
     ) -> Result<Outcome, CallError> {
-        self.propose_once(errand, "", what, command).await
+        self.propose_once(context, "", what, command).await
     }
 
     /// The same of a request that has a name: it is not carried out twice. Only where [`Self::remembers`].
@@ -30,14 +30,14 @@ impl FleetHandle {
     /// As [`super::leader::Leader::propose`].
     pub(crate) async fn propose_once(
         &self,
-        errand: &Errand,
+        context: &CallContext,
         request: &str,
         what: String,
         command: Command,
     ) -> Result<Outcome, CallError> {
         let command = match self.remembers() {
             true => {
-                let act = Act { request: request.to_owned(), ..act(errand, what) };
+                let act = Act { request: request.to_owned(), ..act(context, what) };
                 Command::Asked { act, command: Some(Box::new(command)) }
             }
             false => command,
@@ -50,10 +50,14 @@ impl FleetHandle {
     /// # Errors
     ///
     /// As [`super::leader::Leader::propose`].
-    pub(crate) async fn remember(&self, errand: &Errand, what: String) -> Result<(), CallError> {
+    pub(crate) async fn remember(
+        &self,
+        context: &CallContext,
+        what: String,
+    ) -> Result<(), CallError> {
         match self.remembers() {
             true => {
-                let command = Command::Asked { act: act(errand, what), command: None };
+                let command = Command::Asked { act: act(context, what), command: None };
                 self.leader.propose(command).await.map(drop)
             }
             false => Ok(()),
@@ -66,10 +70,10 @@ impl FleetHandle {
     }
 }
 
-pub(super) fn act(errand: &Errand, what: String) -> Act {
+pub(super) fn act(context: &CallContext, what: String) -> Act {
     Act {
-        author: errand.author.clone(),
-        from: errand.from.map_or_else(String::new, |address| address.to_string()),
+        author: context.author.clone(),
+        from: context.from.map_or_else(String::new, |address| address.to_string()),
         unix_ms: unix_ms(),
         what,
         request: String::new(),

@@ -12,7 +12,7 @@ use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_proto::v1;
 use tonic::{Code, Status};
 
-use super::membership_check::Outcast;
+use super::membership_check::NonMember;
 use crate::tls::peer_identity::{Peer, PeerError};
 use crate::transport::trailers::{
     NO_LOG, NO_MEMBER, NO_QUORUM, NOT_LEADER, TOKEN, UNCONFIRMED, UNCONFIRMED_YET,
@@ -239,7 +239,7 @@ pub enum CallError {
     Internal { doing: &'static str, reason: String },
     /// The caller, or this agent's own machine, is not a member of the fleet.
     #[error("{0}")]
-    NoMember(Outcast),
+    NoMember(NonMember),
     /// This agent's log failed: it takes no part in the fleet.
     #[error("this node takes no part in the fleet: {fault}")]
     NoLog { fault: String },
@@ -426,7 +426,7 @@ impl CallError {
             | Self::Remote(_) => None,
             Self::NotThere { hint, .. } => Some(hint.clone()),
             Self::NoIpvs { hint, .. } => hint.clone(),
-            Self::NoMember(outcast) => Some(outcast.hint().to_owned()),
+            Self::NoMember(non_member) => Some(non_member.hint().to_owned()),
             Self::NoLog { .. } => Some(
                 "ask another agent with --endpoint; check the disk here: this agent recovers by itself".to_owned(),
             ),

@@ -37,9 +37,9 @@ struct Run {
 
 /// Runs by node. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Roster(Arc<Mutex<BTreeMap<NodeId, Vec<Run>>>>);
+pub struct CloneDetector(Arc<Mutex<BTreeMap<NodeId, Vec<Run>>>>);
 
-impl Roster {
+impl CloneDetector {
     /// What is known of a caller; `None` if the node's address has to be asked (again).
     #[must_use]
     pub fn claimant(&self, node: NodeId, incarnation: u64, now: Instant) -> Option<Claimant> {
@@ -80,6 +80,10 @@ impl Roster {
     }
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use CloneDetector as Roster;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -92,41 +96,41 @@ mod tests {
 
     #[test]
     fn an_original_stays_one_and_every_other_verdict_is_asked_for_again() {
-        let (roster, now) = (Roster::default(), Instant::now());
-        assert_eq!(roster.claimant(NODE, 7, now), None);
-        roster.note(NODE, 7, Claimant::Original, now);
-        roster.note(NODE, 8, Claimant::Copy(address()), now);
-        roster.note(NODE, 9, Claimant::Unknown, now);
-        assert_eq!(roster.claimant(NODE, 8, now), Some(Claimant::Copy(address())));
-        assert_eq!(roster.claimant(NODE, 9, now), Some(Claimant::Unknown));
-        assert_eq!(roster.copied(now), BTreeMap::from([(NODE, address())]));
+        let (clones, now) = (CloneDetector::default(), Instant::now());
+        assert_eq!(clones.claimant(NODE, 7, now), None);
+        clones.note(NODE, 7, Claimant::Original, now);
+        clones.note(NODE, 8, Claimant::Copy(address()), now);
+        clones.note(NODE, 9, Claimant::Unknown, now);
+        assert_eq!(clones.claimant(NODE, 8, now), Some(Claimant::Copy(address())));
+        assert_eq!(clones.claimant(NODE, 9, now), Some(Claimant::Unknown));
+        assert_eq!(clones.copied(now), BTreeMap::from([(NODE, address())]));
 
         let later = now + STALE;
-        assert_eq!(roster.claimant(NODE, 7, later), Some(Claimant::Original));
-        assert_eq!(roster.claimant(NODE, 8, later), None);
-        assert_eq!(roster.claimant(NODE, 9, later), None);
-        assert_eq!(roster.copied(later).len(), 1, "a warning stands for a while");
-        assert!(roster.copied(now + REMEMBERED).is_empty());
+        assert_eq!(clones.claimant(NODE, 7, later), Some(Claimant::Original));
+        assert_eq!(clones.claimant(NODE, 8, later), None);
+        assert_eq!(clones.claimant(NODE, 9, later), None);
+        assert_eq!(clones.copied(later).len(), 1, "a warning stands for a while");
+        assert!(clones.copied(now + REMEMBERED).is_empty());
     }
 
     #[test]
     fn a_restarted_original_takes_the_place_of_its_predecessor() {
-        let (roster, now) = (Roster::default(), Instant::now());
-        roster.note(NODE, 7, Claimant::Original, now);
-        roster.note(NODE, 8, Claimant::Original, now);
-        assert_eq!(roster.claimant(NODE, 7, now), None, "whether it is still there must be asked");
-        assert_eq!(roster.claimant(NODE, 8, now), Some(Claimant::Original));
+        let (clones, now) = (CloneDetector::default(), Instant::now());
+        clones.note(NODE, 7, Claimant::Original, now);
+        clones.note(NODE, 8, Claimant::Original, now);
+        assert_eq!(clones.claimant(NODE, 7, now), None, "whether it is still there must be asked");
+        assert_eq!(clones.claimant(NODE, 8, now), Some(Claimant::Original));
     }
 
     #[test]
     fn many_copies_do_not_push_the_original_out() {
-        let (roster, now) = (Roster::default(), Instant::now());
-        roster.note(NODE, 7, Claimant::Original, now);
+        let (clones, now) = (CloneDetector::default(), Instant::now());
+        clones.note(NODE, 7, Claimant::Original, now);
         for incarnation in 10..30 {
-            roster.note(NODE, incarnation, Claimant::Copy(address()), now);
+            clones.note(NODE, incarnation, Claimant::Copy(address()), now);
         }
-        assert_eq!(roster.claimant(NODE, 7, now), Some(Claimant::Original));
-        let runs = roster.0.lock().unwrap();
+        assert_eq!(clones.claimant(NODE, 7, now), Some(Claimant::Original));
+        let runs = clones.0.lock().unwrap();
         assert_eq!(runs[&NODE].len(), MOST_RUNS);
     }
 }

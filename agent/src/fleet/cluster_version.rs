@@ -11,7 +11,7 @@ use tokio::sync::RwLockReadGuard;
 use super::audit::act;
 use super::call_error::CallError;
 use super::handle::FleetHandle;
-use super::leader::Errand;
+use super::leader::CallContext;
 use super::node_status::Answers;
 
 /// What a command of `lvsctl` needs.
@@ -40,7 +40,7 @@ impl FleetHandle {
     /// As [`Self::check_members`] and [`super::leader::Leader::propose`].
     pub(crate) async fn raise(
         &self,
-        errand: &Errand,
+        context: &CallContext,
         need: &Need,
     ) -> Result<Option<u32>, CallError> {
         let level = need.level;
@@ -55,10 +55,10 @@ impl FleetHandle {
             return Ok(None);
         }
         self.check_members(need).await?;
-        let act = act(errand, format!("upgrade finalize: cluster version {from} -> {level}"));
+        let act = act(context, format!("upgrade finalize: cluster version {from} -> {level}"));
         let command = Some(Box::new(Command::Finalize { level }));
         self.leader.propose(Command::Asked { act, command }).await?;
-        tracing::info!(from, to = level, author = errand.author, "cluster version raised");
+        tracing::info!(from, to = level, author = context.author, "cluster version raised");
         Ok(Some(from))
     }
 
@@ -69,10 +69,10 @@ impl FleetHandle {
     /// As [`Self::raise`].
     pub(crate) async fn require(
         &self,
-        errand: &Errand,
+        context: &CallContext,
         need: &Need,
     ) -> Result<Option<String>, CallError> {
-        Ok(self.raise(errand, need).await?.map(|from| warning(need, from, "was raised")))
+        Ok(self.raise(context, need).await?.map(|from| warning(need, from, "was raised")))
     }
 
     /// On the leader: checks that a machine of that feature level may join. The cluster version stays as it is until the guard is dropped.

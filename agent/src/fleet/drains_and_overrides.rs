@@ -10,7 +10,7 @@ use tonic::Status;
 use super::audit::act;
 use super::call_error::CallError;
 use super::handle::FleetHandle;
-use super::leader::{Errand, refusal};
+use super::leader::{CallContext, refusal};
 use super::node_status::{Answers, uncommitted};
 use crate::transport::channels::Channels;
 
@@ -18,7 +18,7 @@ impl FleetHandle {
     /// As [`super::leader::Leader::call`], but while the log commits nothing the holder takes the call.
     pub(crate) async fn call_steering<T, L, R>(
         &self,
-        errand: &Errand,
+        context: &CallContext,
         local: impl Fn() -> L,
         remote: impl Fn(Channels, SocketAddr) -> R,
     ) -> Result<T, CallError>
@@ -27,14 +27,14 @@ impl FleetHandle {
         R: Future<Output = Result<T, Status>>,
     {
         let at_holder = || async {
-            if self.belonging.outcast().is_some() {
+            if self.membership.non_member().is_some() {
                 return None;
             }
             if self.serving.is_local() {
                 return Some(local().await);
             }
             let led = self.raft.status.borrow().is_led() && self.raft.fault().is_none();
-            if errand.forwarded || led {
+            if context.forwarded || led {
                 return None;
             }
             let holder = self.holder().await.filter(|holder| *holder != self.identity.id)?;
@@ -45,7 +45,7 @@ impl FleetHandle {
         if let Some(answer) = at_holder().await {
             return answer;
         }
-        match self.leader.call(errand, &local, &remote).await {
+        match self.leader.call(context, &local, &remote).await {
             // The quorum may have been lost a moment before the call.
             Err(error @ (CallError::NoQuorum { .. } | CallError::NoLog { .. })) => {
                 at_holder().await.unwrap_or(Err(error))
@@ -57,15 +57,15 @@ impl FleetHandle {
     /// Makes an operator's drain or override take effect. Returns a warning if it has done so on this node alone.
     pub(crate) async fn steer(
         &self,
-        errand: &Errand,
+        context: &CallContext,
         what: String,
         command: Command,
     ) -> Result<Option<String>, CallError> {
         let local = self.serving.is_local();
         if !local && !self.serving.has_pending() {
-            return self.propose_for(errand, what, command).await.map(|_| None);
+            return self.propose_for(context, what, command).await.map(|_| None);
         }
-        let command = Command::Asked { act: act(errand, what), command: Some(Box::new(command)) };
+        let command = Command::Asked { act: act(context, what), command: Some(Box::new(command)) };
         self.serving.push(command).map_err(|error| CallError::Internal {
             doing: "apply the change locally",
             reason: error.to_string(),

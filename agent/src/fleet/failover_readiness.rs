@@ -6,7 +6,7 @@ use super::verdict_inputs::CheckProgress;
 
 /// [`crate::controllers::failover_readiness`] keeps it up to date.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Survival {
+pub struct FailoverReadiness {
     /// `None` until it has tested them.
     pub links: Option<Links>,
     /// Files and programs that the document names and this director lacks, one line each.
@@ -19,7 +19,7 @@ pub struct Survival {
     pub single_points: Option<usize>,
 }
 
-impl Survival {
+impl FailoverReadiness {
     /// For a standby. The node that runs the checks reports what really fails.
     pub(crate) fn warnings(&self, checks: &CheckProgress) -> Vec<String> {
         let lacks = self.lacks.iter().filter(|_| checks.revision.is_none()).cloned();

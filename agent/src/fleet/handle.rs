@@ -9,9 +9,9 @@ use lvsmesh_proto::internal::v1::SelfResponse;
 use tokio::sync::RwLock;
 
 use super::leader::Leader;
-use super::membership_check::Belonging;
-use super::served_state::Serving;
-use super::timeouts::Pace;
+use super::membership_check::MembershipState;
+use super::served_state::ServedState;
+use super::timeouts::Timeouts;
 use crate::lease::LeaseHandle;
 use crate::node::identity::Identity;
 use crate::raft::RaftHandle;
@@ -35,7 +35,7 @@ pub struct FleetHandle {
     /// The replicated log and its state.
     pub raft: RaftHandle,
     /// The replicated state plus the holder's uncommitted changes.
-    pub serving: Serving,
+    pub serving: ServedState,
     /// The lease thread.
     pub lease: LeaseHandle,
     /// gRPC channels to other agents.
@@ -43,9 +43,9 @@ pub struct FleetHandle {
     /// Forwards requests to the leader.
     pub leader: Leader,
     /// Timeouts for calls to other nodes.
-    pub pace: Pace,
+    pub timeouts: Timeouts,
     /// Whether this machine is still a member.
-    pub belonging: Belonging,
+    pub membership: MembershipState,
     /// Locked for reading while a node joins, and for writing while the cluster version is raised: an old node must not join between the check of
     /// the members and the log entry.
     pub admission: Arc<RwLock<()>>,

@@ -18,8 +18,8 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::{Code, ConnectError, Request, Status};
 
 use super::call_error::CallError;
-use super::membership_check::Belonging;
-use super::timeouts::Pace;
+use super::membership_check::MembershipState;
+use super::timeouts::Timeouts;
 use crate::raft::{ProposeError, RaftHandle};
 use crate::telemetry::propagate;
 use crate::tls::peer_identity::{Caller, Grant};
@@ -50,13 +50,13 @@ const FROM: &str = "lvsmesh-from";
 pub struct Leader {
     raft: RaftHandle,
     channels: Channels,
-    pace: Pace,
-    belonging: Belonging,
+    timeouts: Timeouts,
+    membership: MembershipState,
 }
 
 /// What the leader has to know about a call besides its message.
 #[derive(Clone, Debug)]
-pub struct Errand {
+pub struct CallContext {
     /// On whose behalf.
     pub author: String,
     /// What they may do.
@@ -75,7 +75,7 @@ pub struct Errand {
     pub deadline: Instant,
 }
 
-impl Errand {
+impl CallContext {
     /// Reads it from a call. `unverified` is what the client says of itself, which counts only without certificates.
     #[must_use]
     pub fn from_call<T>(request: &Request<T>, unverified: &str, repeatable: bool) -> Self {
@@ -198,8 +198,13 @@ fn timeout(text: &str) -> Option<Duration> {
 impl Leader {
     /// Calls are answered by this node's Raft, or go over these channels.
     #[must_use]
-    pub fn new(raft: RaftHandle, channels: Channels, pace: Pace, belonging: Belonging) -> Self {
-        Self { raft, channels, pace, belonging }
+    pub fn new(
+        raft: RaftHandle,
+        channels: Channels,
+        timeouts: Timeouts,
+        membership: MembershipState,
+    ) -> Self {
+        Self { raft, channels, timeouts, membership }
     }
 
     /// Runs `local` if this node leads a majority, else `remote` at the leader. Tries again while there is no leader, or while the one that this node
@@ -211,7 +216,7 @@ impl Leader {
     /// [`CallError::Unconfirmed`] if the connection broke after the leader may have begun; else what `local` or `remote` says.
     pub async fn call<T, L, R>(
         &self,
-        errand: &Errand,
+        context: &CallContext,
         local: impl Fn() -> L,
         remote: impl Fn(Channels, SocketAddr) -> R,
     ) -> Result<T, CallError>
@@ -220,7 +225,7 @@ impl Leader {
         R: Future<Output = Result<T, Status>>,
     {
         let started = Instant::now();
-        let until = errand.deadline.min(started + self.pace.leader);
+        let until = context.deadline.min(started + self.timeouts.leader);
         let mut view = self.raft.status.clone();
         // An earlier attempt may have been made.
         let mut unconfirmed = false;
@@ -229,8 +234,8 @@ impl Leader {
             false => error,
         };
         loop {
-            if let Some(outcast) = self.belonging.outcast() {
-                return Err(end(CallError::NoMember(outcast), unconfirmed));
+            if let Some(non_member) = self.membership.non_member() {
+                return Err(end(CallError::NoMember(non_member), unconfirmed));
             }
             if let Some(fault) = self.raft.fault() {
                 return Err(end(CallError::NoLog { fault }, unconfirmed));
@@ -243,12 +248,12 @@ impl Leader {
                 // Not even proposed, so that the caller can be told for certain that nothing happened.
                 Err(CallError::NotLeader)
             } else if leading {
-                let answer = tokio::time::timeout_at(errand.deadline, local()).await;
+                let answer = tokio::time::timeout_at(context.deadline, local()).await;
                 answer.unwrap_or_else(|_| Err(self.unanswered(TIMED_OUT)))
-            } else if errand.forwarded {
+            } else if context.forwarded {
                 return Err(CallError::NotLeader);
             } else if let Some(address) = leader.and_then(|id| self.address(id)) {
-                tokio::time::timeout_at(errand.deadline, remote(self.channels.clone(), address))
+                tokio::time::timeout_at(context.deadline, remote(self.channels.clone(), address))
                     .await
                     .unwrap_or_else(|_| Err(Status::cancelled("")))
                     .map_err(refusal)
@@ -256,10 +261,10 @@ impl Leader {
                 Err(CallError::NotLeader)
             };
             match answer {
-                Err(CallError::NotLeader) if !errand.forwarded => {}
+                Err(CallError::NotLeader) if !context.forwarded => {}
                 // A call that was passed on is tried again by the agent that passed it on.
                 Err(CallError::Unconfirmed { quorum: true })
-                    if errand.repeatable && !errand.forwarded =>
+                    if context.repeatable && !context.forwarded =>
                 {
                     unconfirmed = true;
                 }
@@ -368,10 +373,14 @@ fn is_unconnected(status: &Status) -> bool {
     std::iter::successors(first, |error| error.source()).any(|error| error.is::<ConnectError>())
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use CallContext as Errand;
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fleet::membership_check::Outcast;
+    use crate::fleet::membership_check::NonMember;
     use crate::tls::peer_identity::{Peer, PeerKind};
 
     fn certified(kind: PeerKind) -> Caller {
@@ -408,14 +417,14 @@ mod tests {
             let grant = Grant { role: OperatorRole::Operator, only: only.map(str::to_owned) };
             call.extensions_mut().insert(caller.clone());
             call.extensions_mut().insert(grant);
-            Errand::from_call(&call, unverified, false)
+            CallContext::from_call(&call, unverified, false)
         };
         for (caller, request, unverified, author) in cases {
-            let errand = ask(caller, request, unverified, None);
-            assert_eq!(errand.author, author, "{caller:?}");
-            let believed = errand.author == "operator/eve";
-            assert_eq!(errand.from.is_some(), believed, "{caller:?}");
-            let next = errand.request(());
+            let context = ask(caller, request, unverified, None);
+            assert_eq!(context.author, author, "{caller:?}");
+            let believed = context.author == "operator/eve";
+            assert_eq!(context.from.is_some(), believed, "{caller:?}");
+            let next = context.request(());
             assert_eq!(next.metadata().get(ROLE).unwrap(), "operator");
             assert_eq!(next.metadata().get(FROM).is_some(), believed);
         }
@@ -473,7 +482,7 @@ mod tests {
         assert!(matches!(refusal(CallError::NotLeader.into()), CallError::NotLeader));
 
         for gone in [
-            CallError::NoMember(Outcast::removed(NodeId(1), "web")),
+            CallError::NoMember(NonMember::removed(NodeId(1), "web")),
             CallError::NoLog { fault: "disk full".into() },
         ] {
             assert!(matches!(refusal(gone.into()), CallError::NotLeader));

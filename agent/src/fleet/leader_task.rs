@@ -6,7 +6,7 @@ use lvsmesh_core::command::Command;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::served_state::Serving;
+use super::served_state::ServedState;
 use crate::raft::{Applied, RaftHandle, RaftStatus};
 
 /// Where observations go.
@@ -22,7 +22,7 @@ impl Proposer for RaftHandle {
     }
 }
 
-impl Proposer for Serving {
+impl Proposer for ServedState {
     async fn propose(&self, command: Command) -> Result<(), String> {
         self.submit(command).await.map_err(|error| error.to_string())
     }
@@ -30,9 +30,9 @@ impl Proposer for Serving {
 
 /// Runs `duty` on the served state while this node leads or holds, until `shutdown` is cancelled. A holder that gains or loses its quorum goes on.
 pub(crate) async fn serve<F: Future<Output = ()>>(
-    serving: Serving,
+    serving: ServedState,
     shutdown: CancellationToken,
-    duty: impl Fn(Serving, watch::Receiver<Applied>) -> F,
+    duty: impl Fn(ServedState, watch::Receiver<Applied>) -> F,
 ) {
     let work = async {
         loop {

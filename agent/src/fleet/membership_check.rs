@@ -1,6 +1,6 @@
 //! Whether this machine still is a member of its fleet.
 //!
-//! *In*: the applied state, and the voters' answers to `Greet`. *Out*: at most one [`Outcast`]. From then on this node neither campaigns nor votes, and
+//! *In*: the applied state, and the voters' answers to `Greet`. *Out*: at most one [`NonMember`]. From then on this node neither campaigns nor votes, and
 //! refuses writes. Its kernel stays as it is until `lvs-agent leave`.
 //!
 //! The leader does not speak to a removed node, so one that was unreachable at the time has to ask. A node asks while it hears no leader, and when a peer
@@ -30,7 +30,7 @@ const MOST_ASKED: usize = 9;
 
 /// Why a machine is not a member of the fleet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OutcastKind {
+pub enum NonMemberKind {
     /// It was removed, or admitted again under another id.
     Removed,
     /// Its disk is a copy; the node itself runs elsewhere.
@@ -41,19 +41,19 @@ pub enum OutcastKind {
 
 /// A machine that is not a member of the fleet, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outcast {
+pub struct NonMember {
     /// Why, in a word.
-    pub kind: OutcastKind,
+    pub kind: NonMemberKind,
     /// Why, in one line.
     pub reason: String,
 }
 
-impl Outcast {
+impl NonMember {
     /// The node has been taken out of the fleet.
     #[must_use]
     pub fn removed(id: NodeId, fleet: &str) -> Self {
         let reason = format!("node {id} was removed from fleet `{fleet}`");
-        Self { kind: OutcastKind::Removed, reason }
+        Self { kind: NonMemberKind::Removed, reason }
     }
 
     /// The node itself answers at that address.
@@ -62,7 +62,7 @@ impl Outcast {
         let reason = format!(
             "node {id} runs at {original}; a second machine with its identity has a copy of its disk"
         );
-        Self { kind: OutcastKind::Copy, reason }
+        Self { kind: NonMemberKind::Copy, reason }
     }
 
     /// The fleet goes on in a later epoch.
@@ -71,16 +71,16 @@ impl Outcast {
         let reason = format!(
             "fleet `{fleet}` was started anew from a survivor: it is in epoch {current}, node {id} is of epoch {epoch}"
         );
-        Self { kind: OutcastKind::Superseded, reason }
+        Self { kind: NonMemberKind::Superseded, reason }
     }
 
     /// As `lvsctl status` shows it, in the place of the node's part in Raft.
     #[must_use]
     pub const fn word(&self) -> &'static str {
         match self.kind {
-            OutcastKind::Removed => "removed",
-            OutcastKind::Copy => "copy",
-            OutcastKind::Superseded => "superseded",
+            NonMemberKind::Removed => "removed",
+            NonMemberKind::Copy => "copy",
+            NonMemberKind::Superseded => "superseded",
         }
     }
 
@@ -88,20 +88,20 @@ impl Outcast {
     #[must_use]
     pub const fn hint(&self) -> &'static str {
         match self.kind {
-            OutcastKind::Removed => {
+            NonMemberKind::Removed => {
                 "the kernel there is left as it is: stop the agent, run `lvs-agent leave`, and `lvs-agent join ADDRESS` if the machine is to be a node again"
             }
-            OutcastKind::Copy => {
+            NonMemberKind::Copy => {
                 "stop the agent on the machine with the copy, run `lvs-agent leave` there, give it a name of its own in agent.toml, then `lvs-agent join ADDRESS`"
             }
-            OutcastKind::Superseded => {
+            NonMemberKind::Superseded => {
                 "wipe and rejoin: stop the agent there, run `lvs-agent leave`, then `lvs-agent join ADDRESS` with the address of a node of the new epoch"
             }
         }
     }
 }
 
-impl fmt::Display for Outcast {
+impl fmt::Display for NonMember {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.reason)
     }
@@ -109,12 +109,12 @@ impl fmt::Display for Outcast {
 
 /// Whether this machine is a member, shared by all parts of the agent.
 #[derive(Clone, Debug)]
-pub struct Belonging {
-    known: Arc<watch::Sender<Option<Outcast>>>,
+pub struct MembershipState {
+    known: Arc<watch::Sender<Option<NonMember>>>,
     raft: RaftHandle,
 }
 
-impl Belonging {
+impl MembershipState {
     /// A member, until something says otherwise.
     #[must_use]
     pub fn new(raft: RaftHandle) -> Self {
@@ -123,27 +123,27 @@ impl Belonging {
 
     /// Why this machine is not a member; `None` while it is one, as far as it knows.
     #[must_use]
-    pub fn outcast(&self) -> Option<Outcast> {
+    pub fn non_member(&self) -> Option<NonMember> {
         self.known.borrow().clone()
     }
 
     /// The same, as it changes.
-    pub(crate) fn watch(&self) -> watch::Receiver<Option<Outcast>> {
+    pub(crate) fn watch(&self) -> watch::Receiver<Option<NonMember>> {
         self.known.subscribe()
     }
 
     /// Notes that this machine is not a member. The first reason stands.
-    pub fn cast_out(&self, outcast: &Outcast) {
+    pub fn cast_out(&self, non_member: &NonMember) {
         let first = self.known.send_if_modified(|known| {
             let first = known.is_none();
-            known.get_or_insert_with(|| outcast.clone());
+            known.get_or_insert_with(|| non_member.clone());
             first
         });
         if first {
             self.raft.retire();
             tracing::error!(
-                reason = outcast.reason,
-                hint = outcast.hint(),
+                reason = non_member.reason,
+                hint = non_member.hint(),
                 "this machine is not a fleet member: it does not campaign, refuses writes, and leaves its kernel as it is"
             );
         }
@@ -152,7 +152,7 @@ impl Belonging {
 
 /// What is needed to ask the others whether this node still is a member.
 #[derive(Clone, Debug)]
-pub struct Inquiry {
+pub struct MembershipCheck {
     /// As its data directory has it.
     pub identity: Arc<Identity>,
     /// Which run of this agent this is.
@@ -164,15 +164,15 @@ pub struct Inquiry {
     /// How long each of them may take to answer.
     pub patience: Duration,
     /// Where the answer goes.
-    pub belonging: Belonging,
+    pub membership: MembershipState,
 }
 
 /// Asks while no leader is heard, until `shutdown` is cancelled or this node turns out not to be a member.
-pub async fn run(inquiry: Inquiry, shutdown: CancellationToken) {
+pub async fn run(inquiry: MembershipCheck, shutdown: CancellationToken) {
     let mut heard = None;
     let mut interval = tokio::time::interval(ASK_EVERY);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while inquiry.belonging.outcast().is_none() {
+    while inquiry.membership.non_member().is_none() {
         let mut doubted = false;
         tokio::select! {
             biased;
@@ -184,20 +184,20 @@ pub async fn run(inquiry: Inquiry, shutdown: CancellationToken) {
         let now = inquiry.raft.leader_heard();
         // A doubt comes between two ticks, too early to tell whether the leader is silent.
         let silent = !doubted && heard.replace(now).is_none_or(|before| before == now);
-        if let Some(outcast) = by_own_log(&inquiry) {
-            inquiry.belonging.cast_out(&outcast);
+        if let Some(non_member) = by_own_log(&inquiry) {
+            inquiry.membership.cast_out(&non_member);
         } else if doubted || (silent && !leads(&inquiry)) {
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => return,
-                told = ask(&inquiry) => if let Some(outcast) = told { inquiry.belonging.cast_out(&outcast) },
+                told = ask(&inquiry) => if let Some(non_member) = told { inquiry.membership.cast_out(&non_member) },
             }
         }
     }
     shutdown.cancelled().await;
 }
 
-fn leads(inquiry: &Inquiry) -> bool {
+fn leads(inquiry: &MembershipCheck) -> bool {
     let status = inquiry.raft.status.borrow();
     status.leading && status.backed
 }
@@ -210,15 +210,15 @@ pub fn is_gone(state: &State, status: &RaftStatus, id: NodeId) -> bool {
     id < state.next_id() && state.member(id).is_none() && !counted
 }
 
-fn by_own_log(inquiry: &Inquiry) -> Option<Outcast> {
+fn by_own_log(inquiry: &MembershipCheck) -> Option<NonMember> {
     let id = inquiry.identity.id;
     let state = inquiry.raft.state.borrow().state.clone();
     is_gone(&state, &inquiry.raft.status.borrow(), id)
-        .then(|| Outcast::removed(id, &inquiry.identity.fleet))
+        .then(|| NonMember::removed(id, &inquiry.identity.fleet))
 }
 
 /// Greets the voters, all at once, and checks whether another machine answers at this node's address.
-async fn ask(inquiry: &Inquiry) -> Option<Outcast> {
+async fn ask(inquiry: &MembershipCheck) -> Option<NonMember> {
     let own = inquiry.identity.id;
     let state = inquiry.raft.state.borrow().state.clone();
     let voters = inquiry.raft.status.borrow().voters_of(&state);
@@ -233,23 +233,25 @@ async fn ask(inquiry: &Inquiry) -> Option<Outcast> {
     if let Some(member) = state.member(own).cloned() {
         let inquiry = inquiry.clone();
         tasks.spawn(async move {
-            let Inquiry { identity, channels, patience, .. } = &inquiry;
+            let MembershipCheck { identity, channels, patience, .. } = &inquiry;
             original(channels, identity, inquiry.incarnation, &member, *patience).await
         });
     }
-    let mut worst: Option<Outcast> = None;
+    let mut worst: Option<NonMember> = None;
     while let Some(told) = tasks.join_next().await {
         match told {
             // Of a removed node's copy, this is the reason that matters.
-            Ok(Some(outcast)) if outcast.kind == OutcastKind::Copy => worst = Some(outcast),
-            Ok(outcast) => worst = worst.or(outcast),
+            Ok(Some(non_member)) if non_member.kind == NonMemberKind::Copy => {
+                worst = Some(non_member)
+            }
+            Ok(non_member) => worst = worst.or(non_member),
             Err(error) => tracing::error!(%error, "greeting a node panicked"),
         }
     }
     worst
 }
 
-async fn greet(inquiry: &Inquiry, member: &Member) -> Option<Outcast> {
+async fn greet(inquiry: &MembershipCheck, member: &Member) -> Option<NonMember> {
     let identity = &inquiry.identity;
     let request = GreetRequest {
         fleet: identity.fleet.clone(),
@@ -261,12 +263,12 @@ async fn greet(inquiry: &Inquiry, member: &Member) -> Option<Outcast> {
     // A node that does not answer has no objection.
     let answer = timeout(inquiry.patience, peer.greet(request)).await.ok()?.ok()?.into_inner();
     let kind = match answer.verdict() {
-        Verdict::Removed => OutcastKind::Removed,
-        Verdict::Copy => OutcastKind::Copy,
-        Verdict::Superseded => OutcastKind::Superseded,
+        Verdict::Removed => NonMemberKind::Removed,
+        Verdict::Copy => NonMemberKind::Copy,
+        Verdict::Superseded => NonMemberKind::Superseded,
         Verdict::Unspecified | Verdict::Member => return None,
     };
-    Some(Outcast { kind, reason: format!("{}, says node `{}`", answer.reason, member.name) })
+    Some(NonMember { kind, reason: format!("{}, says node `{}`", answer.reason, member.name) })
 }
 
 /// Checks before this node takes part in anything whether another machine runs as this node at the address that the fleet knows. In a fleet of one
@@ -278,7 +280,7 @@ pub async fn precheck(
     state: &State,
     advertised: SocketAddr,
     patience: Duration,
-) -> Option<Outcast> {
+) -> Option<NonMember> {
     let member = state.member(identity.id)?;
     if advertised == member.grpc && is_local(member.grpc) {
         return None;
@@ -298,9 +300,9 @@ async fn original(
     incarnation: u64,
     member: &Member,
     patience: Duration,
-) -> Option<Outcast> {
+) -> Option<NonMember> {
     let found = whoever_answers(channels, member, patience).await?;
-    (found != incarnation).then(|| Outcast::copy(identity.id, member.grpc))
+    (found != incarnation).then(|| NonMember::copy(identity.id, member.grpc))
 }
 
 /// The incarnation of the agent at that member's address; `None` if none answers, if it is another node, or if its version does not say.
@@ -314,6 +316,13 @@ pub(crate) async fn whoever_answers(
     let same = answer.status.is_some_and(|status| status.id == member.id.0);
     (same && answer.incarnation != 0).then_some(answer.incarnation)
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use {
+    MembershipCheck as Inquiry, MembershipState as Belonging, NonMember as Outcast,
+    NonMemberKind as OutcastKind,
+};
 
 #[cfg(test)]
 mod tests {

@@ -10,7 +10,7 @@ use tonic::{Code, Response, Status};
 
 use super::call_error::CallError;
 use super::handle::FleetHandle;
-use super::leader::Errand;
+use super::leader::CallContext;
 use crate::transport::channels::one_line;
 
 impl FleetHandle {
@@ -31,17 +31,17 @@ impl FleetHandle {
     /// Answers with `here` if this node is meant, else with what `there` says at the node that is.
     pub(crate) async fn at_node<T>(
         &self,
-        errand: &Errand,
+        context: &CallContext,
         name: &str,
         here: impl AsyncFnOnce() -> Result<T, CallError>,
         there: impl AsyncFnOnce(ControlClient<Channel>, String) -> Result<Response<T>, Status>,
     ) -> Result<T, CallError> {
-        if errand.forwarded && name != self.identity.name {
+        if context.forwarded && name != self.identity.name {
             return Err(CallError::UnknownNode { name: name.to_owned() });
         }
         let Some(member) = self.whose(name).await? else { return here().await };
         let asked = there(self.channels.control(member.grpc), member.name.clone());
-        let answer = timeout_at(errand.deadline, asked)
+        let answer = timeout_at(context.deadline, asked)
             .await
             .unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")));
         answer.map(Response::into_inner).map_err(|status| match status.code() {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use lvsmesh_core::model::{Member, NodeId, Role};
-use lvsmesh_core::placement::Door;
+use lvsmesh_core::placement::ListenAddress;
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::probing::Opinion;
 use lvsmesh_core::ranking::{self, Fitness};
@@ -94,10 +94,10 @@ impl FleetHandle {
             return Ok(self.local.status());
         }
         let mut peer = self.channels.peer(member.grpc);
-        match tokio::time::timeout(self.pace.answer, peer.self_(SelfRequest {})).await {
+        match tokio::time::timeout(self.timeouts.answer, peer.self_(SelfRequest {})).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(one_line(&status)),
-            Err(_) => Err(format!("no answer within {} ms", self.pace.answer.as_millis())),
+            Err(_) => Err(format!("no answer within {} ms", self.timeouts.answer.as_millis())),
         }
     }
 }
@@ -147,8 +147,8 @@ pub(crate) fn listing(key: &ServiceKey) -> String {
 }
 
 /// The same of an address and port where clients' packets arrive.
-pub(crate) fn door(door: &Door) -> String {
-    let Door { protocol, at } = *door;
+pub(crate) fn door(door: &ListenAddress) -> String {
+    let ListenAddress { protocol, at } = *door;
     listing(&ServiceKey::Address { protocol, address: at.ip(), port: at.port() })
 }
 

@@ -5,9 +5,9 @@ use std::time::Instant;
 use lvsmesh_core::model::{Member, NodeId};
 
 use super::call_error::CallError;
-use super::clone_detection::{Claimant, Roster};
+use super::clone_detection::{Claimant, CloneDetector};
 use super::handle::FleetHandle;
-use super::membership_check::{self, Outcast};
+use super::membership_check::{self, NonMember};
 use crate::tls::peer_identity::Caller;
 
 /// Whether a caller that claims to be a node is a member.
@@ -16,51 +16,52 @@ pub enum Judgement {
     /// As far as this node knows.
     Member,
     /// It is not.
-    Outcast(Outcast),
+    Outcast(NonMember),
     /// This node itself is not a member: the caller is of a later epoch, or this was known before.
-    Mine(Outcast),
+    Mine(NonMember),
 }
 
 impl FleetHandle {
     /// Judges a caller. If its incarnation is new, asks at the address that the fleet knows for that node.
     pub(crate) async fn judge(
         &self,
-        roster: &Roster,
+        clones: &CloneDetector,
         id: NodeId,
         incarnation: u64,
         epoch: u64,
     ) -> Judgement {
         let identity = &self.identity;
         if epoch > identity.epoch {
-            let outcast = Outcast::superseded(identity.id, &identity.fleet, identity.epoch, epoch);
-            self.belonging.cast_out(&outcast);
+            let non_member =
+                NonMember::superseded(identity.id, &identity.fleet, identity.epoch, epoch);
+            self.membership.cast_out(&non_member);
         }
-        if let Some(outcast) = self.belonging.outcast() {
-            return Judgement::Mine(outcast);
+        if let Some(non_member) = self.membership.non_member() {
+            return Judgement::Mine(non_member);
         }
         if epoch < identity.epoch {
-            let outcast = Outcast::superseded(id, &identity.fleet, epoch, identity.epoch);
-            return Judgement::Outcast(outcast);
+            let non_member = NonMember::superseded(id, &identity.fleet, epoch, identity.epoch);
+            return Judgement::Outcast(non_member);
         }
         let state = self.raft.state.borrow().state.clone();
         if membership_check::is_gone(&state, &self.raft.status.borrow(), id) {
-            return Judgement::Outcast(Outcast::removed(id, &identity.fleet));
+            return Judgement::Outcast(NonMember::removed(id, &identity.fleet));
         }
         // An older version sends no incarnation, and a node that is not known yet has no address to ask at.
         let Some(member) = state.member(id).filter(|_| incarnation != 0) else {
             return Judgement::Member;
         };
-        let claimant = match roster.claimant(id, incarnation, Instant::now()) {
+        let claimant = match clones.claimant(id, incarnation, Instant::now()) {
             Some(claimant) => claimant,
             None => {
                 let claimant = self.look_up(member, incarnation).await;
-                roster.note(id, incarnation, claimant, Instant::now());
+                clones.note(id, incarnation, claimant, Instant::now());
                 claimant
             }
         };
         match claimant {
             Claimant::Original | Claimant::Unknown => Judgement::Member,
-            Claimant::Copy(original) => Judgement::Outcast(Outcast::copy(id, original)),
+            Claimant::Copy(original) => Judgement::Outcast(NonMember::copy(id, original)),
         }
     }
 
@@ -68,7 +69,7 @@ impl FleetHandle {
         let found = if member.id == self.identity.id {
             Some(self.incarnation)
         } else {
-            membership_check::whoever_answers(&self.channels, member, self.pace.answer).await
+            membership_check::whoever_answers(&self.channels, member, self.timeouts.answer).await
         };
         match found {
             Some(found) if found == incarnation => Claimant::Original,

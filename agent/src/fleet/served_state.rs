@@ -26,7 +26,7 @@ const LISTED: usize = 8;
 
 /// Clones share everything.
 #[derive(Clone, Debug)]
-pub struct Serving {
+pub struct ServedState {
     raft: RaftHandle,
     tenure: watch::Receiver<Tenure>,
     local: Arc<Mutex<Local>>,
@@ -42,7 +42,7 @@ struct Local {
     progress: Instant,
 }
 
-impl Serving {
+impl ServedState {
     /// With an empty journal.
     #[must_use]
     pub fn new(raft: RaftHandle, tenure: watch::Receiver<Tenure>) -> Self {

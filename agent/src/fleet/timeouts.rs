@@ -6,7 +6,7 @@ use lvsmesh_core::lease::Timing;
 
 /// Derived from the lease's timing, which says how slow the machines and the network are.
 #[derive(Clone, Copy, Debug)]
-pub struct Pace {
+pub struct Timeouts {
     /// How long a leader is looked for: several elections, but not so long that nobody would wait for the answer "no quorum".
     pub leader: Duration,
     /// How long a node may take to say how it is. Everybody who asks for the status waits for the slowest.
@@ -16,7 +16,7 @@ pub struct Pace {
     pub settle: Duration,
 }
 
-impl From<&Timing> for Pace {
+impl From<&Timing> for Timeouts {
     fn from(timing: &Timing) -> Self {
         let span = timing.longest();
         Self {
@@ -26,3 +26,7 @@ impl From<&Timing> for Pace {
         }
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use Timeouts as Pace;

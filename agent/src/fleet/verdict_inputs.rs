@@ -7,7 +7,7 @@ use lvsmesh_core::verdict::{Facts, Holder, Holding};
 use lvsmesh_proto::internal::v1 as internal;
 use tokio::sync::watch;
 
-use crate::lease::{LeaseHandle, Outlook, Tenure};
+use crate::lease::{LeaseHandle, LeaseStatus, Tenure};
 use crate::reconcile::NodeReport;
 
 /// Health checks without a result, on the node that runs them.
@@ -53,7 +53,7 @@ impl CheckProgress {
 #[derive(Clone, Debug)]
 pub struct Observer {
     tenure: watch::Receiver<Tenure>,
-    outlook: watch::Receiver<Outlook>,
+    outlook: watch::Receiver<LeaseStatus>,
     report: watch::Receiver<NodeReport>,
     /// By VIP group, whether the gateway or an arbiter answers on its interface.
     pub(crate) connected: watch::Sender<BTreeMap<String, bool>>,
@@ -103,7 +103,7 @@ impl Default for Observer {
     fn default() -> Self {
         Self {
             tenure: watch::channel(Tenure::None).1,
-            outlook: watch::channel(Outlook::default()).1,
+            outlook: watch::channel(LeaseStatus::default()).1,
             report: watch::channel(NodeReport::default()).1,
             connected: watch::Sender::default(),
             checks: watch::Sender::default(),

@@ -7,7 +7,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::call_error::CallError;
 use super::handle::FleetHandle;
-use super::leader::Errand;
+use super::leader::CallContext;
 use super::resignations::{Resignation, Resignations};
 
 impl FleetHandle {
@@ -28,12 +28,12 @@ impl FleetHandle {
         {
             return;
         }
-        let errand = Errand { deadline, ..Errand::own(&self.identity.name) };
+        let context = CallContext { deadline, ..CallContext::own(&self.identity.name) };
         let request = ResignRequest { id: self.identity.id.0, incarnation: self.incarnation };
         let call = self.leader.call(
-            &errand,
+            &context,
             || async { Err(CallError::Stopping) },
-            async |channels, address| channels.peer(address).resign(errand.request(request)).await,
+            async |channels, address| channels.peer(address).resign(context.request(request)).await,
         );
         match call.await {
             Ok(_) => tracing::info!("this node has given up its vote until it is back"),

@@ -26,9 +26,9 @@ use nix::sys::signal::{SigSet, Signal};
 
 use super::lock::{LOCK, outlive, take_lock};
 use super::protocol::{Credentials, Goodbye};
-use super::shared_memory::{LOOKS, Page, Standstill};
+use super::shared_memory::{LOOKS, SharedMemory, Standstill};
 use super::{Line, Vip};
-use crate::transport::lease_hmac::Seal;
+use crate::transport::lease_hmac::Authenticator;
 
 /// How long a new guard waits for an old one, which has only to clean up.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -86,7 +86,7 @@ pub fn main(run_dir: &Path) -> Result<(), GuardFault> {
     }
     // Held until this process has ended, and not only until this function returns: the next agent waits for it.
     let _lock = ManuallyDrop::new(take_lock(run_dir, PATIENCE).map_err(GuardFault::Lock)?);
-    let page = Page::open(run_dir).map_err(GuardFault::Page)?;
+    let page = SharedMemory::open(run_dir).map_err(GuardFault::Page)?;
     let mut routes = RouteSocket::open().map_err(GuardFault::Socket)?;
 
     let mut watcher = Watcher { run_dir: Some(run_dir.to_owned()), ..Watcher::default() };
@@ -175,7 +175,7 @@ impl Watcher {
     fn outlive(
         &mut self,
         pipe: &mut (impl Read + AsFd),
-        page: &Page,
+        page: &SharedMemory,
         routes: &mut RouteSocket,
     ) -> Result<Outcome, GuardFault> {
         let mut ended = false;
@@ -459,14 +459,14 @@ fn say_goodbye(held: &Held) {
 
 /// Frees the voters from what they promised the agent, up to the last HOLD that it can have sent. Of a tenure that is over already this says
 /// nothing new, and of the next agent's it cannot speak: no run leads the term of an earlier one.
-fn relinquish(held: &Held, page: &Page) {
+fn relinquish(held: &Held, page: &SharedMemory) {
     let (Some(credentials), Some((term, last_seq))) = (&held.credentials, page.tenure()) else {
         return;
     };
     let Credentials { own, fleet, key, .. } = credentials;
     // For people who read packets, as the agent's.
     let incarnation = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, nanos);
-    let seal = Seal::new(fleet, *own, incarnation, std::slice::from_ref(key));
+    let seal = Authenticator::new(fleet, *own, incarnation, std::slice::from_ref(key));
     let message = Message::Relinquish {
         group: 0,
         epoch: term,

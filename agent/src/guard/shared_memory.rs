@@ -17,9 +17,9 @@ const LEASE: usize = 4;
 
 /// The shared memory.
 #[derive(Clone, Copy, Debug)]
-pub struct Page(SharedWords);
+pub struct SharedMemory(SharedWords);
 
-impl Page {
+impl SharedMemory {
     /// Makes a new one. Called by the agent, when no older guard is left.
     pub(super) fn create(run_dir: &Path) -> io::Result<Self> {
         SharedWords::create(&run_dir.join(FILE)).map(Self)
@@ -92,7 +92,7 @@ pub(super) const LOOKS: u32 = 8;
 
 impl Standstill {
     /// Looks once. Returns whether the lease thread hangs.
-    pub(super) fn look(&mut self, page: &Page) -> bool {
+    pub(super) fn look(&mut self, page: &SharedMemory) -> bool {
         let turns = page.turns();
         if turns != self.turns || !page.holding() {
             *self = Self { turns, looks: 0 };
@@ -107,15 +107,17 @@ impl Standstill {
 mod tests {
     use super::*;
 
-    fn page() -> Page {
-        Page::create(tempfile::tempdir().unwrap().path()).unwrap()
+    fn page() -> SharedMemory {
+        SharedMemory::create(tempfile::tempdir().unwrap().path()).unwrap()
     }
 
     #[test]
     fn a_tenure_is_read_as_it_was_written_and_from_the_file() {
         let directory = tempfile::tempdir().unwrap();
-        let (page, other) =
-            (Page::create(directory.path()).unwrap(), Page::open(directory.path()).unwrap());
+        let (page, other) = (
+            SharedMemory::create(directory.path()).unwrap(),
+            SharedMemory::open(directory.path()).unwrap(),
+        );
         assert_eq!(other.tenure(), None);
         page.set_tenure(Some((7, 31)));
         page.set_holding(true);

@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use lvsmesh_core::command::Rating;
 use lvsmesh_core::model::{self, NodeId};
-use lvsmesh_core::probing::{Change, Query, Rounds};
+use lvsmesh_core::probing::{Change, ProbeScheduler, Query};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::{Mono, nanos};
 use lvsmesh_kernel::vip_probe::Passages;
 use tokio::time::Instant;
 
-use super::command::Allowed;
-use super::connect::{Found, Target, Through};
+use super::command::AllowedPrograms;
+use super::connect::{ProbeResult, Target, Through};
 use super::pending_results::Progress;
-use super::probe::{How, Probe};
-use super::remote_probe::Errand;
-use super::source_address::Leaving;
+use super::probe::{Probe, ProbeKind};
+use super::remote_probe::RemoteProbe;
+use super::source_address::ProbeSource;
 use crate::transport::channels::Channels;
 
 /// Of the descriptors that this process may open, probes take one in so many: the rest is for other agents, clients and the kernel.
@@ -29,18 +29,18 @@ const TOGETHER: Duration = Duration::from_millis(10);
 
 /// What probes need of this machine.
 #[derive(Clone, Debug)]
-pub struct Means {
+pub struct CheckResources {
     /// This node, whose addresses probes may come from.
     pub own: NodeId,
     /// Descriptors that this process may open.
     pub files: u64,
     /// What checks may run.
-    pub programs: Arc<Allowed>,
+    pub programs: Arc<AllowedPrograms>,
     /// To the agents that probe their own machines.
     pub channels: Channels,
 }
 
-impl Means {
+impl CheckResources {
     /// How many probes may be under way.
     pub(super) fn most(&self) -> usize {
         usize::try_from(self.files / SHARE).unwrap_or(usize::MAX).max(1)
@@ -49,15 +49,15 @@ impl Means {
 
 /// The checks of all real servers, and how to make their probes.
 pub(super) struct Checks {
-    pub(super) means: Means,
+    pub(super) means: CheckResources,
     /// This machine's addresses, as the fleet knows them.
     own: Vec<IpAddr>,
     origin: Instant,
-    pub(super) rounds: Rounds,
+    pub(super) rounds: ProbeScheduler,
     /// For probes through VIPs.
     passages: Arc<Passages>,
     /// What each check's settings ask for.
-    pub(super) prepared: BTreeMap<Arc<model::Check>, How>,
+    pub(super) prepared: BTreeMap<Arc<model::Check>, ProbeKind>,
     /// Who could not make the last probe, and why: an agent, or this machine.
     pub(super) trouble: BTreeMap<Option<SocketAddr>, String>,
     pub(super) progress: Progress,
@@ -66,7 +66,7 @@ pub(super) struct Checks {
 }
 
 impl Checks {
-    pub(super) fn new(means: Means, rounds: Rounds) -> Self {
+    pub(super) fn new(means: CheckResources, rounds: ProbeScheduler) -> Self {
         Self {
             means,
             own: Vec::new(),
@@ -107,7 +107,7 @@ impl Checks {
         for settings in self.rounds.settings() {
             if !self.prepared.contains_key(settings) {
                 let how = before.remove(settings);
-                let how = how.unwrap_or_else(|| How::of(settings, &self.means.programs));
+                let how = how.unwrap_or_else(|| ProbeKind::of(settings, &self.means.programs));
                 self.prepared.insert(Arc::clone(settings), how);
             }
         }
@@ -119,14 +119,16 @@ impl Checks {
         let queries = self.rounds.start(self.now(), most).into_iter();
         let probe = |query: Query| {
             let how = match query.agent {
-                Some(agent) => {
-                    How::Delegate(Arc::new(Errand::new(&self.means.channels, agent, &query)))
-                }
+                Some(agent) => ProbeKind::Delegate(Arc::new(RemoteProbe::new(
+                    &self.means.channels,
+                    agent,
+                    &query,
+                ))),
                 None => self
                     .prepared
                     .get(&query.settings)
                     .cloned()
-                    .unwrap_or_else(|| How::of(&query.settings, &self.means.programs)),
+                    .unwrap_or_else(|| ProbeKind::of(&query.settings, &self.means.programs)),
             };
             let through = query.way.map(|way| Through {
                 passages: Arc::clone(&self.passages),
@@ -134,10 +136,10 @@ impl Checks {
                 real_server: query.target.ip(),
             });
             let named = query.way.map_or(query.target.ip(), |way| way.vip);
-            let leaving = Leaving::of(&query.settings, query.target.ip(), &self.own);
+            let leaving = ProbeSource::of(&query.settings, query.target.ip(), &self.own);
             let (how, leaving) = match leaving {
                 Ok(leaving) => (how, leaving),
-                Err(why) => (How::Unable(Found::Unasked(why)), Leaving::default()),
+                Err(why) => (ProbeKind::Unable(ProbeResult::Unasked(why)), ProbeSource::default()),
             };
             let at = SocketAddr::new(named, query.target.port());
             let target = Target { at, through, leaving };
@@ -148,14 +150,14 @@ impl Checks {
     }
 
     /// Takes what a probe found, and says of which real servers there is news.
-    pub(super) fn record(&mut self, query: &Query, found: Found) -> Vec<Change> {
+    pub(super) fn record(&mut self, query: &Query, found: ProbeResult) -> Vec<Change> {
         let now = self.now();
         let prober = query.agent.map(|agent| agent.at);
         let result = match found {
-            Found::Well => Ok(None),
-            Found::Weighs(weight) => Ok(Some(weight)),
-            Found::Failed(fault) => Err(fault),
-            Found::Unasked(reason) => {
+            ProbeResult::Well => Ok(None),
+            ProbeResult::Weighs(weight) => Ok(Some(weight)),
+            ProbeResult::Failed(fault) => Err(fault),
+            ProbeResult::Unasked(reason) => {
                 self.progress.record(query, Some(&reason));
                 if self.trouble.get(&prober) != Some(&reason) {
                     match prober {

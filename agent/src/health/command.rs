@@ -10,7 +10,7 @@ use lvsmesh_core::model::Secret;
 use lvsmesh_kernel::chain;
 use nix::unistd::{User, geteuid};
 
-use super::connect::Found;
+use super::connect::ProbeResult;
 use crate::clients::secret_files::Secrets;
 use crate::config::{Checks, Config};
 use crate::scripts::program::{finish, prepare};
@@ -18,7 +18,7 @@ use crate::scripts::{Ended, Request, Runner};
 
 /// What this machine's `agent.toml` allows.
 #[derive(Clone, Debug, Default)]
-pub struct Allowed {
+pub struct AllowedPrograms {
     programs: BTreeMap<String, Arc<[String]>>,
     /// Whom they run as; `None`: as the agent, which is not root.
     user: Option<Result<(u32, u32), String>>,
@@ -27,7 +27,7 @@ pub struct Allowed {
     scripts: BTreeMap<String, Runner>,
 }
 
-impl Allowed {
+impl AllowedPrograms {
     #[must_use]
     pub fn new(checks: &Checks, secrets: &Path) -> Self {
         Self { secrets: Some(Secrets::below(secrets)), ..Self::of("checks", checks) }
@@ -83,14 +83,14 @@ impl Allowed {
     }
 
     /// The first line of a file that a document names.
-    pub(super) fn secret(&self, file: &str) -> Result<Secret, Found> {
+    pub(super) fn secret(&self, file: &str) -> Result<Secret, ProbeResult> {
         let secrets = self.secrets.as_ref();
         let read = secrets.map_or_else(|| Err(format!("{file}: is not read")), |it| it.read(file));
-        read.map_err(Found::Unasked)
+        read.map_err(ProbeResult::Unasked)
     }
 
     /// Runs the program of that name for a real server. `dynamic`: an exit status from 2 on is a weight of 2 less.
-    pub(super) async fn ask(&self, name: &str, target: SocketAddr, dynamic: bool) -> Found {
+    pub(super) async fn ask(&self, name: &str, target: SocketAddr, dynamic: bool) -> ProbeResult {
         if let Some(runner) = self.scripts.get(name) {
             let request = Request::Check { name: name.to_owned(), real_server: target };
             return found(name, runner.run(&request).await, dynamic);
@@ -99,16 +99,18 @@ impl Allowed {
     }
 
     /// The same with any last arguments.
-    pub(super) async fn run(&self, name: &str, arguments: &[String], dynamic: bool) -> Found {
+    pub(super) async fn run(&self, name: &str, arguments: &[String], dynamic: bool) -> ProbeResult {
         let Some(program) = self.programs.get(name) else {
-            return Found::Unasked(format!("`checks.commands` in agent.toml has no `{name}`"));
+            return ProbeResult::Unasked(format!(
+                "`checks.commands` in agent.toml has no `{name}`"
+            ));
         };
         let mut command = prepare(program, arguments);
         match &self.user {
             Some(Ok((user, group))) => {
                 command.uid(*user).gid(*group);
             }
-            Some(Err(reason)) => return Found::Unasked(reason.clone()),
+            Some(Err(reason)) => return ProbeResult::Unasked(reason.clone()),
             None => {}
         }
         let ended = finish(command)
@@ -119,14 +121,14 @@ impl Allowed {
 }
 
 /// What the end of a program says of a real server.
-pub(super) fn found(name: &str, ended: Result<Ended, String>, dynamic: bool) -> Found {
+pub(super) fn found(name: &str, ended: Result<Ended, String>, dynamic: bool) -> ProbeResult {
     match ended {
-        Ok(Ended { code: Some(0), .. }) => Found::Well,
+        Ok(Ended { code: Some(0), .. }) => ProbeResult::Well,
         Ok(Ended { code: Some(code @ 2..), .. }) if dynamic => {
-            Found::Weighs(code.unsigned_abs() - 2)
+            ProbeResult::Weighs(code.unsigned_abs() - 2)
         }
-        Ok(Ended { report, .. }) => Found::Failed(format!("`{name}`: {report}")),
-        Err(why) => Found::Unasked(why),
+        Ok(Ended { report, .. }) => ProbeResult::Failed(format!("`{name}`: {report}")),
+        Err(why) => ProbeResult::Unasked(why),
     }
 }
 
@@ -137,28 +139,30 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::health::probe::{How, Probe};
+    use crate::health::probe::{Probe, ProbeKind};
     use crate::scripts::program::LINE;
 
     /// What a probe by a shell's script finds.
-    async fn asked(script: &str, patience: Duration) -> Found {
+    async fn asked(script: &str, patience: Duration) -> ProbeResult {
         let words = ["/bin/sh", "-c", script, "check"].map(ToOwned::to_owned).to_vec();
         let commands = BTreeMap::from([("own".to_owned(), words)]);
-        let allowed =
-            Arc::new(Allowed::new(&Checks { commands, ..Checks::default() }, Path::new("/none")));
+        let allowed = Arc::new(AllowedPrograms::new(
+            &Checks { commands, ..Checks::default() },
+            Path::new("/none"),
+        ));
         let check = Check { command: Some("own".to_owned()), ..Check::new(CheckKind::Command) };
         let target = SocketAddr::from(([192, 0, 2, 3], 3306));
-        Probe { how: How::of(&check, &allowed), target: target.into(), patience }.run().await
+        Probe { how: ProbeKind::of(&check, &allowed), target: target.into(), patience }.run().await
     }
 
     #[tokio::test]
     async fn the_exit_status_decides_and_the_first_line_says_why() {
-        let failed = |why: &str| Found::Failed(format!("`own`: exit status: 2{why}"));
+        let failed = |why: &str| ProbeResult::Failed(format!("`own`: exit status: 2{why}"));
         #[rustfmt::skip]
         let cases = [
-            ("exit 0",                                              Found::Well),
-            ("test \"$*\" = '192.0.2.3 3306'",                      Found::Well),
-            ("test -z \"$HOME$NOTIFY_SOCKET\" && test ! -t 0",      Found::Well),
+            ("exit 0",                                              ProbeResult::Well),
+            ("test \"$*\" = '192.0.2.3 3306'",                      ProbeResult::Well),
+            ("test -z \"$HOME$NOTIFY_SOCKET\" && test ! -t 0",      ProbeResult::Well),
             ("exit 2",                                              failed("")),
             ("echo no slave; echo more; exit 2",                    failed(": no slave")),
             ("printf 'a\\033[1m\\377b'; exit 2",                    failed(": a[1m\u{fffd}b")),
@@ -182,7 +186,7 @@ mod tests {
         std::fs::set_permissions(directory.path(), open).unwrap();
         let script = format!("flock -s {} sleep 60 & wait", lock.display());
         let found = asked(&script, Duration::from_millis(300)).await;
-        assert_eq!(found, Found::Failed("`own`: no answer within 300ms".into()));
+        assert_eq!(found, ProbeResult::Failed("`own`: no answer within 300ms".into()));
         let free = std::process::Command::new("flock")
             .args(["-w", "10", "-x"])
             .args([lock.as_os_str(), "true".as_ref()])
@@ -193,10 +197,14 @@ mod tests {
     #[tokio::test]
     async fn what_this_machine_does_not_allow_is_no_fault_of_the_real_server() {
         let target = SocketAddr::from(([192, 0, 2, 3], 80));
-        let found = Allowed::default().ask("own", target, false).await;
-        assert_eq!(found, Found::Unasked("`checks.commands` in agent.toml has no `own`".into()));
+        let found = AllowedPrograms::default().ask("own", target, false).await;
+        assert_eq!(
+            found,
+            ProbeResult::Unasked("`checks.commands` in agent.toml has no `own`".into())
+        );
         let commands = BTreeMap::from([("own".to_owned(), vec!["/no/such/program".to_owned()])]);
-        let allowed = Allowed::new(&Checks { commands, ..Checks::default() }, Path::new("/none"));
-        assert!(matches!(allowed.ask("own", target, false).await, Found::Unasked(_)));
+        let allowed =
+            AllowedPrograms::new(&Checks { commands, ..Checks::default() }, Path::new("/none"));
+        assert!(matches!(allowed.ask("own", target, false).await, ProbeResult::Unasked(_)));
     }
 }

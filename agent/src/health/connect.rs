@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use lvsmesh_core::probing::Way;
+use lvsmesh_core::probing::ForwardingPath;
 use lvsmesh_kernel::datagram::hear_errors;
 use lvsmesh_kernel::vip_probe::{Passages, Stream};
 use nix::errno::Errno;
@@ -13,12 +13,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio_rustls::client::TlsStream;
 
-use super::source_address::Leaving;
+use super::source_address::ProbeSource;
 use crate::clients::tls::{Encryption, Unencrypted};
 
 /// What a probe has found, with the reason in a few words that are the same for the same trouble.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum ProbeResult {
     /// The real server answers as it should.
     Well,
     /// The same, and it is to have this weight.
@@ -36,20 +36,20 @@ pub(super) struct Target {
     pub(super) at: SocketAddr,
     /// For a VIP, the way to the real server.
     pub(super) through: Option<Through>,
-    pub(super) leaving: Leaving,
+    pub(super) leaving: ProbeSource,
 }
 
 /// A way that clients' packets take.
 #[derive(Clone, Debug)]
 pub(super) struct Through {
     pub(super) passages: Arc<Passages>,
-    pub(super) way: Way,
+    pub(super) way: ForwardingPath,
     pub(super) real_server: IpAddr,
 }
 
 impl From<SocketAddr> for Target {
     fn from(at: SocketAddr) -> Self {
-        Self { at, through: None, leaving: Leaving::default() }
+        Self { at, through: None, leaving: ProbeSource::default() }
     }
 }
 
@@ -77,7 +77,7 @@ impl Connection for TlsStream<Box<dyn Connection>> {
     }
 }
 
-pub(super) async fn connect(target: &Target) -> Result<Box<dyn Connection>, Found> {
+pub(super) async fn connect(target: &Target) -> Result<Box<dyn Connection>, ProbeResult> {
     let connected: io::Result<Box<dyn Connection>> = async {
         let mut at = target.at;
         if let Some(Through { passages, way, real_server }) = &target.through {
@@ -100,20 +100,20 @@ pub(super) async fn connect(target: &Target) -> Result<Box<dyn Connection>, Foun
 }
 
 /// What it says that there is no connection to `at`.
-pub(super) fn unconnected(at: SocketAddr, error: &io::Error) -> Found {
+pub(super) fn unconnected(at: SocketAddr, error: &io::Error) -> ProbeResult {
     fault(&format!("connecting to {at}"), error)
 }
 
 pub(super) async fn open(
     target: &Target,
     encryption: Option<&Encryption>,
-) -> Result<Box<dyn Connection>, Found> {
+) -> Result<Box<dyn Connection>, ProbeResult> {
     let plain = connect(target).await?;
     let Some(encryption) = encryption else { return Ok(plain) };
     match encryption.on(plain, target.at).await {
         Ok(encrypted) => Ok(Box::new(encrypted)),
-        Err(error @ Unencrypted::NoAuthorities) => Err(Found::Unasked(error.to_string())),
-        Err(error @ Unencrypted::Refused { .. }) => Err(Found::Failed(error.to_string())),
+        Err(error @ Unencrypted::NoAuthorities) => Err(ProbeResult::Unasked(error.to_string())),
+        Err(error @ Unencrypted::Refused { .. }) => Err(ProbeResult::Failed(error.to_string())),
     }
 }
 
@@ -127,7 +127,7 @@ pub(super) fn authority(host: Option<&str>, target: SocketAddr) -> String {
 }
 
 /// A socket of UDP that sends to the target, and hears nobody else.
-pub(super) async fn datagrams(target: &Target) -> Result<UdpSocket, Found> {
+pub(super) async fn datagrams(target: &Target) -> Result<UdpSocket, ProbeResult> {
     let open = || {
         let domain = Domain::for_address(target.at);
         let socket = Socket::new(domain, Type::DGRAM.nonblocking().cloexec(), None)?;
@@ -135,7 +135,7 @@ pub(super) async fn datagrams(target: &Target) -> Result<UdpSocket, Found> {
         hear_errors(&socket, target.at.is_ipv6())?;
         UdpSocket::from_std(socket.into())
     };
-    let socket = open().map_err(|error| Found::Unasked(reason(&error)))?;
+    let socket = open().map_err(|error| ProbeResult::Unasked(reason(&error)))?;
     let target = target.at;
     let connected = socket.connect(target).await;
     connected.map_err(|error| unconnected(target, &error))?;
@@ -143,7 +143,7 @@ pub(super) async fn datagrams(target: &Target) -> Result<UdpSocket, Found> {
 }
 
 /// What an error says of the real server, or of this machine. `what`: what was done.
-pub(super) fn fault(what: &str, error: &io::Error) -> Found {
+pub(super) fn fault(what: &str, error: &io::Error) -> ProbeResult {
     match error.raw_os_error().map(Errno::from_raw) {
         // EAGAIN and EADDRNOTAVAIL: no port is left (connect(2)). EPERM: this machine's own firewall.
         Some(
@@ -154,8 +154,8 @@ pub(super) fn fault(what: &str, error: &io::Error) -> Found {
             | Errno::EAGAIN
             | Errno::EADDRNOTAVAIL
             | Errno::EPERM,
-        ) => Found::Unasked(reason(error)),
-        _ => Found::Failed(format!("{what}: {}", reason(error))),
+        ) => ProbeResult::Unasked(reason(error)),
+        _ => ProbeResult::Failed(format!("{what}: {}", reason(error))),
     }
 }
 
@@ -172,16 +172,16 @@ mod tests {
     #[test]
     fn what_this_machine_lacks_is_no_fault_of_the_real_server() {
         let found = |errno: Errno| fault("asking", &errno.into());
-        assert_eq!(found(Errno::EMFILE), Found::Unasked("Too many open files".into()));
+        assert_eq!(found(Errno::EMFILE), ProbeResult::Unasked("Too many open files".into()));
         for own in
             [Errno::ENFILE, Errno::ENOBUFS, Errno::ENOMEM, Errno::EADDRNOTAVAIL, Errno::EPERM]
         {
-            assert!(matches!(found(own), Found::Unasked(_)), "{own}");
+            assert!(matches!(found(own), ProbeResult::Unasked(_)), "{own}");
         }
         for other in
             [Errno::ECONNREFUSED, Errno::EHOSTUNREACH, Errno::ENETUNREACH, Errno::ETIMEDOUT]
         {
-            assert!(matches!(found(other), Found::Failed(_)), "{other}");
+            assert!(matches!(found(other), ProbeResult::Failed(_)), "{other}");
         }
     }
 

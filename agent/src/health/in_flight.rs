@@ -5,22 +5,22 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
 use super::checks::Checks;
-use super::connect::Found;
+use super::connect::ProbeResult;
 use super::probe::{Probe, finished, made};
-use super::tcp_connect::Knock;
+use super::tcp_connect::TcpConnect;
 
 /// Dropping it ends them all.
-pub(super) struct UnderWay {
+pub(super) struct InFlight {
     /// So many at once; others that are due wait.
     most: usize,
-    tasks: JoinSet<(Query, Found)>,
+    tasks: JoinSet<(Query, ProbeResult)>,
     /// Those of the last batch that only connect. On a LAN they are answered before the next batch starts; the rest then become tasks.
-    knocks: Vec<(Query, Probe, Knock)>,
+    knocks: Vec<(Query, Probe, TcpConnect)>,
     /// When the knocks are looked at, if there are any.
     look: Option<Instant>,
 }
 
-impl UnderWay {
+impl InFlight {
     pub(super) fn new(most: usize) -> Self {
         Self { most, tasks: JoinSet::new(), knocks: Vec::new(), look: None }
     }
@@ -48,7 +48,7 @@ impl UnderWay {
         if self.knocks.is_empty() {
             return;
         }
-        let answers = Knock::answers(self.knocks.iter().map(|(.., knock)| knock));
+        let answers = TcpConnect::answers(self.knocks.iter().map(|(.., knock)| knock));
         for ((query, probe, knock), answer) in self.knocks.drain(..).zip(answers) {
             match answer {
                 Some(found) => changes.extend(checks.record(&query, found)),
@@ -65,7 +65,7 @@ impl UnderWay {
                 self.tasks.spawn(async move { (query, made(probe).await) });
                 continue;
             }
-            match Knock::at(&probe.target) {
+            match TcpConnect::at(&probe.target) {
                 Ok(knock) => self.knocks.push((query, probe, knock)),
                 Err(found) => changes.extend(checks.record(&query, found)),
             }

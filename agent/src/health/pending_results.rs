@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use lvsmesh_core::probing::{Query, Rounds};
+use lvsmesh_core::probing::{ProbeScheduler, Query};
 use tokio::sync::watch;
 
 use crate::fleet::verdict_inputs::CheckProgress;
@@ -43,7 +43,7 @@ impl Progress {
         self.stale
     }
 
-    pub(super) fn show(&mut self, rounds: &Rounds) {
+    pub(super) fn show(&mut self, rounds: &ProbeScheduler) {
         self.unrunnable.retain(|query, _| rounds.askers(query).next().is_some());
         let mut pools = BTreeMap::<&str, (BTreeSet<SocketAddr>, &String)>::new();
         for (query, reason) in &self.unrunnable {

@@ -1,4 +1,4 @@
-//! How a real server is probed. Each protocol has a file in `probe/`; [`How`] chooses among them.
+//! How a real server is probed. Each protocol has a file in `probe/`; [`ProbeKind`] chooses among them.
 
 mod dns;
 pub(super) mod file;
@@ -16,17 +16,17 @@ use std::time::Duration;
 use lvsmesh_core::model::{Check, CheckKind};
 use tokio::time::{Instant, timeout};
 
-use super::command::Allowed;
-use super::connect::{Found, Target, open};
-use super::remote_probe::Errand;
-use super::tcp_connect::Knock;
+use super::command::AllowedPrograms;
+use super::connect::{ProbeResult, Target, open};
+use super::remote_probe::RemoteProbe;
+use super::tcp_connect::TcpConnect;
 use crate::clients::tls::Encryption;
 use http_get::Question;
 
 /// What is to be probed, and how.
 #[derive(Clone, Debug)]
 pub(super) struct Probe {
-    pub(super) how: How,
+    pub(super) how: ProbeKind,
     pub(super) target: Target,
     /// The probe has failed after this.
     pub(super) patience: Duration,
@@ -34,13 +34,13 @@ pub(super) struct Probe {
 
 /// What a check's settings ask for, prepared once for all its probes.
 #[derive(Clone, Debug)]
-pub(super) enum How {
+pub(super) enum ProbeKind {
     /// Opens a connection, with a TLS handshake or without, and closes it.
     Connect(Option<Encryption>),
     /// Asks for a page.
     Page(Arc<Question>, Option<Encryption>),
     /// Runs the program of that name; `dynamic`: its exit status may be a weight.
-    Command { allowed: Arc<Allowed>, name: String, dynamic: bool },
+    Command { allowed: Arc<AllowedPrograms>, name: String, dynamic: bool },
     /// Reads that file.
     File(Arc<Path>),
     /// Asks for a DNS record.
@@ -54,13 +54,13 @@ pub(super) enum How {
     /// Asks the machine for an echo.
     Ping,
     /// Has the real server's own agent probe.
-    Delegate(Arc<Errand>),
+    Delegate(Arc<RemoteProbe>),
     /// Does nothing: that is why.
-    Unable(Found),
+    Unable(ProbeResult),
 }
 
-impl How {
-    pub(super) fn of(check: &Check, allowed: &Arc<Allowed>) -> Self {
+impl ProbeKind {
+    pub(super) fn of(check: &Check, allowed: &Arc<AllowedPrograms>) -> Self {
         let encryption = check.kind.is_encrypted().then(|| Encryption {
             host: check.host.clone(),
             verify: check.verify,
@@ -118,10 +118,10 @@ impl How {
         }
     }
 
-    async fn ask(&self, target: &Target) -> Found {
+    async fn ask(&self, target: &Target) -> ProbeResult {
         match self {
             Self::Connect(encryption) => match open(target, encryption.as_ref()).await {
-                Ok(_) => Found::Well,
+                Ok(_) => ProbeResult::Well,
                 Err(found) => found,
             },
             Self::Page(question, encryption) => question.ask(target, encryption.as_ref()).await,
@@ -134,64 +134,68 @@ impl How {
             Self::Datagram(question) => question.ask(target).await,
             Self::Health(question, encryption) => question.ask(target, encryption.as_ref()).await,
             Self::Ping => ping::ask(target.at).await,
-            Self::Delegate(errand) => errand.run().await,
+            Self::Delegate(context) => context.run().await,
             Self::Unable(found) => found.clone(),
         }
     }
 }
 
 impl Probe {
-    /// Whether a [`Knock`] is all there is to it.
+    /// Whether a [`TcpConnect`] is all there is to it.
     pub(super) fn only_connects(&self) -> bool {
-        matches!(self.how, How::Connect(None)) && self.target.through.is_none()
+        matches!(self.how, ProbeKind::Connect(None)) && self.target.through.is_none()
     }
 
-    pub(super) async fn run(&self) -> Found {
+    pub(super) async fn run(&self) -> ProbeResult {
         // On the heap: it is large, and each future around it would have room for it twice.
         self.bounded(Box::pin(self.how.ask(&self.target))).await
     }
 
     /// What `asking` finds in the time that the probe has.
-    async fn bounded(&self, asking: impl Future<Output = Found>) -> Found {
+    async fn bounded(&self, asking: impl Future<Output = ProbeResult>) -> ProbeResult {
         let Self { ref how, ref target, patience } = *self;
         let found = match timeout(patience, asking).await {
             Ok(found) => found,
-            Err(_) if let How::Delegate(errand) = how => errand.unanswered(patience),
-            Err(_) if matches!(how, How::Datagram(question) if question.needs_no_answer()) => {
-                Found::Well
+            Err(_) if let ProbeKind::Delegate(context) = how => context.unanswered(patience),
+            Err(_) if matches!(how, ProbeKind::Datagram(question) if question.needs_no_answer()) => {
+                ProbeResult::Well
             }
-            Err(_) => {
-                Found::Failed(format!("{}: no answer within {patience:?}", how.what(target.at)))
-            }
+            Err(_) => ProbeResult::Failed(format!(
+                "{}: no answer within {patience:?}",
+                how.what(target.at)
+            )),
         };
         match found {
             // Its own address may well answer.
-            Found::Failed(fault) if target.through.is_some() => {
-                Found::Failed(format!("through the VIP: {fault}"))
+            ProbeResult::Failed(fault) if target.through.is_some() => {
+                ProbeResult::Failed(format!("through the VIP: {fault}"))
             }
-            found @ (Found::Well | Found::Weighs(_) | Found::Failed(_) | Found::Unasked(_)) => {
-                found
-            }
+            found @ (ProbeResult::Well
+            | ProbeResult::Weighs(_)
+            | ProbeResult::Failed(_)
+            | ProbeResult::Unasked(_)) => found,
         }
     }
 }
 
 /// Makes a probe.
-pub(super) async fn made(probe: Probe) -> Found {
+pub(super) async fn made(probe: Probe) -> ProbeResult {
     timely(probe.patience, probe.run()).await
 }
 
 /// Finishes a probe that began as a knock.
-pub(super) async fn finished(probe: Probe, knock: Knock) -> Found {
+pub(super) async fn finished(probe: Probe, knock: TcpConnect) -> ProbeResult {
     timely(probe.patience, probe.bounded(knock.answer())).await
 }
 
 /// Where even a probe's end came late by as much as it may take, this machine had no time for it, and the real server may be well.
-async fn timely(patience: Duration, probing: impl Future<Output = Found>) -> Found {
+async fn timely(patience: Duration, probing: impl Future<Output = ProbeResult>) -> ProbeResult {
     let started = Instant::now();
     let found = probing.await;
-    if matches!(found, Found::Failed(_)) && started.elapsed() > patience * 2 {
-        return Found::Unasked("this machine had no processor time for its probes".to_owned());
+    if matches!(found, ProbeResult::Failed(_)) && started.elapsed() > patience * 2 {
+        return ProbeResult::Unasked(
+            "this machine had no processor time for its probes".to_owned(),
+        );
     }
     found
 }

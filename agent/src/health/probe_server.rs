@@ -6,9 +6,9 @@ use lvsmesh_core::model::{Check, Document, PoolSource, RealServer};
 use lvsmesh_proto::internal::v1::{ProbeRequest, ProbeResponse};
 use lvsmesh_proto::v1;
 
-use super::command::Allowed;
-use super::connect::Found;
-use super::probe::{How, Probe, made};
+use super::command::AllowedPrograms;
+use super::connect::ProbeResult;
+use super::probe::{Probe, ProbeKind, made};
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 
@@ -18,7 +18,7 @@ const QUARTERS: u32 = 3;
 /// Makes the probe that another agent asks for, if it goes to this machine.
 pub async fn answer(
     fleet: &FleetHandle,
-    allowed: &Arc<Allowed>,
+    allowed: &Arc<AllowedPrograms>,
     request: ProbeRequest,
 ) -> Result<ProbeResponse, CallError> {
     let (check, real_server) = read(&fleet.identity.fleet, request)?;
@@ -28,15 +28,17 @@ pub async fn answer(
         return Err(wrong(format!("{} is no address of this node", real_server.address)));
     }
     let probe = Probe {
-        how: How::of(&check, allowed),
+        how: ProbeKind::of(&check, allowed),
         target: real_server.socket_addr().into(),
         patience: check.timeout * QUARTERS / 4,
     };
     Ok(match made(probe).await {
-        Found::Well => ProbeResponse::default(),
-        Found::Weighs(weight) => ProbeResponse { weight: Some(weight), ..ProbeResponse::default() },
-        Found::Failed(fault) => ProbeResponse { fault, ..ProbeResponse::default() },
-        Found::Unasked(unasked) => ProbeResponse { unasked, ..ProbeResponse::default() },
+        ProbeResult::Well => ProbeResponse::default(),
+        ProbeResult::Weighs(weight) => {
+            ProbeResponse { weight: Some(weight), ..ProbeResponse::default() }
+        }
+        ProbeResult::Failed(fault) => ProbeResponse { fault, ..ProbeResponse::default() },
+        ProbeResult::Unasked(unasked) => ProbeResponse { unasked, ..ProbeResponse::default() },
     })
 }
 

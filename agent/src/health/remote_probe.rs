@@ -9,18 +9,18 @@ use lvsmesh_core::probing::{Delegate, Query};
 use lvsmesh_proto::internal::v1::{ProbeRequest, ProbeResponse};
 use tonic::Status;
 
-use super::connect::Found;
+use super::connect::ProbeResult;
 use crate::transport::channels::{Channels, one_line};
 
 /// What an agent is asked for.
 #[derive(Clone, Debug)]
-pub(super) struct Errand {
+pub(super) struct RemoteProbe {
     channels: Channels,
     delegate: Delegate,
     request: ProbeRequest,
 }
 
-impl Errand {
+impl RemoteProbe {
     pub(super) fn new(channels: &Channels, delegate: Delegate, query: &Query) -> Self {
         let check = Check::clone(&query.settings);
         let real_server = RealServer::new(query.target.ip(), query.target.port(), 1);
@@ -30,11 +30,11 @@ impl Errand {
     }
 
     /// What is found if nobody answers in time.
-    pub(super) fn unanswered(&self, patience: Duration) -> Found {
+    pub(super) fn unanswered(&self, patience: Duration) -> ProbeResult {
         silence(self.delegate, format!("its agent does not answer within {patience:?}"))
     }
 
-    pub(super) async fn run(&self) -> Found {
+    pub(super) async fn run(&self) -> ProbeResult {
         let answer = self.channels.peer(self.delegate.at).probe(self.request.clone()).await;
         let status = match answer {
             Ok(answer) => return found(answer.into_inner()),
@@ -47,14 +47,14 @@ impl Errand {
         match dead {
             true => silence(self.delegate, "its agent cannot be reached".to_owned()),
             // Its machine lives, and the agent may be back in a moment.
-            false => Found::Unasked(one_line(&status)),
+            false => ProbeResult::Unasked(one_line(&status)),
         }
     }
 }
 
 /// A machine that nobody else probes is dead if nothing comes from it.
-fn silence(delegate: Delegate, fault: String) -> Found {
-    if delegate.alone { Found::Failed(fault) } else { Found::Unasked(fault) }
+fn silence(delegate: Delegate, fault: String) -> ProbeResult {
+    if delegate.alone { ProbeResult::Failed(fault) } else { ProbeResult::Unasked(fault) }
 }
 
 /// The error of the system that a call has failed for.
@@ -63,12 +63,12 @@ fn cause(status: &Status) -> Option<&io::Error> {
     errors.find_map(<dyn Error>::downcast_ref)
 }
 
-fn found(answer: ProbeResponse) -> Found {
+fn found(answer: ProbeResponse) -> ProbeResult {
     match answer {
-        ProbeResponse { unasked, .. } if !unasked.is_empty() => Found::Unasked(unasked),
+        ProbeResponse { unasked, .. } if !unasked.is_empty() => ProbeResult::Unasked(unasked),
         ProbeResponse { fault, .. } if !fault.is_empty() => {
-            Found::Failed(format!("its agent: {fault}"))
+            ProbeResult::Failed(format!("its agent: {fault}"))
         }
-        ProbeResponse { weight, .. } => weight.map_or(Found::Well, Found::Weighs),
+        ProbeResponse { weight, .. } => weight.map_or(ProbeResult::Well, ProbeResult::Weighs),
     }
 }

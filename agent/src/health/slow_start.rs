@@ -1,27 +1,27 @@
 //! Gives real servers that are back their weight step by step, on the leader.
 //!
-//! *In*: the state. *Out*: [`Command::Shares`]. [`lvsmesh_core::probing::Easing`] says when.
+//! *In*: the state. *Out*: [`Command::Shares`]. [`lvsmesh_core::probing::SlowStart`] says when.
 
 use std::time::Duration;
 
 use lvsmesh_core::command::Command;
-use lvsmesh_core::probing::Easing;
+use lvsmesh_core::probing::SlowStart;
 use lvsmesh_core::time::{Mono, nanos};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::fleet::leader_task::{self, Proposer};
-use crate::fleet::served_state::Serving;
+use crate::fleet::served_state::ServedState;
 use crate::raft::Applied;
 
 /// Runs while this node leads or holds, until `shutdown` is cancelled.
-pub async fn run(serving: Serving, shutdown: CancellationToken) {
+pub async fn run(serving: ServedState, shutdown: CancellationToken) {
     leader_task::serve(serving, shutdown, lead).await;
 }
 
 async fn lead<P: Proposer>(proposer: P, mut state: watch::Receiver<Applied>) {
-    let (origin, mut easing) = (Instant::now(), Easing::default());
+    let (origin, mut easing) = (Instant::now(), SlowStart::default());
     let now = || Mono(nanos(origin.elapsed()));
     state.mark_changed();
     loop {

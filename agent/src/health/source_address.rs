@@ -10,13 +10,13 @@ use nix::sys::socket::{SockaddrStorage, bind, setsockopt};
 
 /// What sockets are given before they connect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Leaving {
+pub(super) struct ProbeSource {
     /// `None`: as the system routes them.
     from: Option<IpAddr>,
     mark: Option<u32>,
 }
 
-impl Leaving {
+impl ProbeSource {
     /// For probes of that check to `target`, by a machine that has the addresses `own`; or why it can make none. A network of the other IP version says nothing about
     /// them.
     pub(super) fn of(check: &Check, target: IpAddr, own: &[IpAddr]) -> Result<Self, String> {
@@ -65,12 +65,12 @@ mod tests {
             ..Check::new(CheckKind::Tcp)
         };
         for (source, expected) in [("127.0.9.0/24", "127.0.9.1"), ("::/0", "127.0.0.1")] {
-            let leaving = Leaving::of(&check(source), at.ip(), &own).unwrap();
+            let leaving = ProbeSource::of(&check(source), at.ip(), &own).unwrap();
             let _connection = connect(&Target { leaving, ..at.into() }).await.ok().unwrap();
             let (_, from) = listener.accept().await.unwrap();
             assert_eq!(from.ip().to_string(), expected, "{source}");
         }
-        let missing = Leaving::of(&check("127.1.0.0/16"), at.ip(), &own);
+        let missing = ProbeSource::of(&check("127.1.0.0/16"), at.ip(), &own);
         assert!(matches!(missing, Err(why) if why.contains("127.1.0.0/16")));
     }
 }

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::model::Member;
-use lvsmesh_core::probing::{Opinion, Opinions, Rounds};
+use lvsmesh_core::probing::{Opinion, Opinions, ProbeScheduler};
 use tokio::sync::watch;
 use tokio::time::interval;
 use tokio_util::sync::CancellationToken;
 
-use super::checks::{Checks, Means};
-use super::in_flight::UnderWay;
-use crate::fleet::served_state::Serving;
+use super::checks::{CheckResources, Checks};
+use super::in_flight::InFlight;
+use crate::fleet::served_state::ServedState;
 use crate::raft::Applied;
 
 /// How often what was found is compared with what the fleet knows.
@@ -21,15 +21,15 @@ const LOOK: Duration = Duration::from_secs(1);
 
 /// Probes while this node neither leads nor holds, until `shutdown` is cancelled.
 pub async fn run(
-    serving: Serving,
-    means: Means,
+    serving: ServedState,
+    means: CheckResources,
     shown: Arc<watch::Sender<Opinion>>,
     shutdown: CancellationToken,
 ) {
     let watch = async {
         loop {
             serving.until_in_charge(false).await;
-            let checks = Checks::new(means.clone(), Rounds::sparse(means.most()));
+            let checks = Checks::new(means.clone(), ProbeScheduler::sparse(means.most()));
             tokio::select! {
                 biased;
                 () = serving.until_in_charge(true) => {}
@@ -48,7 +48,7 @@ async fn follow(
     most: usize,
     shown: &watch::Sender<Opinion>,
 ) {
-    let mut probes = UnderWay::new(most);
+    let mut probes = InFlight::new(most);
     let mut opinions = Opinions::default();
     let mut looks = interval(LOOK);
     state.mark_changed();
@@ -105,7 +105,7 @@ mod tests {
         document.pools = vec![Pool { checks: vec![check], ..Pool::new("web", real_servers) }];
         let mut fleet = TestFleet::with(document);
         let (sender, state) = watch::channel(fleet.applied());
-        let checks = Checks::new(means(LVS_2), Rounds::sparse(99));
+        let checks = Checks::new(means(LVS_2), ProbeScheduler::sparse(99));
         let shown = watch::Sender::new(Opinion::default());
         let mut seen = shown.subscribe();
         let duty = tokio::spawn(async move { follow(state, checks, 9, &shown).await });

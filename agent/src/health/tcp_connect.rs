@@ -11,18 +11,18 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use socket2::{Domain, SockRef, Socket, Type};
 use tokio::net::TcpStream;
 
-use super::connect::{Found, Target, reason, unconnected};
+use super::connect::{ProbeResult, Target, reason, unconnected};
 
 /// A connection that has been asked for. Dropping it closes it with a FIN: servers log resets.
 #[derive(Debug)]
-pub(super) struct Knock {
+pub(super) struct TcpConnect {
     socket: Socket,
     at: SocketAddr,
 }
 
-impl Knock {
+impl TcpConnect {
     /// Sends the SYN, and does not wait.
-    pub(super) fn at(target: &Target) -> Result<Self, Found> {
+    pub(super) fn at(target: &Target) -> Result<Self, ProbeResult> {
         let at = target.at;
         let open = || -> io::Result<Socket> {
             let socket = Socket::new(Domain::for_address(at), Type::STREAM.nonblocking(), None)?;
@@ -40,7 +40,7 @@ impl Knock {
     /// What each has found so far, in their order, by one system call. `None`: no answer yet.
     pub(super) fn answers<'a>(
         knocks: impl Iterator<Item = &'a Self> + Clone,
-    ) -> Vec<Option<Found>> {
+    ) -> Vec<Option<ProbeResult>> {
         let ask = |knock: &'a Self| PollFd::new(knock.socket.as_fd(), PollFlags::POLLOUT);
         let mut asked: Vec<PollFd<'_>> = knocks.clone().map(ask).collect();
         // If this fails, none has an answer yet.
@@ -48,7 +48,7 @@ impl Knock {
         let answer = |(knock, asked): (&Self, PollFd<'_>)| {
             let events = asked.revents().filter(|events| !events.is_empty())?;
             Some(if events == PollFlags::POLLOUT {
-                Found::Well
+                ProbeResult::Well
             } else {
                 outcome(&knock.socket, knock.at)
             })
@@ -57,25 +57,27 @@ impl Knock {
     }
 
     /// Waits for the answer.
-    pub(super) async fn answer(self) -> Found {
+    pub(super) async fn answer(self) -> ProbeResult {
         let answered = async {
             let stream = TcpStream::from_std(self.socket.into())?;
             stream.writable().await?;
             Ok(outcome(&SockRef::from(&stream), self.at))
         };
-        answered.await.unwrap_or_else(|error| Found::Unasked(reason(&error)))
+        answered.await.unwrap_or_else(|error| ProbeResult::Unasked(reason(&error)))
     }
 }
 
 /// How the handshake with `at` has ended.
-fn outcome(socket: &Socket, at: SocketAddr) -> Found {
+fn outcome(socket: &Socket, at: SocketAddr) -> ProbeResult {
     use io::ErrorKind::{BrokenPipe, ConnectionReset};
     match socket.take_error() {
-        Ok(None) => Found::Well,
+        Ok(None) => ProbeResult::Well,
         // The server took the connection and has ended it already.
-        Ok(Some(error)) if matches!(error.kind(), ConnectionReset | BrokenPipe) => Found::Well,
+        Ok(Some(error)) if matches!(error.kind(), ConnectionReset | BrokenPipe) => {
+            ProbeResult::Well
+        }
         Ok(Some(error)) => unconnected(at, &error),
-        Err(error) => Found::Unasked(reason(&error)),
+        Err(error) => ProbeResult::Unasked(reason(&error)),
     }
 }
 
@@ -107,22 +109,26 @@ mod tests {
         let (open, closed, full) = (port(Some(9)), port(None), port(Some(0)));
         let _first = TcpStream::connect(full.1.at).unwrap();
         wait_for(&full.0, PollFlags::POLLIN);
-        let knocks = [&open, &closed, &full].map(|(_, target)| Knock::at(target).unwrap());
+        let knocks = [&open, &closed, &full].map(|(_, target)| TcpConnect::at(target).unwrap());
         knocks[..2].iter().for_each(|knock| wait_for(&knock.socket, PollFlags::POLLOUT));
-        let refused = Found::Failed(format!("connecting to {}: Connection refused", closed.1.at));
-        assert_eq!(Knock::answers(knocks.iter()), [Some(Found::Well), Some(refused.clone()), None]);
+        let refused =
+            ProbeResult::Failed(format!("connecting to {}: Connection refused", closed.1.at));
+        assert_eq!(
+            TcpConnect::answers(knocks.iter()),
+            [Some(ProbeResult::Well), Some(refused.clone()), None]
+        );
 
         // Now there is room when the SYN is sent again.
         let _taken = full.0.accept().unwrap();
         let [.., late] = knocks;
-        assert_eq!(late.answer().await, Found::Well);
-        assert_eq!(Knock::at(&closed.1).unwrap().answer().await, refused);
+        assert_eq!(late.answer().await, ProbeResult::Well);
+        assert_eq!(TcpConnect::at(&closed.1).unwrap().answer().await, refused);
     }
 
     #[tokio::test]
     async fn a_server_sees_an_orderly_end() {
         let (listener, target) = port(Some(9));
-        assert_eq!(Knock::at(&target).unwrap().answer().await, Found::Well);
+        assert_eq!(TcpConnect::at(&target).unwrap().answer().await, ProbeResult::Well);
         wait_for(&listener, PollFlags::POLLIN);
         assert_eq!(listener.accept().unwrap().0.read(&mut [0]).unwrap(), 0);
     }
@@ -130,9 +136,9 @@ mod tests {
     #[test]
     fn a_server_that_takes_the_connection_and_resets_it_is_up() {
         let (listener, target) = port(Some(9));
-        let knock = Knock::at(&target).unwrap();
+        let knock = TcpConnect::at(&target).unwrap();
         listener.accept().unwrap().0.set_linger(Some(Duration::ZERO)).unwrap();
         wait_for(&knock.socket, PollFlags::POLLHUP);
-        assert_eq!(Knock::answers([&knock].into_iter()), [Some(Found::Well)]);
+        assert_eq!(TcpConnect::answers([&knock].into_iter()), [Some(ProbeResult::Well)]);
     }
 }

@@ -7,8 +7,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 
-use super::connect::Found;
-use super::probe::{How, Probe, made};
+use super::connect::ProbeResult;
+use super::probe::{Probe, ProbeKind, made};
 use super::*;
 use crate::fixtures::{LVS_1, TestFleet, document};
 use crate::fleet::leader_task::while_leading;
@@ -75,12 +75,12 @@ fn probed(at: SocketAddr) -> Document {
 }
 
 fn checks() -> Checks {
-    Checks::new(means(LVS_1), Rounds::with_room(99))
+    Checks::new(means(LVS_1), ProbeScheduler::with_room(99))
 }
 
-pub(super) fn means(own: NodeId) -> Means {
+pub(super) fn means(own: NodeId) -> CheckResources {
     let channels = Channels::new(Connector::default());
-    Means { own, files: 99, programs: Arc::default(), channels }
+    CheckResources { own, files: 99, programs: Arc::default(), channels }
 }
 
 async fn unbounded(log: Log, state: watch::Receiver<Applied>) {
@@ -183,13 +183,13 @@ async fn a_silent_real_server_fails_at_its_deadline() {
         match timeout(patience, tokio::net::TcpStream::connect(at)).await {
             Ok(connected) => kept.push(connected.unwrap()),
             Err(_) => {
-                let probe = Probe { how: How::Connect(None), target: at.into(), patience };
+                let probe = Probe { how: ProbeKind::Connect(None), target: at.into(), patience };
                 break probe.run().await;
             }
         }
     };
     let expected = format!("connecting to {at}: no answer within 50ms");
-    assert_eq!(fault, Found::Failed(expected));
+    assert_eq!(fault, ProbeResult::Failed(expected));
 }
 
 #[tokio::test]
@@ -201,7 +201,7 @@ async fn settings_that_change_start_the_check_anew_and_others_do_not() {
     let mut started = checks.start(9);
     assert_eq!(started.len(), 1);
     let (first, _) = started.remove(0);
-    checks.record(&first, Found::Well);
+    checks.record(&first, ProbeResult::Well);
     let due = checks.deadline().unwrap();
 
     let mut same = probed(at);
@@ -222,7 +222,7 @@ async fn settings_that_change_start_the_check_anew_and_others_do_not() {
     none.pools[0].checks.clear();
     fleet.apply(none);
     checks.update(&fleet.applied().state);
-    checks.record(&first, Found::Failed("late".into()));
+    checks.record(&first, ProbeResult::Failed("late".into()));
     assert!(checks.prepared.is_empty() && !checks.rounds.has_news() && checks.deadline().is_none());
 }
 
@@ -284,13 +284,13 @@ async fn a_real_server_is_not_down_because_this_machine_is_in_trouble() {
     checks.update(&TestFleet::with(probed(at)).applied().state);
     let mut query = checks.start(9).remove(0).0;
     for _ in 0..9 {
-        checks.record(&query, Found::Unasked("Too many open files".into()));
+        checks.record(&query, ProbeResult::Unasked("Too many open files".into()));
         sleep_until(checks.deadline().expect("it is tried again")).await;
         query = checks.start(9).remove(0).0;
     }
     assert!(!checks.rounds.has_news());
     assert_eq!(checks.trouble[&None], "Too many open files");
-    checks.record(&query, Found::Well);
+    checks.record(&query, ProbeResult::Well);
     assert!(checks.trouble.is_empty());
 }
 
@@ -299,7 +299,7 @@ fn a_probe_that_ended_far_too_late_says_nothing_of_the_real_server() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let settings = model::Check::new(CheckKind::Http);
-    let how = How::of(&settings, &Arc::default());
+    let how = ProbeKind::of(&settings, &Arc::default());
     let target = listener.local_addr().unwrap();
     let probe = |how, ms| Probe { how, target: target.into(), patience: Duration::from_millis(ms) };
     let found = runtime.block_on(async {
@@ -309,8 +309,8 @@ fn a_probe_that_ended_far_too_late_says_nothing_of_the_real_server() {
         std::thread::sleep(Duration::from_millis(300));
         (stalled.await.unwrap(), made(probe(how, 1000)).await)
     });
-    assert!(matches!(found.0, Found::Unasked(_)), "{found:?}");
-    assert!(matches!(found.1, Found::Failed(_)), "{found:?}");
+    assert!(matches!(found.0, ProbeResult::Unasked(_)), "{found:?}");
+    assert!(matches!(found.1, ProbeResult::Failed(_)), "{found:?}");
 }
 
 /// What a real server does with a connection that it has taken.
@@ -348,9 +348,9 @@ async fn no_kind_of_check_takes_noise_for_an_answer() {
                 }
             });
             let check = model::Check { verify: false, ..model::Check::new(kind) };
-            let how = How::of(&check, &Arc::default());
+            let how = ProbeKind::of(&check, &Arc::default());
             let found = Probe { how, target: at.into(), patience }.run().await;
-            assert!(matches!(found, Found::Failed(_)), "{kind:?} {manner:?}: {found:?}");
+            assert!(matches!(found, ProbeResult::Failed(_)), "{kind:?} {manner:?}: {found:?}");
             let ended = timeout(Duration::from_secs(20), ended).await;
             ended.unwrap_or_else(|_| panic!("{kind:?} {manner:?}: it goes on")).unwrap();
         }

@@ -15,8 +15,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::command::{Allowed, found};
-use super::connect::{Found, reason};
+use super::command::{AllowedPrograms, found};
+use super::connect::{ProbeResult, reason};
 use super::probe::file;
 use super::track::results::Reading;
 use super::track::results::Tracked;
@@ -36,7 +36,7 @@ pub async fn run(
     shutdown: CancellationToken,
 ) {
     let track = &config.track;
-    let allowed = Allowed::of("track", &track.programs);
+    let allowed = AllowedPrograms::of("track", &track.programs);
     let runs = track.items.iter().map(|(name, tracker)| {
         Follower {
             config: &config,
@@ -60,7 +60,7 @@ pub async fn run(
 struct Follower<'a> {
     config: &'a Config,
     tracked: &'a watch::Sender<Tracked>,
-    allowed: &'a Allowed,
+    allowed: &'a AllowedPrograms,
     links: &'a watch::Receiver<Links>,
     name: &'a str,
     tracker: &'a Tracker,
@@ -139,8 +139,8 @@ impl Follower<'_> {
         let name = self.name;
         // One that cannot be started vouches for nothing.
         let passed = |found| match found {
-            Found::Well | Found::Weighs(_) => Ok(()),
-            Found::Failed(why) | Found::Unasked(why) => Err(why),
+            ProbeResult::Well | ProbeResult::Weighs(_) => Ok(()),
+            ProbeResult::Failed(why) | ProbeResult::Unasked(why) => Err(why),
         };
         match &self.tracker.target {
             Target::Command => passed(self.allowed.run(name, &[], false).await),

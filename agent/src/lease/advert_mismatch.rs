@@ -67,7 +67,7 @@ const MOST: usize = 16;
 
 /// The odd adverts that one group has heard.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Oddities {
+pub(super) struct Mismatches {
     seen: BTreeMap<(IpAddr, Reason), Oddity>,
 }
 
@@ -78,7 +78,7 @@ struct Oddity {
     last: Mono,
 }
 
-impl Oddities {
+impl Mismatches {
     /// Notes one. Returns whether it is new, and has to be logged.
     pub(super) fn note(&mut self, now: Mono, source: IpAddr, reason: Reason, text: &str) -> bool {
         self.seen.retain(|_, oddity| now.since(oddity.last) < SHOWN);
@@ -122,11 +122,11 @@ mod tests {
     fn each_sender_and_reason_is_shown_once_and_for_a_minute() {
         let at = |seconds| Mono(1).after(Duration::from_secs(seconds));
         let (one, other) = (IpAddr::from([192, 0, 2, 1]), IpAddr::from([192, 0, 2, 2]));
-        let mut oddities = Oddities::default();
+        let mut oddities = Mismatches::default();
         assert!(oddities.note(at(0), one, Reason::Ttl, "TTL 254 instead of 255"));
         assert!(!oddities.note(at(1), one, Reason::Ttl, "TTL 253 instead of 255"));
         assert!(oddities.note(at(2), other, Reason::Addresses, "addresses A instead of B"));
-        let lines = |oddities: &Oddities, now| oddities.lines(now, "web").collect::<Vec<_>>();
+        let lines = |oddities: &Mismatches, now| oddities.lines(now, "web").collect::<Vec<_>>();
         assert_eq!(
             lines(&oddities, at(3)),
             [
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn a_flood_of_senders_is_not_remembered() {
-        let mut oddities = Oddities::default();
+        let mut oddities = Mismatches::default();
         for last in 0..=255 {
             oddities.note(Mono(1), IpAddr::from([192, 0, 2, last]), Reason::Malformed, "");
         }

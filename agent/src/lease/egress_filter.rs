@@ -89,9 +89,9 @@ impl Gates {
         }
     }
 
-    fn send(&self, errand: Errand) {
+    fn send(&self, context: Errand) {
         if let Some((errands, _)) = &self.errands
-            && errands.send(errand).is_err()
+            && errands.send(context).is_err()
         {
             tracing::error!("the thread that attaches the gate has ended");
         }
@@ -100,19 +100,19 @@ impl Gates {
     /// Has the program attached to an interface, unless it is.
     pub(super) fn prepare(&mut self, ifindex: u32) {
         if self.wanted.insert(ifindex) {
-            self.send(self.errand(ifindex));
+            self.send(self.context(ifindex));
         }
     }
 
     /// Has the program attached to an interface again, in case that someone has removed it.
     pub(super) fn repeat(&self, ifindex: u32) {
         if self.wanted.contains(&ifindex) {
-            self.send(self.errand(ifindex));
+            self.send(self.context(ifindex));
         }
     }
 
     /// Asks the attaching thread.
-    fn errand(&self, ifindex: u32) -> Errand {
+    fn context(&self, ifindex: u32) -> Errand {
         if self.gate.is_ok() { Errand::Attach(ifindex) } else { Errand::Detach(ifindex) }
     }
 
@@ -179,7 +179,7 @@ impl Gates {
         }
         for &ifindex in used {
             self.wanted.insert(ifindex);
-            self.send(self.errand(ifindex));
+            self.send(self.context(ifindex));
         }
     }
 
@@ -346,8 +346,8 @@ fn run_errands(
                 tracing::warn!(ifindex, %error, "the gate could not be taken away");
             }
         };
-        for errand in errands {
-            match errand {
+        for context in errands {
+            match context {
                 Errand::Attach(ifindex) => {
                     let Some(program) = &program else { continue };
                     let outcome = program.attach(&mut routes, ifindex);

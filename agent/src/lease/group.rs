@@ -29,14 +29,14 @@ use std::net::IpAddr;
 use lvsmesh_core::vrrp::coexist::Input;
 use lvsmesh_core::vrrp::fallback::{Input as FallbackInput, Policy};
 
-pub(super) use local_conflicts::Home;
+pub(super) use local_conflicts::LocalAddresses;
 pub(super) use no_quorum_policy::NodeTerms;
-pub(super) use resources::Tools;
+pub(super) use resources::Resources;
 pub(super) use state::Group;
 
 impl Group {
     /// Does what is due by now. Returns whether the group's state has changed.
-    pub(super) fn wake(&mut self, tools: &mut Tools<'_>) -> bool {
+    pub(super) fn wake(&mut self, tools: &mut Resources<'_>) -> bool {
         let now = tools.clock.now();
         let before = self.coexist.state();
         if self.coexist.deadline().is_some_and(|deadline| deadline <= now) {
@@ -50,7 +50,11 @@ impl Group {
     }
 
     /// The lease was not renewed in time, and nobody else can have one yet. Returns whether the group is held without a lease from now on.
-    pub(super) fn expired(&mut self, members: &BTreeSet<IpAddr>, tools: &mut Tools<'_>) -> bool {
+    pub(super) fn expired(
+        &mut self,
+        members: &BTreeSet<IpAddr>,
+        tools: &mut Resources<'_>,
+    ) -> bool {
         if !self.is_attached() || self.fallback.terms().policy == Policy::Strict {
             return false;
         }
@@ -67,7 +71,7 @@ impl Group {
     }
 
     /// Takes the place of `old`, which is dropped afterwards. Addresses that both have stay on the interface.
-    pub(super) fn succeed(&mut self, old: &mut Self, tools: &mut Tools<'_>) {
+    pub(super) fn succeed(&mut self, old: &mut Self, tools: &mut Resources<'_>) {
         self.take_over_fallback(old, tools);
         // While the old group is claimed, an address on the interface may be its own.
         self.lodged = old.lodged.filter(|_| !old.is_attached());

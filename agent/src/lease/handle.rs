@@ -10,7 +10,7 @@ use super::commands::LeaseInputs;
 use super::counters::Counters;
 use super::failover_timing::Takeover;
 use super::realtime::Favoured;
-use super::status::{Outlook, Tenure};
+use super::status::{LeaseStatus, Tenure};
 
 /// What the rest of the agent sees of the lease thread.
 #[derive(Clone, Debug)]
@@ -20,7 +20,7 @@ pub struct LeaseHandle {
     /// Whether this node holds, or is about to.
     pub tenure: watch::Receiver<Tenure>,
     /// Faults, and foreign masters.
-    pub outlook: watch::Receiver<Outlook>,
+    pub outlook: watch::Receiver<LeaseStatus>,
     /// The last failover to this node.
     pub takeover: watch::Receiver<Option<Takeover>>,
     /// Counters since the agent started.

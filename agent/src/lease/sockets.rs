@@ -75,7 +75,7 @@ impl AsFd for Wire {
 
 /// What is heard by ARP and neighbour discovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Said {
+pub(super) enum Transmission {
     /// Another machine has a VIP.
     Vip(Sighting),
     /// An arbiter is there.
@@ -290,7 +290,7 @@ impl Segment {
 
     /// Takes the next thing that another machine has said about the group's addresses, or an arbiter about its own; `None`: nothing more at the
     /// moment. What cannot be read is passed over.
-    pub(super) fn sighted(&self) -> Option<Said> {
+    pub(super) fn sighted(&self) -> Option<Transmission> {
         let mut buffer = [0; 128];
         let is = |address: IpAddr| self.addresses.iter().any(|own| own.address() == address);
         let vouches = |address: IpAddr| self.interface.arbiters.contains(&address);
@@ -301,10 +301,10 @@ impl Segment {
                 continue;
             }
             if is(address) {
-                return Some(Said::Vip(Sighting { address, mac: packet.sender_mac }));
+                return Some(Transmission::Vip(Sighting { address, mac: packet.sender_mac }));
             }
             if vouches(address) {
-                return Some(Said::Arbiter);
+                return Some(Transmission::Arbiter);
             }
         }
         let neighbours = self.neighbours.as_ref()?;
@@ -315,10 +315,10 @@ impl Segment {
                 continue;
             }
             if is(address) {
-                return Some(Said::Vip(Sighting { address, mac: said.mac }));
+                return Some(Transmission::Vip(Sighting { address, mac: said.mac }));
             }
             if vouches(address) {
-                return Some(Said::Arbiter);
+                return Some(Transmission::Arbiter);
             }
         }
         None

@@ -60,7 +60,7 @@ pub struct Foreign {
 
 /// What an operator should know of the lease thread.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Outlook {
+pub struct LeaseStatus {
     /// Why groups cannot be claimed, one line each: a missing interface, for example.
     pub faults: Vec<String>,
     /// Groups that cannot be claimed, each with the reason.

@@ -33,7 +33,7 @@ use super::config::{LeaseStartError, LeaseThreadConfig};
 use super::group::Group;
 use super::handle::LeaseHandle;
 use super::realtime::{self, Favoured};
-use super::status::{Outlook, Tenure};
+use super::status::{LeaseStatus, Tenure};
 use crate::raft::RaftHandle;
 use crate::transport::lease_hmac::Refusal;
 
@@ -63,7 +63,7 @@ pub(super) fn start(
 ) -> Result<(LeaseHandle, JoinHandle<()>), LeaseStartError> {
     let system = |what| move |source: io::Error| LeaseStartError::System { what, source };
     let (tenure, tenure_seen) = watch::channel(Tenure::None);
-    let (outlook, outlook_seen) = watch::channel(Outlook::default());
+    let (outlook, outlook_seen) = watch::channel(LeaseStatus::default());
     let inputs = config.inputs.clone();
     let asks = config.realtime;
     let thread = Thread::new(config, receiver, tell, tenure, outlook)?;

@@ -27,7 +27,7 @@ const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// Why there is no page.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen on listen.metrics {address}")]
-pub struct PageError {
+pub struct EndpointError {
     address: SocketAddr,
     #[source]
     source: std::io::Error,
@@ -35,19 +35,19 @@ pub struct PageError {
 
 /// The page's listener, bound.
 #[derive(Debug)]
-pub struct Page {
+pub struct Endpoint {
     listener: TcpListener,
     address: SocketAddr,
 }
 
-impl Page {
+impl Endpoint {
     /// Takes the address.
     ///
     /// # Errors
     ///
     /// If another program has it.
-    pub async fn bind(address: SocketAddr) -> Result<Self, PageError> {
-        let failed = |source| PageError { address, source };
+    pub async fn bind(address: SocketAddr) -> Result<Self, EndpointError> {
+        let failed = |source| EndpointError { address, source };
         let listener = TcpListener::bind(address).await.map_err(failed)?;
         let address = listener.local_addr().map_err(failed)?;
         Ok(Self { listener, address })
@@ -213,6 +213,10 @@ fn write_traced(
     counter.inc_by(1.0, Some(vec![("trace_id", trace.to_string())]), Some(at));
     counter.encode(metric)
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use {Endpoint as Page, EndpointError as PageError};
 
 #[cfg(test)]
 mod tests {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use lvsmesh_core::model::{NodeId, Protocol};
-use lvsmesh_core::placement::{Door, doors, takes};
+use lvsmesh_core::placement::{ListenAddress, doors, takes};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::sockets::listening;
 
@@ -20,11 +20,11 @@ const FRESH: Duration = Duration::from_secs(1);
 pub struct Listeners(Arc<Mutex<Option<Found>>>);
 
 /// Where nothing listened at that moment.
-type Found = (Instant, Vec<Door>);
+type Found = (Instant, Vec<ListenAddress>);
 
 impl Listeners {
     /// Where nothing listens on that node, which is this one.
-    pub(crate) fn unheard(&self, state: &State, node: NodeId) -> Vec<Door> {
+    pub(crate) fn unheard(&self, state: &State, node: NodeId) -> Vec<ListenAddress> {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((at, unheard)) = &*last
             && at.elapsed() < FRESH

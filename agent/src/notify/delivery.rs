@@ -18,10 +18,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::message::{Delivery, Message};
 use super::{mail, webhook};
-use crate::clients::failures::{Forgetful, Undelivered};
+use crate::clients::failures::{DeliveryFailures, Forgetful};
 use crate::clients::secret_files::Secrets;
 use crate::fleet::leader_task::{self, Proposer};
-use crate::fleet::served_state::Serving;
+use crate::fleet::served_state::ServedState;
 use crate::fleet::verdict_inputs::Observer;
 use crate::raft::Applied;
 
@@ -30,9 +30,9 @@ const AGAIN: Duration = Duration::from_millis(500);
 
 /// Runs until `shutdown` is cancelled.
 pub async fn run(
-    serving: Serving,
+    serving: ServedState,
     observer: Observer,
-    undelivered: Undelivered,
+    undelivered: DeliveryFailures,
     secrets: Secrets,
     shutdown: CancellationToken,
 ) {
@@ -46,7 +46,7 @@ pub async fn run(
 async fn lead<P: Proposer>(
     proposer: P,
     mut state: watch::Receiver<Applied>,
-    undelivered: Undelivered,
+    undelivered: DeliveryFailures,
     secrets: Secrets,
     observer: Observer,
 ) {
@@ -120,7 +120,7 @@ struct Teller<P> {
     name: String,
     target: Target,
     proposer: P,
-    undelivered: Undelivered,
+    undelivered: DeliveryFailures,
     secrets: Secrets,
     observer: Observer,
 }

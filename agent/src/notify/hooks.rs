@@ -48,9 +48,9 @@ pub struct Hooks {
 
 /// Who hears what, and how.
 #[derive(Clone, Debug)]
-pub struct Ear {
+pub struct Subscriber {
     /// How.
-    pub way: Way,
+    pub way: Sink,
     /// Whether also of services whose pools lose or regain their quorum.
     pub pools: bool,
     /// Whether also of real servers.
@@ -59,7 +59,7 @@ pub struct Ear {
 
 /// The way to a program.
 #[derive(Clone, Debug)]
-pub enum Way {
+pub enum Sink {
     /// It is run, with these first arguments; an empty list: nothing is.
     Command(Vec<String>),
     /// It reads lines from the named pipe there.
@@ -69,7 +69,7 @@ pub enum Way {
     Scripts(BTreeMap<String, NotifyScript>, watch::Receiver<bool>),
 }
 
-impl Ear {
+impl Subscriber {
     /// For the scripts of VIP groups, and for the others: a slow script of a real server must not hold up a failover's.
     #[must_use]
     pub fn of_scripts(
@@ -78,7 +78,7 @@ impl Ear {
     ) -> [Self; 2] {
         let (vips, others) = scripts.clone().into_iter().partition(|(_, it)| it.vip().is_some());
         [(vips, false), (others, true)].map(|(scripts, servers)| Self {
-            way: Way::Scripts(scripts, stopping.clone()),
+            way: Sink::Scripts(scripts, stopping.clone()),
             pools: servers,
             real_servers: servers,
         })
@@ -93,13 +93,15 @@ enum Teller {
 }
 
 /// Runs until `shutdown` is cancelled, and says `STOP` then.
-pub async fn run(ear: Ear, hooks: Hooks, shutdown: CancellationToken) {
+pub async fn run(subscriber: Subscriber, hooks: Hooks, shutdown: CancellationToken) {
     let mut told = Told::default();
-    let teller = match &ear.way {
-        Way::Command(command) if command.is_empty() => None,
-        Way::Command(command) => Some(Teller::Command(command.clone())),
-        Way::Scripts(scripts, _) => (!scripts.is_empty()).then(|| Teller::Scripts(scripts.clone())),
-        Way::Fifo(path) => match Fifo::open(path) {
+    let teller = match &subscriber.way {
+        Sink::Command(command) if command.is_empty() => None,
+        Sink::Command(command) => Some(Teller::Command(command.clone())),
+        Sink::Scripts(scripts, _) => {
+            (!scripts.is_empty()).then(|| Teller::Scripts(scripts.clone()))
+        }
+        Sink::Fifo(path) => match Fifo::open(path) {
             Ok(fifo) => Some(Teller::Fifo(fifo)),
             Err(error) => {
                 let path = path.display();
@@ -112,7 +114,7 @@ pub async fn run(ear: Ear, hooks: Hooks, shutdown: CancellationToken) {
         shutdown.cancelled().await;
         return;
     };
-    shutdown.run_until_cancelled(follow(&mut teller, &ear, &hooks, &mut told)).await;
+    shutdown.run_until_cancelled(follow(&mut teller, &subscriber, &hooks, &mut told)).await;
     let end = Instant::now() + FAREWELL;
     let vips = vips(&hooks.fleet);
     while let Some(notice) = told.next(&vips, |_| Part::Stop) {
@@ -120,7 +122,7 @@ pub async fn run(ear: Ear, hooks: Hooks, shutdown: CancellationToken) {
     }
 }
 
-async fn follow(teller: &mut Teller, ear: &Ear, hooks: &Hooks, told: &mut Told) {
+async fn follow(teller: &mut Teller, subscriber: &Subscriber, hooks: &Hooks, told: &mut Told) {
     let mut told_quorums = ToldQuorums::default();
     // What is left to tell of real servers, the next one last, until the state changes.
     let (mut told_standings, mut standings) = (ToldStandings::default(), None);
@@ -131,7 +133,7 @@ async fn follow(teller: &mut Teller, ear: &Ear, hooks: &Hooks, told: &mut Told) 
     // Until the kernel was looked at, a node that could hold looks like one that could not.
     drop(timeout(START, report.wait_for(|report| report.ineligible.is_none())).await);
     loop {
-        if matches!(&ear.way, Way::Scripts(_, stopping) if *stopping.borrow()) {
+        if matches!(&subscriber.way, Sink::Scripts(_, stopping) if *stopping.borrow()) {
             return std::future::pending().await;
         }
         let holds = matches!(*tenure.borrow_and_update(), Tenure::Holding { .. });
@@ -158,13 +160,13 @@ async fn follow(teller: &mut Teller, ear: &Ear, hooks: &Hooks, told: &mut Told) 
             teller.tell(hooks, &notice.arguments(), Instant::now() + LIMIT).await;
             continue;
         }
-        if ear.pools
+        if subscriber.pools
             && let Some(quorum) = told_quorums.next(&quorums(&hooks.fleet))
         {
             teller.tell(hooks, &quorum.arguments(), Instant::now() + LIMIT).await;
             continue;
         }
-        if ear.real_servers {
+        if subscriber.real_servers {
             let rest = standings.get_or_insert_with(|| {
                 let mut news = told_standings.news(real_servers(&hooks.fleet));
                 news.reverse();
@@ -272,3 +274,7 @@ async fn outcome(
     let mut running = Running::start(&mut prepare(command, arguments))?;
     timeout_at(end, running.0.wait()).await.ok().transpose()
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use {Sink as Way, Subscriber as Ear};

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::events::Event;
-use lvsmesh_core::notify::mail_text::{Letter, letter};
+use lvsmesh_core::notify::mail_text::{MailText, letter};
 use lvsmesh_core::state::State;
 use lvsmesh_core::verdict::Facts;
 
@@ -13,7 +13,7 @@ pub(crate) struct Message {
     /// The same whoever sends it, and no other message's.
     pub(crate) id: String,
     pub(crate) fleet: String,
-    pub(crate) letter: Letter,
+    pub(crate) letter: MailText,
     pub(crate) events: Vec<Event>,
     /// When the last of them was.
     pub(crate) at: SystemTime,

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::message::{Delivery, Message};
 use crate::clients::http::Request;
-use crate::clients::http_exchange::Answer;
+use crate::clients::http_exchange::HttpResponse;
 use crate::clients::secret_files::Secrets;
 use format::{Size, body};
 
@@ -56,7 +56,7 @@ pub(crate) async fn send(
 }
 
 /// Rejected: the same message would always get this answer. Other 4xx answers are about the URL or the token, which can be put right.
-fn outcome(answer: &Answer) -> Result<Delivery, String> {
+fn outcome(answer: &HttpResponse) -> Result<Delivery, String> {
     let status = answer.status;
     if [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY]
         .contains(&status)
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn dingtalk_refuses_with_status_200() {
         let of = |body: &str| {
-            outcome(&Answer {
+            outcome(&HttpResponse {
                 status: StatusCode::OK,
                 headers: http::HeaderMap::new(),
                 body: body.into(),

@@ -7,12 +7,12 @@ use lvsmesh_core::membership::Change;
 use lvsmesh_core::model::Member;
 
 use super::issuer::Issuer;
-use super::key_store::Keys;
-use super::lease_keyring::LeaseRing;
+use super::key_store::KeyStore;
+use super::lease_keyring::LeaseKeyring;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::tls::credentials::Credentials;
-use crate::transport::rate_limit::Tries;
+use crate::transport::rate_limit::RateLimiter;
 
 /// This node's certificates and keys. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -22,13 +22,13 @@ pub struct Pki {
     /// This node's certificate; `None` with `--insecure`.
     pub credentials: Option<Credentials>,
     /// The key store of the built-in CA; `None` with an external CA.
-    pub keys: Option<Keys>,
+    pub keys: Option<KeyStore>,
     /// The HMAC keys of lease datagrams.
-    pub lease_ring: LeaseRing,
+    pub lease_keyring: LeaseKeyring,
     /// Validity of the certificates that this node issues.
     pub certificate_lifetime: Duration,
     /// Rate limit for clients without a certificate.
-    pub tries: Tries,
+    pub rate_limit: RateLimiter,
 }
 
 impl Pki {
@@ -38,7 +38,7 @@ impl Pki {
     /// # Errors
     ///
     /// [`CallError::NotLeader`] if there is none here: whoever asks tries again, and finds it at another leader, or here once this director got it.
-    pub(crate) async fn issuer(&self, keys: &Keys) -> Result<Arc<Issuer>, CallError> {
+    pub(crate) async fn issuer(&self, keys: &KeyStore) -> Result<Arc<Issuer>, CallError> {
         if let Some(issuer) = keys.issuer() {
             return Ok(issuer);
         }

@@ -264,6 +264,8 @@ pub fn pin_of(authority: &str) -> Option<Pin> {
 
 #[cfg(test)]
 mod tests {
+    use x509_parser::prelude::{FromDer as _, X509Certificate};
+
     use super::*;
     use crate::tls::peer_identity::Peer;
 

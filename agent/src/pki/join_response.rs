@@ -18,7 +18,7 @@ impl Pki {
             .state
             .clone();
         let identity = &self.fleet.identity;
-        let keys = self.lease_ring.arranged(applied.lease_keys());
+        let keys = self.lease_keyring.arranged(applied.lease_keys());
         let key = keys.into_iter().next().ok_or(CallError::NotLeader)?;
         let strict_pair =
             applied.members().len() == 2 && applied.document().fleet.no_quorum == NoQuorum::Strict;

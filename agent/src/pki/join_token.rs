@@ -57,7 +57,7 @@ impl Secret {
 
 /// What a token's text says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ticket {
+pub struct JoinToken {
     /// By which the fleet finds the token.
     pub id: String,
     pub secret: Secret,
@@ -70,9 +70,9 @@ pub struct Ticket {
 #[error(
     "this is no token, or not a whole one: a token is {PREFIX}- and three groups of letters and digits"
 )]
-pub struct NoTicket;
+pub struct InvalidToken;
 
-impl Ticket {
+impl JoinToken {
     /// A new one for the fleet of that authority.
     ///
     /// # Errors
@@ -90,17 +90,17 @@ impl Ticket {
     /// # Errors
     ///
     /// If it is no token's.
-    pub fn read(text: &str) -> Result<Self, NoTicket> {
+    pub fn read(text: &str) -> Result<Self, InvalidToken> {
         let text = text.trim().to_ascii_lowercase();
         let parts: Vec<&str> = text.split('-').collect();
-        let [PREFIX, id, secret, pin] = parts[..] else { return Err(NoTicket) };
+        let [PREFIX, id, secret, pin] = parts[..] else { return Err(InvalidToken) };
         let _: [u8; 5] = bytes(id)?;
         Ok(Self { id: id.to_owned(), secret: Secret(bytes(secret)?), pin: Pin::from(bytes(pin)?) })
     }
 }
 
 /// The whole text, secret included.
-impl fmt::Display for Ticket {
+impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (secret, pin) = (written(&self.secret.0), self.pin);
         write!(f, "{PREFIX}-{}-{secret}-{pin}", self.id)
@@ -111,10 +111,15 @@ fn written(bytes: &[u8]) -> String {
     BASE32_NOPAD.encode(bytes).to_ascii_lowercase()
 }
 
-fn bytes<const N: usize>(text: &str) -> Result<[u8; N], NoTicket> {
-    let bytes = BASE32_NOPAD.decode(text.to_ascii_uppercase().as_bytes()).map_err(|_| NoTicket)?;
-    bytes.try_into().map_err(|_| NoTicket)
+fn bytes<const N: usize>(text: &str) -> Result<[u8; N], InvalidToken> {
+    let bytes =
+        BASE32_NOPAD.decode(text.to_ascii_uppercase().as_bytes()).map_err(|_| InvalidToken)?;
+    bytes.try_into().map_err(|_| InvalidToken)
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use {InvalidToken as NoTicket, JoinToken as Ticket};
 
 #[cfg(test)]
 mod tests {
@@ -122,22 +127,22 @@ mod tests {
 
     #[test]
     fn a_token_is_read_as_it_was_written() {
-        let ticket = Ticket::draw(Pin::of(b"key")).unwrap();
+        let ticket = JoinToken::draw(Pin::of(b"key")).unwrap();
         let text = ticket.to_string();
-        assert_eq!(Ticket::read(&text), Ok(ticket.clone()));
-        assert_eq!(Ticket::read(&format!(" {}\n", text.to_uppercase())), Ok(ticket.clone()));
-        assert_ne!(Ticket::draw(ticket.pin).unwrap().id, ticket.id);
+        assert_eq!(JoinToken::read(&text), Ok(ticket.clone()));
+        assert_eq!(JoinToken::read(&format!(" {}\n", text.to_uppercase())), Ok(ticket.clone()));
+        assert_ne!(JoinToken::draw(ticket.pin).unwrap().id, ticket.id);
         for length in 0..text.len() {
-            assert_eq!(Ticket::read(&text[..length]), Err(NoTicket), "cut at {length}");
+            assert_eq!(JoinToken::read(&text[..length]), Err(InvalidToken), "cut at {length}");
         }
-        assert_eq!(Ticket::read(&format!("{text}-a")), Err(NoTicket));
-        assert_eq!(Ticket::read(&text.replace("lvsmesh", "swmtkn")), Err(NoTicket));
+        assert_eq!(JoinToken::read(&format!("{text}-a")), Err(InvalidToken));
+        assert_eq!(JoinToken::read(&text.replace("lvsmesh", "swmtkn")), Err(InvalidToken));
     }
 
     #[test]
     fn the_fleet_knows_a_secret_by_its_hash_and_nobody_reads_it_in_a_log() {
-        let ticket = Ticket::draw(Pin::of(b"key")).unwrap();
-        let other = Ticket::draw(ticket.pin).unwrap().secret;
+        let ticket = JoinToken::draw(Pin::of(b"key")).unwrap();
+        let other = JoinToken::draw(ticket.pin).unwrap().secret;
         assert!(ticket.secret.is_behind(&ticket.secret.hash()));
         assert!(!other.is_behind(&ticket.secret.hash()));
         assert_eq!(Secret::from_bytes(&ticket.secret.bytes()), Some(ticket.secret.clone()));

@@ -40,7 +40,7 @@ pub enum KeysError {
 
 /// What a fleet gives a machine; PEM.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Papers {
+pub struct CertificateBundle {
     /// The machine's certificate, and its authority's after it.
     pub certificate: String,
     /// Whom the machine is to trust.
@@ -49,13 +49,13 @@ pub struct Papers {
 
 /// The files of one machine. Clones share the authorities' keys, which a director may get later than its certificate.
 #[derive(Clone, Debug)]
-pub struct Keys {
+pub struct KeyStore {
     dir: PathBuf,
     /// The one first that signs; at most two.
     issuers: watch::Sender<Vec<Arc<Issuer>>>,
 }
 
-impl Keys {
+impl KeyStore {
     /// Those in that data directory, with the authority's key if it is there.
     ///
     /// # Errors
@@ -164,11 +164,11 @@ impl Keys {
     /// # Errors
     ///
     /// If the disk does not take it.
-    pub fn store(&self, key: &KeyPair, papers: &Papers) -> Result<(), KeysError> {
+    pub fn store(&self, key: &KeyPair, bundle: &CertificateBundle) -> Result<(), KeysError> {
         let file = self.files().key;
         make_parent(&file)?;
         write(&file, &key.serialize_pem())?;
-        self.renew(papers)
+        self.renew(bundle)
     }
 
     /// Keeps a new certificate for the same key.
@@ -176,10 +176,10 @@ impl Keys {
     /// # Errors
     ///
     /// If the disk does not take it.
-    pub fn renew(&self, papers: &Papers) -> Result<(), KeysError> {
+    pub fn renew(&self, bundle: &CertificateBundle) -> Result<(), KeysError> {
         let TlsFiles { ca, cert, .. } = self.files();
-        write(&ca, &papers.authority)?;
-        write(&cert, &papers.certificate)
+        write(&ca, &bundle.authority)?;
+        write(&cert, &bundle.certificate)
     }
 
     /// Trusts those authorities from now on.
@@ -272,6 +272,10 @@ fn read(path: &Path) -> Result<Option<String>, KeysError> {
     }
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use {CertificateBundle as Papers, KeyStore as Keys};
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
@@ -284,15 +288,15 @@ mod tests {
     #[test]
     fn a_machine_keeps_what_it_was_given_and_nobody_else_may_read_it() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(!Keys::are_there(dir.path()));
-        let keys = Keys::below(dir.path()).unwrap();
+        assert!(!KeyStore::are_there(dir.path()));
+        let keys = KeyStore::below(dir.path()).unwrap();
         let (issuer, key) = (Issuer::found("web").unwrap(), KeyPair::generate().unwrap());
         let request = Request::read(&Request::write(&key).unwrap()).unwrap();
         let subject = Subject { fleet: "web", name: "lvs-1" };
         let certificate = issuer.sign(&request, subject, Duration::from_secs(60)).unwrap();
-        let papers = Papers { certificate, authority: issuer.certificate().to_owned() };
-        keys.store(&key, &papers).unwrap();
-        assert!(Keys::are_there(dir.path()) && keys.issuer().is_none());
+        let bundle = CertificateBundle { certificate, authority: issuer.certificate().to_owned() };
+        keys.store(&key, &bundle).unwrap();
+        assert!(KeyStore::are_there(dir.path()) && keys.issuer().is_none());
         let credentials = Credentials::given(&keys.files(), "lvs-1").unwrap();
         credentials.check_fleet("web").unwrap();
         let again = Request::read(&keys.request().unwrap()).unwrap();
@@ -302,37 +306,37 @@ mod tests {
         let shared = keys.clone();
         keys.entrust(issuer).unwrap();
         assert_eq!(shared.issuer().unwrap().pin(), pin);
-        assert_eq!(Keys::below(dir.path()).unwrap().issuer().unwrap().pin(), pin);
+        assert_eq!(KeyStore::below(dir.path()).unwrap().issuer().unwrap().pin(), pin);
         for file in ["tls/node.key", "authority/ca.key"] {
             let mode = fs::metadata(dir.path().join(file)).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600, "{file}");
         }
-        Keys::forget(dir.path()).unwrap();
+        KeyStore::forget(dir.path()).unwrap();
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 
     #[test]
     fn the_key_of_a_new_authority_stands_beside_the_old_ones_until_that_one_goes() {
         let dir = tempfile::tempdir().unwrap();
-        let keys = Keys::below(dir.path()).unwrap();
+        let keys = KeyStore::below(dir.path()).unwrap();
         let [old, lost, new] = [(); 3].map(|()| Issuer::found("web").unwrap());
         let (first, last) = (old.pin(), new.pin());
-        let pins = |keys: &Keys| keys.issuers().iter().map(|one| one.pin()).collect::<Vec<_>>();
+        let pins = |keys: &KeyStore| keys.issuers().iter().map(|one| one.pin()).collect::<Vec<_>>();
         for issuer in [old, lost, new] {
             keys.entrust(issuer).unwrap();
         }
         assert_eq!(pins(&keys), [first, last], "at most two");
-        assert_eq!(pins(&Keys::below(dir.path()).unwrap()), [first, last]);
+        assert_eq!(pins(&KeyStore::below(dir.path()).unwrap()), [first, last]);
         keys.prefer(last);
         assert_eq!(keys.issuer().unwrap().pin(), last);
         // Power fails before the second of four files is written.
         let file = |name: &str| dir.path().join("authority").join(name);
         let before = fs::read(file("ca.pem")).unwrap();
         fs::copy(file("next.pem"), file("ca.pem")).unwrap();
-        assert!(pins(&Keys::below(dir.path()).unwrap()).contains(&last));
+        assert!(pins(&KeyStore::below(dir.path()).unwrap()).contains(&last));
         fs::write(file("ca.pem"), before).unwrap();
         keys.keep_only(last).unwrap();
-        assert_eq!(pins(&Keys::below(dir.path()).unwrap()), [last]);
+        assert_eq!(pins(&KeyStore::below(dir.path()).unwrap()), [last]);
         assert!(!file("next.key").exists());
     }
 }

@@ -25,7 +25,7 @@ pub async fn run(pki: Pki, shutdown: CancellationToken) {
 }
 
 async fn follow(pki: &Pki) {
-    let ring = &pki.lease_ring;
+    let ring = &pki.lease_keyring;
     let mut applied = pki.fleet.raft.state.clone();
     let mut said = None;
     loop {
@@ -75,7 +75,7 @@ async fn fetch(pki: &Pki, wanted: KeyName) -> Result<(), String> {
     for member in others {
         let mut peer = pki.fleet.channels.peer(member.grpc);
         let request = Request::new(FetchLeaseKeyRequest { id: wanted.id });
-        let answer = match timeout(pki.fleet.pace.answer, peer.fetch_lease_key(request)).await {
+        let answer = match timeout(pki.fleet.timeouts.answer, peer.fetch_lease_key(request)).await {
             Ok(Ok(answer)) => answer.into_inner().key,
             Ok(Err(status)) => {
                 failure = format!("{}: {}", member.name, one_line(&status));
@@ -90,7 +90,7 @@ async fn fetch(pki: &Pki, wanted: KeyName) -> Result<(), String> {
         match secret.filter(|secret| digest(secret) == wanted.digest) {
             Some(secret) => {
                 let key = LeaseKey { id: wanted.id, secret };
-                return pki.lease_ring.add(key).map_err(|error| chain(&error));
+                return pki.lease_keyring.add(key).map_err(|error| chain(&error));
             }
             None => failure = format!("{}: its key is another one", member.name),
         }

@@ -18,7 +18,7 @@ pub fn digest(secret: &[u8; 32]) -> [u8; 32] {
 
 /// Clones share the keys.
 #[derive(Clone, Debug)]
-pub struct LeaseRing {
+pub struct LeaseKeyring {
     dir: PathBuf,
     identity: Arc<Identity>,
     held: watch::Sender<Vec<LeaseKey>>,
@@ -26,7 +26,7 @@ pub struct LeaseRing {
     in_force: watch::Sender<Vec<u32>>,
 }
 
-impl LeaseRing {
+impl LeaseKeyring {
     /// Those of the identity in that data directory.
     #[must_use]
     pub fn of(identity: Arc<Identity>, dir: &Path) -> Self {
@@ -104,6 +104,10 @@ impl LeaseRing {
     }
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use LeaseKeyring as LeaseRing;
+
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::model::NodeId;
@@ -123,11 +127,11 @@ mod tests {
             more_lease_keys: vec![],
             epoch: 0,
         };
-        let ring = LeaseRing::of(Arc::new(identity), dir.path());
+        let ring = LeaseKeyring::of(Arc::new(identity), dir.path());
         ring.add(key(2)).unwrap();
         let again = || {
             let identity = Identity::load(dir.path(), "lvs-1").unwrap();
-            LeaseRing::of(Arc::new(identity), dir.path())
+            LeaseKeyring::of(Arc::new(identity), dir.path())
         };
         assert_eq!(again().ids(), [1, 2]);
         let retired = |id| {

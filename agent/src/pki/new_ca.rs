@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use lvsmesh_core::command::Command;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::pki::ca_rotation::{Authority, Said, Turn};
+use lvsmesh_core::pki::ca_rotation::{Authority, NodeProgress, RotationStep};
 use lvsmesh_core::pki::ca_rotation::{Lack, Next};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::chain;
@@ -21,15 +21,15 @@ use crate::tls::fingerprint::Pin;
 pub fn said<'a>(
     state: &'a State,
     answers: &'a Answers,
-) -> impl Iterator<Item = (&'a Member, Option<Said>)> {
+) -> impl Iterator<Item = (&'a Member, Option<NodeProgress>)> {
     let rotation = state.authorities().rotation.as_ref();
     let next = rotation.map(|rotation| Pin::from(rotation.next.pin).to_string());
     state.members().map(move |member| {
         let answer = answers.get(&member.id).and_then(|answer| answer.as_ref().ok());
         let is_next = |id: &String| Some(id) == next.as_ref();
         let said = answer.map(|answer| {
-            let Some(shown) = &answer.certificate else { return Said::default() };
-            Said {
+            let Some(shown) = &answer.certificate else { return NodeProgress::default() };
+            NodeProgress {
                 trusts: shown.trusts.iter().any(|authority| is_next(&authority.id)),
                 has_key: shown.keys.iter().any(is_next),
                 certified: is_next(&shown.authority),
@@ -55,7 +55,7 @@ pub async fn begin(pki: &Pki, author: String) -> Result<Authority, CallError> {
     keys.entrust(issuer).map_err(|error| failed("keep the authority's key", &error))?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-    let turn = Turn::Begin { current, next: next.clone(), author, unix_ms };
+    let turn = RotationStep::Begin { current, next: next.clone(), author, unix_ms };
     pki.fleet.leader.propose(Command::Authority(turn)).await?;
     Ok(next)
 }

@@ -17,7 +17,7 @@ use tonic::Request;
 use super::anonymous_client;
 use super::handle::Pki;
 use super::issuer::{self, Issuer, Subject};
-use super::key_store::{Keys, Papers};
+use super::key_store::{CertificateBundle, KeyStore};
 use crate::fleet::handle::FleetHandle;
 use crate::tls::credentials::Credentials;
 use crate::tls::fingerprint::Pin;
@@ -55,7 +55,7 @@ async fn follow_members(fleet: &FleetHandle, credentials: &Credentials) {
     }
 }
 
-async fn tend(pki: &Pki, keys: &Keys, credentials: &Credentials) {
+async fn tend(pki: &Pki, keys: &KeyStore, credentials: &Credentials) {
     let mut said = None;
     let mut ending = credentials.ending();
     let mut due = ending.renewal(part());
@@ -125,7 +125,7 @@ async fn tend(pki: &Pki, keys: &Keys, credentials: &Credentials) {
 
 /// Trusts whom the fleet has agreed to trust, and says whether another authority than the one of this node's certificate signs by now. Where the certificate is
 /// by none that the state knows, the state is behind the fleet's, and nothing is done.
-fn follow(state: &State, keys: &Keys, credentials: &Credentials) -> Result<bool, String> {
+fn follow(state: &State, keys: &KeyStore, credentials: &Credentials) -> Result<bool, String> {
     let agreed = state.authorities();
     let Some(current) = &agreed.current else { return Ok(false) };
     let shown = credentials.shown();
@@ -155,7 +155,7 @@ fn follow(state: &State, keys: &Keys, credentials: &Credentials) -> Result<bool,
 }
 
 /// What to do if the fleet has replaced its authority while this node was off, and did not wait for it: then it trusts no director, and none trusts it.
-async fn left_behind(fleet: &FleetHandle, keys: &Keys) -> Option<String> {
+async fn left_behind(fleet: &FleetHandle, keys: &KeyStore) -> Option<String> {
     let trust = anonymous_client::with_authority(&std::fs::read(keys.files().ca).ok()?).ok()?;
     for director in directors(fleet) {
         let met = shake_hands(Arc::clone(&trust), director.grpc, HANDSHAKE_TIMEOUT).await;
@@ -170,7 +170,7 @@ async fn left_behind(fleet: &FleetHandle, keys: &Keys) -> Option<String> {
 }
 
 /// Which authority's key this node lacks, if it is a director: that of the one that signs, or of the one that takes its place.
-fn lacking(state: &State, own: NodeId, keys: &Keys) -> Option<Option<Pin>> {
+fn lacking(state: &State, own: NodeId, keys: &KeyStore) -> Option<Option<Pin>> {
     state.member(own).filter(|own| own.is_director())?;
     let held = keys.issuers();
     if held.is_empty() {
@@ -203,37 +203,44 @@ fn directors(fleet: &FleetHandle) -> Vec<Member> {
     directors
 }
 
-async fn renew(pki: &Pki, keys: &Keys, credentials: &Credentials) -> Result<(), String> {
+async fn renew(pki: &Pki, keys: &KeyStore, credentials: &Credentials) -> Result<(), String> {
     let request = keys.request().map_err(|error| chain(&error))?;
-    let mut papers = match keys.issuer() {
+    let mut bundle = match keys.issuer() {
         Some(issuer) => signed_here(pki, &issuer, &request)?,
         None => ask(&pki.fleet, keys, request).await?,
     };
     // The director that has signed may not have heard of it yet.
     if let Some(Rotation { next, .. }) = &pki.fleet.applied().authorities().rotation
-        && !papers.authority.contains(&next.certificate)
+        && !bundle.authority.contains(&next.certificate)
     {
-        papers.authority.push_str(&next.certificate);
+        bundle.authority.push_str(&next.certificate);
     }
     let (keys, credentials) = (keys.clone(), credentials.clone());
     let written = tokio::task::spawn_blocking(move || {
-        keys.renew(&papers).map_err(|error| chain(&error))?;
+        keys.renew(&bundle).map_err(|error| chain(&error))?;
         credentials.renew().map(drop).map_err(|error| chain(&error))
     });
     written.await.unwrap_or_else(|error| Err(error.to_string()))
 }
 
-fn signed_here(pki: &Pki, issuer: &Issuer, request: &[u8]) -> Result<Papers, String> {
+fn signed_here(pki: &Pki, issuer: &Issuer, request: &[u8]) -> Result<CertificateBundle, String> {
     let identity = &pki.fleet.identity;
     let subject = Subject { fleet: &identity.fleet, name: &identity.name };
     let request = issuer::Request::read(request).map_err(|error| chain(&error))?;
     let certificate = issuer.sign(&request, subject, pki.certificate_lifetime);
     let certificate = certificate.map_err(|error| chain(&error))?;
-    Ok(Papers { certificate, authority: issuer.trusted(pki.fleet.applied().authorities()) })
+    Ok(CertificateBundle {
+        certificate,
+        authority: issuer.trusted(pki.fleet.applied().authorities()),
+    })
 }
 
 /// Asks one director after the other, without showing the certificate, which may have ended: the request is signed by the key on record.
-async fn ask(fleet: &FleetHandle, keys: &Keys, request: Vec<u8>) -> Result<Papers, String> {
+async fn ask(
+    fleet: &FleetHandle,
+    keys: &KeyStore,
+    request: Vec<u8>,
+) -> Result<CertificateBundle, String> {
     let authority = std::fs::read(keys.files().ca).map_err(|error| error.to_string())?;
     let trust = anonymous_client::with_authority(&authority).map_err(|error| error.to_string())?;
     let channels = Channels::new(Connector::stranger(trust));
@@ -241,10 +248,10 @@ async fn ask(fleet: &FleetHandle, keys: &Keys, request: Vec<u8>) -> Result<Paper
     for director in directors(fleet) {
         let message = RenewRequest { id: fleet.identity.id.0, request: request.clone() };
         let mut peer = channels.peer(director.grpc);
-        let answer = timeout(fleet.pace.answer, peer.renew(Request::new(message))).await;
+        let answer = timeout(fleet.timeouts.answer, peer.renew(Request::new(message))).await;
         match answer.map(|answer| answer.map(|answer| answer.into_inner().papers)) {
             Ok(Ok(Some(wire::Papers { certificate, authority }))) => {
-                return Ok(Papers { certificate, authority });
+                return Ok(CertificateBundle { certificate, authority });
             }
             Ok(Ok(None)) => failures.push(format!("{}: an empty answer", director.name)),
             Ok(Err(status)) => failures.push(format!("{}: {}", director.name, one_line(&status))),
@@ -260,7 +267,7 @@ async fn ask(fleet: &FleetHandle, keys: &Keys, request: Vec<u8>) -> Result<Paper
 /// Gets an authority's key from another director; `None`: of the one that signs.
 async fn entrusted(
     fleet: &FleetHandle,
-    keys: &Keys,
+    keys: &KeyStore,
     credentials: &Credentials,
     wanted: Option<Pin>,
 ) -> Result<(), String> {
@@ -270,7 +277,7 @@ async fn entrusted(
     for director in directors(fleet) {
         let mut peer = fleet.channels.peer(director.grpc);
         let answer = timeout(
-            fleet.pace.answer,
+            fleet.timeouts.answer,
             peer.entrust(EntrustRequest { authority: authority.clone() }),
         )
         .await;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::command::Command;
-use lvsmesh_core::pki::ca_rotation::{Next, Turn};
+use lvsmesh_core::pki::ca_rotation::{Next, RotationStep};
 use lvsmesh_core::pki::lease_keys::{KeyName, KeyStep, NextStep};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
@@ -78,15 +78,15 @@ async fn replace_authority(pki: &Pki, state: &State, answers: &Answers) -> Resul
         Next::Nothing | Next::Wait(_) => Ok(()),
         Next::Take(turn) => {
             match &turn {
-                Turn::Sign(pin) => {
+                RotationStep::Sign(pin) => {
                     let authority = Pin::from(*pin);
                     tracing::info!(%authority, "every member trusts the new authority, which signs from now on");
                 }
-                Turn::Finish(pin) => {
+                RotationStep::Finish(pin) => {
                     let authority = Pin::from(*pin);
                     tracing::info!(%authority, "every certificate is by the new authority; the old one is trusted no more");
                 }
-                Turn::Begin { .. } | Turn::Without(_) => {}
+                RotationStep::Begin { .. } | RotationStep::Without(_) => {}
             }
             propose(&pki.fleet, Command::Authority(turn)).await
         }
@@ -133,11 +133,11 @@ async fn replace_lease_key(
 /// Makes a key, and keeps it here, from where the others fetch it.
 fn make(pki: &Pki, state: &State) -> Result<KeyName, String> {
     let named = state.lease_keys().named().map(|key| key.id);
-    let newest = pki.lease_ring.ids().into_iter().chain(named).max().unwrap_or(0);
+    let newest = pki.lease_keyring.ids().into_iter().chain(named).max().unwrap_or(0);
     let LeaseKey { secret, .. } = random_key().map_err(|error| error.to_string())?;
     let key = LeaseKey { id: newest + 1, secret };
     let name = KeyName { id: key.id, digest: digest(&key.secret) };
-    pki.lease_ring.add(key).map_err(|error| chain(&error))?;
+    pki.lease_keyring.add(key).map_err(|error| chain(&error))?;
     Ok(name)
 }
 

@@ -72,7 +72,11 @@ impl Registry for Memory {
     }
 }
 
-fn publisher(leaving: bool, state: &watch::Receiver<Applied>, troubles: &Undelivered) -> Publisher {
+fn publisher(
+    leaving: bool,
+    state: &watch::Receiver<Applied>,
+    troubles: &DeliveryFailures,
+) -> Publisher {
     let registry = Kind::Consul(ConsulAgent::default());
     // Looked at again every second.
     let ttl = Duration::from_secs(3);
@@ -97,7 +101,7 @@ const OTHERS: &str = "lvsmesh/green/web/192.168.3.200/tcp/80";
 async fn a_registry_has_what_the_fleet_has_and_keeps_what_is_others() {
     let mut fleet = TestFleet::new();
     let (state, seen) = watch::channel(fleet.applied());
-    let (registry, troubles) = (Memory::default(), Undelivered::default());
+    let (registry, troubles) = (Memory::default(), DeliveryFailures::default());
     let left = "lvsmesh/blue/old/192.168.3.100/tcp/81";
     for text in [OTHERS, left] {
         registry.with(|inner| inner.entries.insert(text.parse().unwrap(), Health::Passing));
@@ -147,7 +151,7 @@ async fn a_registry_has_what_the_fleet_has_and_keeps_what_is_others() {
 #[tokio::test]
 async fn who_leads_or_holds_alone_publishes() {
     let (status, status_seen) = watch::channel(RaftStatus::default());
-    let (outlook, outlook_seen) = watch::channel(Outlook::default());
+    let (outlook, outlook_seen) = watch::channel(LeaseStatus::default());
     let (speaking, mut seen) = watch::channel(0_u32);
     /// Counts while it lives.
     struct Turn(watch::Sender<u32>);

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use lvsmesh_core::command::Candidate;
 use lvsmesh_core::model::{Member, NodeId};
-use lvsmesh_core::pki::join_tokens::Doors;
+use lvsmesh_core::pki::join_tokens::JoinTokens;
 use lvsmesh_core::state::{Inconsistent, Parts, State};
 use lvsmesh_proto::convert;
 use raft::eraftpb::{ConfState, Snapshot};
@@ -20,7 +20,12 @@ pub const FIRST_NODE: NodeId = NodeId(1);
 /// # Errors
 ///
 /// If there is a log of some node already, or it cannot be written.
-pub fn found(log: &Path, fleet: &str, first: Candidate, doors: Doors) -> Result<(), StoreError> {
+pub fn found(
+    log: &Path,
+    fleet: &str,
+    first: Candidate,
+    doors: JoinTokens,
+) -> Result<(), StoreError> {
     super::clear_regressed(log);
     found_as(&mut RedbStore::open(log)?, State::init(fleet, first).with_doors(doors))
 }

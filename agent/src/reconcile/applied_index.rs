@@ -24,7 +24,7 @@ const FILE: &str = "applied";
 
 /// The record, open.
 #[derive(Debug)]
-pub struct Seen {
+pub struct AppliedIndex {
     file: File,
     /// The boot, fleet and node that it is about.
     of: String,
@@ -32,7 +32,7 @@ pub struct Seen {
     floor: u64,
 }
 
-impl Seen {
+impl AppliedIndex {
     /// Opens the record, and reads what it says if it is of this boot, fleet and node.
     ///
     /// # Errors
@@ -77,7 +77,7 @@ fn parse(text: &str, of: &str) -> Option<u64> {
 
 /// Passes on each applied state after it is on record, until `shutdown` is cancelled.
 pub async fn run(
-    seen: Seen,
+    seen: AppliedIndex,
     mut applied: watch::Receiver<Applied>,
     onward: watch::Sender<Applied>,
     shutdown: CancellationToken,
@@ -110,6 +110,10 @@ pub async fn run(
     }
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use AppliedIndex as Seen;
+
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::command::Command;
@@ -119,8 +123,8 @@ mod tests {
 
     const NODE: NodeId = NodeId(2);
 
-    fn open(dir: &Path) -> Seen {
-        Seen::open(dir, "web", NODE).unwrap()
+    fn open(dir: &Path) -> AppliedIndex {
+        AppliedIndex::open(dir, "web", NODE).unwrap()
     }
 
     #[test]
@@ -134,9 +138,13 @@ mod tests {
         fs::write(dir.path().join(FILE), damaged).unwrap();
         assert_eq!(open(dir.path()).floor, 0, "damaged");
         open(dir.path()).keep(7);
-        assert_eq!(Seen::open(dir.path(), "web", NodeId(3)).unwrap().floor, 0, "another node");
+        assert_eq!(
+            AppliedIndex::open(dir.path(), "web", NodeId(3)).unwrap().floor,
+            0,
+            "another node"
+        );
         open(dir.path()).keep(7);
-        assert_eq!(Seen::open(dir.path(), "mail", NODE).unwrap().floor, 0, "another fleet");
+        assert_eq!(AppliedIndex::open(dir.path(), "mail", NODE).unwrap().floor, 0, "another fleet");
         let other = line("another-boot web 2", 7);
         fs::write(dir.path().join(FILE), other).unwrap();
         assert_eq!(open(dir.path()).floor, 0, "another boot");

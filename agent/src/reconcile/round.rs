@@ -20,7 +20,7 @@ use lvsmesh_kernel::{Kernel, Scope, chain, ipvs_missing};
 use super::execute::{AGAIN, Failure, explain, perform};
 use super::monitor::Links;
 use super::report::{NodeReport, shortened};
-use super::table_cache::{Look, Memory};
+use super::table_cache::{Look, TableCache};
 use crate::guard::Guard;
 use crate::lease::Tenure;
 use crate::node::owner_record::{OwnedError, OwnerRecord};
@@ -38,7 +38,7 @@ pub(super) struct Rounds<K> {
     guard: Option<Guard>,
     /// What the record on the disk says.
     owned: Owned,
-    memory: Memory,
+    memory: TableCache,
     /// The kernel may have services that only a holder may have.
     borrowed: bool,
     placer: Placer,
@@ -86,7 +86,7 @@ impl<K: Kernel> Rounds<K> {
         guard: Option<Guard>,
     ) -> Result<Self, OwnedError> {
         let owned = record.load()?;
-        let (memory, report) = (Memory::default(), NodeReport::default());
+        let (memory, report) = (TableCache::default(), NodeReport::default());
         Ok(Self {
             own,
             kernel,

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::monitor::Links;
 use crate::guard::Guard;
-use crate::lease::Outlook;
+use crate::lease::LeaseStatus;
 use crate::raft::Applied;
 
 /// Between two checks that nobody has removed a route.
@@ -45,7 +45,7 @@ pub struct Routing {
     /// The newest applied state.
     pub applied: watch::Receiver<Applied>,
     /// Says which groups are claimed.
-    pub outlook: watch::Receiver<Outlook>,
+    pub outlook: watch::Receiver<LeaseStatus>,
     /// Links by name.
     pub links: watch::Receiver<Links>,
     /// Cleans up if this process dies.

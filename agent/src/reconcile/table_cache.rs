@@ -39,7 +39,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 
 /// What is known of the table.
 #[derive(Debug, Default)]
-pub(super) struct Memory {
+pub(super) struct TableCache {
     /// `None`: nothing is known, so the next look reads everything.
     table: Option<Table>,
     /// What was read last beside the table.
@@ -50,7 +50,7 @@ pub(super) struct Memory {
     took: Duration,
 }
 
-impl Memory {
+impl TableCache {
     pub(super) fn is_empty(&self) -> bool {
         self.table.is_none()
     }

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, document, ip, links};
-use crate::lease::{Favoured, Outlook, queue};
+use crate::lease::{Favoured, LeaseStatus, queue};
 
 const HOLDING: Tenure = Tenure::Holding { epoch: 7 };
 
@@ -420,7 +420,7 @@ struct Loop {
     orders: std::sync::mpsc::Receiver<Order>,
     applied: watch::Sender<Applied>,
     tenure: watch::Sender<Tenure>,
-    outlook: watch::Sender<Outlook>,
+    outlook: watch::Sender<LeaseStatus>,
     _links: watch::Sender<Links>,
     news: mpsc::Sender<Event>,
     report: watch::Receiver<NodeReport>,
@@ -439,7 +439,7 @@ impl Loop {
         let (inputs, receiver) = queue().unwrap();
         let (applied, applied_seen) = watch::channel(TestFleet::with(document).applied());
         let (tenure, tenure_seen) = watch::channel(Tenure::None);
-        let (outlook, outlook_seen) = watch::channel(Outlook::default());
+        let (outlook, outlook_seen) = watch::channel(LeaseStatus::default());
         let (links, links_seen) = watch::channel(links());
         let (news, news_seen) = mpsc::channel(NEWS);
         let (report, report_seen) = watch::channel(NodeReport::default());

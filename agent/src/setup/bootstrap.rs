@@ -21,7 +21,7 @@ use super::new_ca::{self, Invitation};
 use crate::config::Config;
 use crate::fleet::call_error::CallError;
 use crate::node::identity::{Identity, random_key};
-use crate::pki::key_store::Keys;
+use crate::pki::key_store::KeyStore;
 use crate::raft::new_log::{self, FIRST_NODE};
 use crate::raft::storage::{LogStore, RedbStore, StoreError};
 use crate::tls::credentials::Credentials;
@@ -55,8 +55,8 @@ pub fn credentials(config: &Config, insecure: bool) -> Result<Option<Credentials
             );
             Ok(None)
         }
-        None if Keys::are_there(&config.data_dir) => {
-            let files = Keys::below(&config.data_dir)?.files();
+        None if KeyStore::are_there(&config.data_dir) => {
+            let files = KeyStore::below(&config.data_dir)?.files();
             let own = Credentials::given(&files, &config.name).map_err(|source| {
                 let directory = files.key.parent().unwrap_or(&config.data_dir).to_owned();
                 BootstrapError::Own { directory, source: Box::new(source) }
@@ -72,9 +72,9 @@ pub fn credentials(config: &Config, insecure: bool) -> Result<Option<Credentials
 /// # Errors
 ///
 /// If it is there and cannot be used.
-pub fn keys(config: &Config, insecure: bool) -> Result<Option<Keys>, BootstrapError> {
-    let own = config.tls.is_none() && !insecure && Keys::are_there(&config.data_dir);
-    Ok(if own { Some(Keys::below(&config.data_dir)?) } else { None })
+pub fn keys(config: &Config, insecure: bool) -> Result<Option<KeyStore>, BootstrapError> {
+    let own = config.tls.is_none() && !insecure && KeyStore::are_there(&config.data_dir);
+    Ok(if own { Some(KeyStore::below(&config.data_dir)?) } else { None })
 }
 
 /// A fleet that was started.
@@ -371,7 +371,7 @@ mod tests {
             Config { roles: [lvsmesh_core::model::Role::RealServer].into(), ..config(dir.path()) };
         let machine = Machine::from(config.clone());
         assert!(matches!(init(&machine, "web", false), Err(BootstrapError::NoDirector)));
-        assert!(!Keys::are_there(&config.data_dir));
+        assert!(!KeyStore::are_there(&config.data_dir));
         init(&machine, "web", true).unwrap();
     }
 

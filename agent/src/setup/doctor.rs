@@ -13,7 +13,7 @@ use lvsmesh_kernel::chain;
 
 use super::bootstrap;
 use super::error::BootstrapError;
-use super::machine_config::{Machine, Said};
+use super::machine_config::{Machine, MachineOptions};
 use super::recover::{self, RecoverError};
 use crate::config::Config;
 use crate::doctor::{listen, read};
@@ -29,7 +29,7 @@ pub struct Examined {
 }
 
 /// Finds what is wrong with this machine. `path`: its configuration. `said`: what it is to do, if there is none.
-pub async fn examine(path: &Path, said: &Said) -> Examined {
+pub async fn examine(path: &Path, said: &MachineOptions) -> Examined {
     let mut findings = Vec::new();
     let config = match Machine::look(path, said, None) {
         Ok(machine) => Some(machine.config),
@@ -92,8 +92,8 @@ fn refusal(check: Check, error: &dyn Error, hint: Option<String>) -> Finding {
 }
 
 /// What a machine is by default, where its own configuration cannot be used.
-fn stand_in(said: &Said) -> Option<Config> {
-    let said = Said {
+fn stand_in(said: &MachineOptions) -> Option<Config> {
+    let said = MachineOptions {
         name: Some("this".to_owned()),
         address: Some(IpAddr::V4(Ipv4Addr::LOCALHOST)),
         ..said.clone()

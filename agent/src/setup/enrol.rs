@@ -17,8 +17,8 @@ use crate::config::Config;
 use crate::node::identity::Identity;
 use crate::pki::anonymous_client;
 use crate::pki::issuer::{IssueError, Request, pins_of};
-use crate::pki::join_token::Ticket;
-use crate::pki::key_store::{Keys, Papers};
+use crate::pki::join_token::JoinToken;
+use crate::pki::key_store::{CertificateBundle, KeyStore};
 use crate::raft::new_log;
 use crate::transport::channels::Channels;
 use crate::transport::dial::{Connector, JOIN_TIMEOUT, is_by_another_authority, shake_hands};
@@ -31,7 +31,7 @@ use crate::transport::dial::{Connector, JOIN_TIMEOUT, is_by_another_authority, s
 pub async fn join(
     machine: &mut Machine,
     address: SocketAddr,
-    ticket: &Ticket,
+    ticket: &JoinToken,
     insecure: bool,
 ) -> Result<Identity, BootstrapError> {
     if insecure || machine.config.tls.is_some() {
@@ -50,7 +50,7 @@ pub async fn join(
 async fn enter(
     machine: &mut Machine,
     address: SocketAddr,
-    ticket: &Ticket,
+    ticket: &JoinToken,
     log: &Path,
 ) -> Result<Identity, BootstrapError> {
     let trust = anonymous_client::with_pin(ticket.pin)
@@ -72,13 +72,13 @@ async fn enter(
         from: String::new(),
     };
     let mut agent = Channels::new(Connector::stranger(trust).for_joining()).peer(address);
-    let EnrolResponse { joined, papers } =
+    let EnrolResponse { joined, papers: bundle } =
         answer(address, request, async |request| agent.enrol(request).await).await?;
 
     let unusable = |reason: String| BootstrapError::Answer { address, reason };
     let missing = || unusable("a part of it is missing".to_owned());
-    let (joined, papers) = (joined.ok_or_else(missing)?, papers.ok_or_else(missing)?);
-    if !pins_of(&papers.authority).contains(&ticket.pin) {
+    let (joined, bundle) = (joined.ok_or_else(missing)?, bundle.ok_or_else(missing)?);
+    if !pins_of(&bundle.authority).contains(&ticket.pin) {
         return Err(unusable("its authority is not the one that the token names".to_owned()));
     }
     let identity = bootstrap::identity(&machine.config, &joined).map_err(unusable)?;
@@ -89,9 +89,9 @@ async fn enter(
 
     let Config { data_dir, .. } = &machine.config;
     forget_old_node(machine)?;
-    Keys::forget(data_dir)?;
-    let wire::Papers { certificate, authority } = papers;
-    Keys::below(data_dir)?.store(&key, &Papers { certificate, authority })?;
+    KeyStore::forget(data_dir)?;
+    let wire::Papers { certificate, authority } = bundle;
+    KeyStore::below(data_dir)?.store(&key, &CertificateBundle { certificate, authority })?;
     new_log::join(log, identity.id, &seed)?;
     machine.settle()?;
     identity.store(data_dir)?;
@@ -109,7 +109,7 @@ fn unmet(address: SocketAddr, error: &std::io::Error) -> BootstrapError {
 /// Leaves nothing of an attempt that failed. What stays all the same, the next attempt removes.
 fn clear(dir: &Path, log: &Path) {
     drop(remove(log.to_owned()));
-    drop(Keys::forget(dir));
+    drop(KeyStore::forget(dir));
     // Only if nothing else is in it.
     drop(std::fs::remove_dir(dir));
 }

@@ -8,7 +8,7 @@ use lvsmesh_kernel::KernelError;
 use super::machine_config::MachineError;
 use crate::node::identity::IdentityError;
 use crate::pki::issuer::IssueError;
-use crate::pki::join_token::NoTicket;
+use crate::pki::join_token::InvalidToken;
 use crate::pki::key_store::KeysError;
 use crate::raft::storage::StoreError;
 use crate::reconcile::TeardownError;
@@ -51,7 +51,7 @@ pub enum BootstrapError {
     #[error("a token is of no use here: {}", if *insecure { "--insecure does without certificates" } else { "agent.toml has [tls], whose files are this node's certificate" })]
     Token { insecure: bool },
     #[error(transparent)]
-    Ticket(#[from] NoTicket),
+    Ticket(#[from] InvalidToken),
     /// The first node of such a fleet is no director.
     #[error(
         "the first machine of a fleet has to be a director: it keeps the key that makes certificates"

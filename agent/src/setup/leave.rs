@@ -17,7 +17,7 @@ use crate::config::Config;
 use crate::lease;
 use crate::node::identity::Identity;
 use crate::node::owner_record::OwnerRecord;
-use crate::pki::key_store::Keys;
+use crate::pki::key_store::KeyStore;
 use crate::raft::storage::{RedbStore, StoreError};
 use crate::reconcile;
 use crate::transport::channels::{Channels, one_line, reason};
@@ -38,7 +38,7 @@ const SETTLE: Duration = Duration::from_millis(500);
 pub async fn leave(config: &Config, insecure: bool) -> Result<(), BootstrapError> {
     let log = clear(config, insecure, "its agent has left the fleet").await?;
     Identity::remove(&config.data_dir)?;
-    Keys::forget(&config.data_dir)?;
+    KeyStore::forget(&config.data_dir)?;
     drop(log);
     remove(log_path(&config.data_dir))
 }
@@ -93,7 +93,7 @@ async fn tell(config: &Config, insecure: bool, findings: &Findings, fault: &str)
     }
     let connector = match bootstrap::credentials(
         config,
-        insecure || (config.tls.is_none() && !Keys::are_there(&config.data_dir)),
+        insecure || (config.tls.is_none() && !KeyStore::are_there(&config.data_dir)),
     ) {
         Ok(credentials) => Connector::new(credentials),
         Err(error) => {

@@ -17,7 +17,7 @@ use crate::config::{self, Config, ConfigError, Fault};
 
 /// What the command line says of a machine that `agent.toml` does not describe yet.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub struct Said {
+pub struct MachineOptions {
     /// This node's name, if agent.toml has none yet; the host name unless given.
     #[arg(long, value_name = "NAME")]
     pub name: Option<String>,
@@ -129,7 +129,7 @@ impl Machine {
     /// If the file is wrong or says something else than the command line, or what was found out makes no node.
     pub fn look(
         path: &Path,
-        said: &Said,
+        said: &MachineOptions,
         towards: Option<SocketAddr>,
     ) -> Result<Self, MachineError> {
         let table = match config::table(path) {
@@ -152,7 +152,7 @@ impl Machine {
         path: &Path,
         is_there: bool,
         missing: Vec<&'static str>,
-        said: &Said,
+        said: &MachineOptions,
         towards: Option<SocketAddr>,
     ) -> Result<Self, MachineError> {
         let lacks = |key: &str| missing.contains(&key);
@@ -285,7 +285,7 @@ const fn word(role: Role) -> &'static str {
     }
 }
 
-fn agree(config: &Config, said: &Said, path: &Path) -> Result<(), MachineError> {
+fn agree(config: &Config, said: &MachineOptions, path: &Path) -> Result<(), MachineError> {
     let differ = |option, said: String, written: String| {
         Err(MachineError::Contradiction { option, said, written, path: path.to_owned() })
     };
@@ -372,6 +372,10 @@ fn choose(found: &[(String, IpAddr)], routed: Option<&str>) -> Option<IpAddr> {
     own.min_by_key(IpAddr::is_ipv6)
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use MachineOptions as Said;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -408,7 +412,7 @@ mod tests {
     fn what_was_found_out_is_written_once_the_fleet_has_said_the_rest() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("etc/agent.toml");
-        let said = Said { name: Some("lvs-2".into()), ..Said::default() };
+        let said = MachineOptions { name: Some("lvs-2".into()), ..MachineOptions::default() };
         let agent = SocketAddr::from(([127, 0, 0, 1], 7400));
         let mut machine = Machine::look(&path, &said, Some(agent)).unwrap();
         assert_eq!(machine.config.addresses, [IpAddr::from([127, 0, 0, 1])]);
@@ -422,7 +426,7 @@ mod tests {
         assert_eq!(written.config, machine.config);
         assert_eq!(written.roles(), Some(&both));
         written.settle().unwrap();
-        let other = Said { roles: vec!["director".into()], ..said };
+        let other = MachineOptions { roles: vec!["director".into()], ..said };
         let error = Machine::look(&path, &other, None).unwrap_err();
         assert!(error.to_string().contains("--roles says director, and"), "{error}");
     }
@@ -431,7 +435,7 @@ mod tests {
     fn a_file_keeps_everything_that_was_written_in_it() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("agent.toml");
-        let said = Said { name: Some("lvs-1".into()), ..Said::default() };
+        let said = MachineOptions { name: Some("lvs-1".into()), ..MachineOptions::default() };
         let agent = SocketAddr::from(([127, 0, 0, 1], 7400));
         let settle = |text: &str| {
             fs::write(&path, text).unwrap();
@@ -458,10 +462,10 @@ mod tests {
 
     #[test]
     fn a_name_that_no_node_can_have_is_refused_before_anything_is_done() {
-        let said = Said {
+        let said = MachineOptions {
             name: Some("Web_1".into()),
             address: Some([192, 0, 2, 1].into()),
-            ..Said::default()
+            ..MachineOptions::default()
         };
         let error = Machine::look(Path::new("/nonexistent/agent.toml"), &said, None).unwrap_err();
         assert!(error.to_string().contains("name: `Web_1` has characters"), "{error}");

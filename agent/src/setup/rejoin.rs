@@ -10,7 +10,7 @@ use super::machine_config::Machine;
 use super::{enrol, recover};
 use crate::config::Config;
 use crate::node::identity::Identity;
-use crate::pki::join_token::Ticket;
+use crate::pki::join_token::JoinToken;
 use crate::raft::is_regressed;
 use crate::transport::channels::Channels;
 use crate::transport::dial::Connector;
@@ -56,6 +56,6 @@ async fn through(
     if token.is_empty() {
         bootstrap::join(&machine, address, insecure).await
     } else {
-        enrol::join(&mut machine, address, &Ticket::read(&token)?, insecure).await
+        enrol::join(&mut machine, address, &JoinToken::read(&token)?, insecure).await
     }
 }

@@ -5,24 +5,24 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::telemetry::Recent;
+use crate::telemetry::LogBuffer;
 
 /// A text that is written when somebody asks for it.
 type Written = Pin<Box<dyn Future<Output = String> + Send>>;
 
 /// Cheap to clone.
 #[derive(Clone)]
-pub struct Portrait {
+pub struct Diagnostics {
     /// When it was started.
     pub started: Instant,
     /// The last lines of its log.
-    pub log: Recent,
+    pub log: LogBuffer,
     metrics: Arc<dyn Fn() -> Written + Send + Sync>,
 }
 
-impl Portrait {
+impl Diagnostics {
     /// Of an agent that starts now. `metrics` writes its page.
-    pub fn new<F>(log: Recent, metrics: impl Fn() -> F + Send + Sync + 'static) -> Self
+    pub fn new<F>(log: LogBuffer, metrics: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = String> + Send + 'static,
     {
@@ -36,8 +36,12 @@ impl Portrait {
     }
 }
 
-impl fmt::Debug for Portrait {
+impl fmt::Debug for Diagnostics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Portrait").field("started", &self.started).finish_non_exhaustive()
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use Diagnostics as Portrait;

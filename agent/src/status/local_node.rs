@@ -16,24 +16,24 @@ use lvsmesh_proto::v1;
 use nix::net::if_::{Interface, if_nameindex};
 use tokio::sync::watch;
 
-use crate::clients::failures::Undelivered;
+use crate::clients::failures::DeliveryFailures;
 use crate::config::Config;
-use crate::discovery::warnings::Remarks;
-use crate::fleet::clone_detection::Roster;
+use crate::discovery::warnings::SourceWarnings;
+use crate::fleet::clone_detection::CloneDetector;
 use crate::fleet::failback_handle::FailbackHandle;
-use crate::fleet::failover_readiness::Survival;
+use crate::fleet::failover_readiness::FailoverReadiness;
 use crate::fleet::handle::LocalStatus;
 use crate::fleet::node_status::{door, listing, node_status};
 use crate::fleet::served_state;
-use crate::fleet::served_state::Serving;
+use crate::fleet::served_state::ServedState;
 use crate::fleet::verdict_inputs::Observer;
 use crate::health::track::results::Tracked;
 use crate::lease::LeaseHandle;
 use crate::lease::{Tenure, Unleased};
 use crate::node::identity::Identity;
 use crate::node::listening_sockets::Listeners;
-use crate::pki::key_store::Keys;
-use crate::pki::lease_keyring::LeaseRing;
+use crate::pki::key_store::KeyStore;
+use crate::pki::lease_keyring::LeaseKeyring;
 use crate::raft::RaftHandle;
 use crate::reconcile::NodeReport;
 use crate::tls::credentials::Credentials;
@@ -46,22 +46,22 @@ pub(crate) struct LocalNode {
     pub(crate) config: Arc<Config>,
     pub(crate) differences: Arc<[String]>,
     pub(crate) raft: RaftHandle,
-    pub(crate) serving: Serving,
+    pub(crate) serving: ServedState,
     pub(crate) lease: LeaseHandle,
     pub(crate) report: watch::Receiver<NodeReport>,
-    pub(crate) roster: Roster,
+    pub(crate) clones: CloneDetector,
     pub(crate) listeners: Listeners,
     pub(crate) failback: FailbackHandle,
     pub(crate) observer: Observer,
-    pub(crate) survival: watch::Sender<Survival>,
+    pub(crate) survival: watch::Sender<FailoverReadiness>,
     pub(crate) tracked: watch::Sender<Tracked>,
     pub(crate) opinion: Arc<watch::Sender<Opinion>>,
-    pub(crate) remarks: Remarks,
-    pub(crate) undelivered: Undelivered,
-    pub(crate) unpublished: Undelivered,
+    pub(crate) remarks: SourceWarnings,
+    pub(crate) undelivered: DeliveryFailures,
+    pub(crate) unpublished: DeliveryFailures,
     pub(crate) credentials: Option<Credentials>,
-    pub(crate) keys: Option<Keys>,
-    pub(crate) lease_ring: LeaseRing,
+    pub(crate) keys: Option<KeyStore>,
+    pub(crate) lease_keyring: LeaseKeyring,
     pub(crate) ui_origin: String,
 }
 
@@ -150,7 +150,7 @@ impl LocalStatus for LocalNode {
             unix_ms: millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()),
             certificate: self.certificate(),
             page: self.ui_origin.clone(),
-            lease_keys: self.lease_ring.in_force(),
+            lease_keys: self.lease_keyring.in_force(),
             ending: self.ends(),
             opinion: (!status.leading).then(|| (&*self.opinion.borrow()).into()),
             unheard,
@@ -214,7 +214,7 @@ impl LocalNode {
     /// What this node's certificate says, whom the node trusts, and which authorities' keys it has.
     fn certificate(&self) -> Option<v1::NodeCertificate> {
         let shown = self.credentials.as_ref()?.shown();
-        let issuers = self.keys.as_ref().map(Keys::issuers).unwrap_or_default();
+        let issuers = self.keys.as_ref().map(KeyStore::issuers).unwrap_or_default();
         Some(v1::NodeCertificate {
             node: self.identity.name.clone(),
             keys: issuers.iter().map(|issuer| issuer.pin().to_string()).collect(),
@@ -224,7 +224,7 @@ impl LocalNode {
 
     /// One warning for each node whose identity a second machine also uses.
     fn copies(&self, state: &State) -> Vec<String> {
-        let copied = self.roster.copied(Instant::now());
+        let copied = self.clones.copied(Instant::now());
         let line = |(id, original): (NodeId, SocketAddr)| {
             let name =
                 state.member(id).map_or_else(|| id.to_string(), |member| member.name.clone());

@@ -18,7 +18,7 @@ use tonic::Status;
 
 use super::ipvs_table::KernelReader;
 use super::{ipvs_table, watch};
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::fleet::node_status::listing;
 
 /// The kernel computes its averages as often.
@@ -37,13 +37,13 @@ type Taken = (Instant, Arc<v1::WatchTrafficResponse>);
 
 /// The last figures, for everybody who watches: the directors are asked no more often however many do.
 #[derive(Clone, Debug)]
-pub(crate) struct Figures {
-    status: watch::Picture,
+pub(crate) struct TrafficCache {
+    status: watch::StatusCache,
     last: Arc<Mutex<Option<Taken>>>,
 }
 
-impl Figures {
-    pub(crate) fn new(status: watch::Picture) -> Self {
+impl TrafficCache {
+    pub(crate) fn new(status: watch::StatusCache) -> Self {
         Self { status, last: Arc::default() }
     }
 
@@ -65,7 +65,7 @@ impl Figures {
 /// The figures now, and then at each interval; with each event once.
 pub(crate) fn watch(
     kernel: KernelReader,
-    figures: Figures,
+    figures: TrafficCache,
 ) -> impl Stream<Item = Result<v1::WatchTrafficResponse, Status>> {
     let known =
         kernel.fleet.applied().events().all().rev().nth(EVENTS).map_or(0, |event| event.number);
@@ -83,15 +83,15 @@ pub(crate) fn watch(
 /// What each director's kernel has.
 async fn kernels(kernel: &KernelReader) -> Vec<Kernel> {
     let state = kernel.fleet.applied();
-    let mut errand = Errand::own(&kernel.fleet.identity.name);
-    errand.deadline = Instant::now() + kernel.fleet.pace.answer;
+    let mut context = CallContext::own(&kernel.fleet.identity.name);
+    context.deadline = Instant::now() + kernel.fleet.timeouts.answer;
     let directors = state.members().filter(|member| member.is_director()).map(async |member| {
         let read = kernel.fleet.at_node(
-            &errand,
+            &context,
             &member.name,
             async || ipvs_table::read(kernel).await,
             async |mut control, node| {
-                control.list_ipvs(errand.request(v1::ListIpvsRequest { node })).await
+                control.list_ipvs(context.request(v1::ListIpvsRequest { node })).await
             },
         );
         let table = read.await.map(|answer| answer.services).map_err(|error| error.to_string());

@@ -31,17 +31,17 @@ pub(crate) async fn look(fleet: &FleetHandle) -> StatusResponse {
     let mut status = fleet_status(&state, &raft, &answers, &fleet.identity.name);
     discount_outdated(&mut status, &asked_in, &state);
     status.trial = standing(&state, unix_ms());
-    if let Some(outcast) = fleet.belonging.outcast() {
-        cast_out(&mut status, &fleet.identity, &outcast);
+    if let Some(non_member) = fleet.membership.non_member() {
+        cast_out(&mut status, &fleet.identity, &non_member);
     }
     status
 }
 
 /// The last status that was looked up for a client of `Watch`. All of them see the same one, so that the nodes are asked no more often however many watch.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Picture(Arc<Mutex<Option<(Instant, StatusResponse)>>>);
+pub(crate) struct StatusCache(Arc<Mutex<Option<(Instant, StatusResponse)>>>);
 
-impl Picture {
+impl StatusCache {
     /// The last one, or a new one if that is as old as the interval. Whoever comes while it is looked up waits for it.
     pub(crate) async fn show(&self, fleet: &FleetHandle) -> StatusResponse {
         let mut last = self.0.lock().await;
@@ -59,12 +59,12 @@ impl Picture {
 /// The status now, and again whenever it differs; with every revision after that one, if the client names one.
 pub(crate) fn watch(
     fleet: FleetHandle,
-    picture: Picture,
+    picture: StatusCache,
     after: Option<u64>,
 ) -> impl Stream<Item = Result<StatusResponse, Status>> {
     let now = Instant::now();
     // A client that comes from another agent may know more than this one has applied yet.
-    let until = now + fleet.pace.leader;
+    let until = now + fleet.timeouts.leader;
     let watcher = Watcher { fleet, picture, told: None, next: now, after, until };
     stream::unfold(Some(watcher), async |watcher| watcher?.next().await)
 }
@@ -105,7 +105,7 @@ async fn removed(
 /// A client of `Watch`. The status is looked up only while the client reads, so a slow one skips some.
 struct Watcher {
     fleet: FleetHandle,
-    picture: Picture,
+    picture: StatusCache,
     told: Option<StatusResponse>,
     next: Instant,
     /// The last revision that the client knows, if it wants to know them all.
@@ -187,7 +187,7 @@ pub(crate) fn standing(state: &State, now_ms: u64) -> Option<lvsmesh_proto::v1::
 mod tests {
     use futures_util::FutureExt as _;
     use lvsmesh_core::command::Command;
-    use lvsmesh_core::pki::join_tokens::Doors;
+    use lvsmesh_core::pki::join_tokens::JoinTokens;
     use lvsmesh_core::pki::operators::{Operator, OperatorRole};
 
     use super::*;
@@ -245,7 +245,7 @@ mod tests {
         assert_eq!(watches(), [true, false, false, false]);
 
         // In a fleet that makes certificates itself, an operator's is one of them.
-        let mut doors = Doors::default();
+        let mut doors = JoinTokens::default();
         doors.keep(LVS_1, [7; 32]);
         let operator = Operator {
             name: "ada".into(),

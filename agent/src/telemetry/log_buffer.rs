@@ -11,7 +11,7 @@ const MOST: usize = 256 << 10;
 
 /// As they were written, oldest first.
 #[derive(Clone, Debug, Default)]
-pub struct Recent(Arc<Mutex<Lines>>);
+pub struct LogBuffer(Arc<Mutex<Lines>>);
 
 #[derive(Debug, Default)]
 struct Lines {
@@ -19,7 +19,7 @@ struct Lines {
     length: usize,
 }
 
-impl Recent {
+impl LogBuffer {
     /// All of them.
     #[must_use]
     pub fn text(&self) -> String {
@@ -28,7 +28,7 @@ impl Recent {
     }
 }
 
-impl io::Write for Recent {
+impl io::Write for LogBuffer {
     /// A line comes whole.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(line).into_owned();
@@ -47,7 +47,7 @@ impl io::Write for Recent {
     }
 }
 
-impl<'a> MakeWriter<'a> for Recent {
+impl<'a> MakeWriter<'a> for LogBuffer {
     type Writer = Self;
 
     fn make_writer(&'a self) -> Self {
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn the_oldest_lines_make_room() {
-        let recent = Recent::default();
+        let recent = LogBuffer::default();
         let line = |number: usize| format!("{number:>99}\n");
         for number in 0..3000 {
             recent.make_writer().write_all(line(number).as_bytes()).unwrap();

@@ -39,7 +39,7 @@ const ABOUT: [&str; 8] = [
 
 /// The memory, shared by all threads.
 #[derive(Clone, Debug, Default)]
-pub struct Memory(Arc<Mutex<Kept>>);
+pub struct TraceBuffer(Arc<Mutex<Kept>>);
 
 #[derive(Debug, Default)]
 struct Kept {
@@ -65,7 +65,7 @@ struct Remembered {
     about: Vec<KeyValue>,
 }
 
-impl Memory {
+impl TraceBuffer {
     fn kept(&self) -> MutexGuard<'_, Kept> {
         // Nothing panics between two changes of it.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
@@ -186,7 +186,7 @@ fn micros(span: Duration) -> u64 {
     span.as_micros().try_into().unwrap_or(u64::MAX)
 }
 
-impl SpanProcessor for Memory {
+impl SpanProcessor for TraceBuffer {
     fn on_start(&self, _: &mut Span, _: &Context) {}
 
     fn on_end(&self, span: SpanData) {
@@ -203,6 +203,10 @@ impl SpanProcessor for Memory {
         Ok(())
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use TraceBuffer as Memory;
 
 #[cfg(test)]
 mod tests {
@@ -225,7 +229,7 @@ mod tests {
 
     #[test]
     fn a_change_is_remembered_whole_while_calls_that_change_nothing_come_and_go() {
-        let memory = Memory::default();
+        let memory = TraceBuffer::default();
         let keep = |id, span| memory.kept().keep(trace(id), span);
         keep(1, span(2, 1, "raft.propose", &[]));
         keep(1, span(3, 2, APPLY, &[("raft.index", 9), ("raft.term", 4), ("revision", 7)]));
@@ -256,7 +260,7 @@ mod tests {
 
     #[test]
     fn the_memory_has_an_end() {
-        let memory = Memory::default();
+        let memory = TraceBuffer::default();
         for change in 1..=500 {
             let revision = i64::try_from(change).unwrap();
             let id = trace(change);

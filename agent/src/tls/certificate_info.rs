@@ -20,7 +20,7 @@ pub struct Known {
 
 /// What a node shows and whom it trusts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Shown {
+pub struct CertificateInfo {
     /// When its certificate ends, in seconds since 1970.
     pub end: u64,
     /// Which of those that it trusts has signed it.
@@ -28,7 +28,7 @@ pub struct Shown {
     pub trusts: Vec<Known>,
 }
 
-impl Shown {
+impl CertificateInfo {
     /// Of a certificate with those between it and its authority, and of the authorities; DER.
     pub(crate) fn of(chain: &[impl AsRef<[u8]>], authorities: &[impl AsRef<[u8]>]) -> Self {
         let authorities: Vec<_> = authorities.iter().filter_map(|der| read(der.as_ref())).collect();
@@ -96,6 +96,10 @@ fn has_signed(authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>
         && certificate.verify_signature(Some(authority.public_key())).is_ok()
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use CertificateInfo as Shown;
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -121,13 +125,14 @@ mod tests {
             let issuer = Issuer::from_pem(issuer.certificate(), &issuer.key()).unwrap();
             let subject = Subject { fleet: "web", name: "lvs-1" };
             let chain = issuer.sign(&request, subject, Duration::from_secs(60)).unwrap();
-            let shown = Shown::of(&der(&chain), &both);
+            let shown = CertificateInfo::of(&der(&chain), &both);
             assert_eq!(shown.authority, Some(issuer.pin()));
             assert!(shown.trusts(old.pin()) && shown.trusts(new.pin()));
             assert_eq!(shown.written().trusts[0].name, "CN=lvsmesh fleet web");
             let other = [old.pin(), new.pin()].into_iter().position(|pin| pin != issuer.pin());
             assert_eq!(
-                Shown::of(&der(&chain)[..1], &both[other.unwrap()..=other.unwrap()]).authority,
+                CertificateInfo::of(&der(&chain)[..1], &both[other.unwrap()..=other.unwrap()])
+                    .authority,
                 None
             );
         }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use lvsmesh_core::doctor::Finding;
-use lvsmesh_core::pki::join_tokens::Doors;
+use lvsmesh_core::pki::join_tokens::JoinTokens;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::pem::PemObject as _;
@@ -20,8 +20,8 @@ use tokio::sync::watch;
 use x509_parser::pem::Pem;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use super::certificate_info::Shown;
-use super::expiry::Ending;
+use super::certificate_info::CertificateInfo;
+use super::expiry::Expiry;
 use super::member_verifier::{MemberKeys, Verifier};
 pub use super::peer_identity::SERVER_NAME;
 use super::peer_identity::{Peer, PeerError, PeerKind, San, names};
@@ -111,8 +111,8 @@ struct Material {
     digest: [u8; 32],
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
-    ending: Ending,
-    shown: Arc<Shown>,
+    ending: Expiry,
+    shown: Arc<CertificateInfo>,
     /// Whether its extensions let a server use the certificate.
     serves: bool,
 }
@@ -145,7 +145,7 @@ impl Credentials {
     }
 
     /// Takes the keys of the current members, whose certificates are accepted whatever the wall clock says. Only a fleet with its own CA records keys.
-    pub fn know_members(&self, doors: &Doors) {
+    pub fn know_members(&self, doors: &JoinTokens) {
         self.members.replace(doors.keys().map(|(_, key)| *key).collect());
     }
 
@@ -199,13 +199,13 @@ impl Credentials {
 
     /// Which of the files ends first, and when.
     #[must_use]
-    pub fn ending(&self) -> Ending {
+    pub fn ending(&self) -> Expiry {
         self.current.borrow().ending
     }
 
     /// What the files say.
     #[must_use]
-    pub fn shown(&self) -> Arc<Shown> {
+    pub fn shown(&self) -> Arc<CertificateInfo> {
         Arc::clone(&self.current.borrow().shown)
     }
 
@@ -306,8 +306,8 @@ impl Contents {
             digest: self.digest(),
             server: Arc::new(server),
             client: Arc::new(client),
-            ending: Ending::of(&chain, &authorities),
-            shown: Arc::new(Shown::of(&chain, &authorities)),
+            ending: Expiry::of(&chain, &authorities),
+            shown: Arc::new(CertificateInfo::of(&chain, &authorities)),
             serves: chain.first().is_none_or(|leaf| serves(leaf)),
         };
         Ok((own, material))

@@ -11,7 +11,7 @@ const NOTICE: u64 = 30 * DAY;
 
 /// The first of a node's files that ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ending {
+pub struct Expiry {
     /// Its key below `tls` in `agent.toml`.
     pub file: &'static str,
     /// When, in seconds since 1970.
@@ -24,7 +24,7 @@ pub struct Ending {
     begins: u64,
 }
 
-impl Ending {
+impl Expiry {
     /// Of a certificate with its intermediates, and of the authorities, of which the last to end counts: a new one stands beside the old for a while.
     pub(crate) fn of(chain: &[impl AsRef<[u8]>], authorities: &[impl AsRef<[u8]>]) -> Self {
         let own = chain.iter().filter_map(|der| Self::read("cert", der.as_ref()));
@@ -112,6 +112,10 @@ fn rough(seconds: u64) -> String {
     format!("{count} {unit}{}", if count == 1 { "" } else { "s" })
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use Expiry as Ending;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -119,8 +123,8 @@ mod tests {
     #[test]
     fn the_end_is_told_early_enough_for_the_lifetime() {
         let month =
-            Ending { file: "cert", at: 100 * DAY, notice: 30 * DAY, lifetime: 90 * DAY, begins: 0 };
-        let day = Ending { file: "ca", at: 100 * DAY, notice: DAY / 3, lifetime: DAY, begins: 0 };
+            Expiry { file: "cert", at: 100 * DAY, notice: 30 * DAY, lifetime: 90 * DAY, begins: 0 };
+        let day = Expiry { file: "ca", at: 100 * DAY, notice: DAY / 3, lifetime: DAY, begins: 0 };
         #[rustfmt::skip]
         let cases = [
             (month, 69 * DAY,               None),
@@ -146,11 +150,11 @@ mod tests {
     #[test]
     fn a_certificate_is_renewed_after_half_its_life_and_well_before_its_end() {
         let ending =
-            Ending { file: "cert", at: 100 * DAY, notice: 0, lifetime: 40 * DAY, begins: 0 };
+            Expiry { file: "cert", at: 100 * DAY, notice: 0, lifetime: 40 * DAY, begins: 0 };
         let day = |part| ending.renewal(part).duration_since(UNIX_EPOCH).unwrap().as_secs() / DAY;
         assert_eq!((day(0), day(255)), (80, 90));
         assert!((80..90).contains(&day(100)));
-        let due = Ending { notice: NOTICE.min(ending.lifetime / 3), ..ending };
+        let due = Expiry { notice: NOTICE.min(ending.lifetime / 3), ..ending };
         assert_eq!(
             due.finding(ending.renewal(255), true),
             None,

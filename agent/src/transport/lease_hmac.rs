@@ -39,13 +39,13 @@ pub(crate) enum Refusal {
 
 /// Writes datagrams with one key, and reads those of several, while one replaces another. The keyed states are computed once.
 #[derive(Clone)]
-pub(crate) struct Seal {
+pub(crate) struct Authenticator {
     header: Header,
     /// By the id of the key, the one first that writes.
     keyed: Vec<(u32, Hmac<Sha256>)>,
 }
 
-impl Seal {
+impl Authenticator {
     /// The first key writes. Without any nothing is written or read.
     pub(crate) fn new(fleet: &str, sender: NodeId, incarnation: u64, keys: &[LeaseKey]) -> Self {
         let header = Header { fleet: wire::fleet_hash(fleet), key: 0, sender, incarnation };
@@ -116,11 +116,11 @@ mod tests {
 
     const MESSAGE: Message = Message::Nack { group: 0, epoch: 7, term: 8 };
 
-    fn seal(fleet: &str, id: u32, fill: u8) -> Seal {
-        Seal::new(fleet, NodeId(3), 4, &[LeaseKey { id, secret: [fill; 32] }])
+    fn seal(fleet: &str, id: u32, fill: u8) -> Authenticator {
+        Authenticator::new(fleet, NodeId(3), 4, &[LeaseKey { id, secret: [fill; 32] }])
     }
 
-    fn written(seal: &Seal) -> Vec<u8> {
+    fn written(seal: &Authenticator) -> Vec<u8> {
         let mut buffer = [0xff; MAX_LEN];
         let length = seal.write(&MESSAGE, &mut buffer).unwrap();
         buffer[..length].to_vec()
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn two_keys_are_read_while_one_replaces_the_other_and_a_retired_one_counts_nothing() {
         let [old, new] = [1, 2].map(|id| LeaseKey { id, secret: [7; 32] });
-        let with = |keys: &[LeaseKey]| Seal::new("blue", NodeId(3), 4, keys);
+        let with = |keys: &[LeaseKey]| Authenticator::new("blue", NodeId(3), 4, keys);
         let [before, after] = [&old, &new].map(|key| with(std::slice::from_ref(key)));
         let mut between = with(&[old.clone(), new.clone()]);
         assert!(before.read(&written(&between)).is_ok(), "the first one writes");

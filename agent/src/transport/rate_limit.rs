@@ -13,9 +13,9 @@ const SOURCES: usize = 1024;
 
 /// Recent tries by where they came from.
 #[derive(Clone, Debug, Default)]
-pub struct Tries(Arc<Mutex<BTreeMap<IpAddr, VecDeque<Instant>>>>);
+pub struct RateLimiter(Arc<Mutex<BTreeMap<IpAddr, VecDeque<Instant>>>>);
 
-impl Tries {
+impl RateLimiter {
     /// Counts a try from that address.
     ///
     /// # Errors
@@ -25,27 +25,28 @@ impl Tries {
         let mut sources = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut source = network(from);
         if sources.len() >= SOURCES && !sources.contains_key(&source) {
-            sources.retain(|_, tries| tries.back().is_some_and(|last| now < *last + SPAN));
+            sources
+                .retain(|_, rate_limit| rate_limit.back().is_some_and(|last| now < *last + SPAN));
             if sources.len() >= SOURCES {
                 source = IpAddr::V6(Ipv6Addr::UNSPECIFIED);
             }
         }
-        let tries = sources.entry(source).or_default();
-        while tries.front().is_some_and(|first| now >= *first + SPAN) {
-            tries.pop_front();
+        let rate_limit = sources.entry(source).or_default();
+        while rate_limit.front().is_some_and(|first| now >= *first + SPAN) {
+            rate_limit.pop_front();
         }
-        if let Some(first) = tries.front().filter(|_| tries.len() >= MOST) {
+        if let Some(first) = rate_limit.front().filter(|_| rate_limit.len() >= MOST) {
             return Err(*first + SPAN - now);
         }
-        tries.push_back(now);
+        rate_limit.push_back(now);
         Ok(())
     }
 
     /// The last try from that address was right: it does not count.
     pub fn forgive(&self, from: IpAddr) {
         let mut sources = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(tries) = sources.get_mut(&network(from)) {
-            tries.pop_back();
+        if let Some(rate_limit) = sources.get_mut(&network(from)) {
+            rate_limit.pop_back();
         }
     }
 }
@@ -58,39 +59,44 @@ fn network(address: IpAddr) -> IpAddr {
     }
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use RateLimiter as Tries;
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn guessing_is_slowed_down_for_each_address_and_nobody_else() {
-        let (tries, now) = (Tries::default(), Instant::now());
+        let (rate_limit, now) = (RateLimiter::default(), Instant::now());
         let address = |text: &str| text.parse::<IpAddr>().unwrap();
         for _ in 0..MOST {
-            assert_eq!(tries.begin(address("2001:db8::1"), now), Ok(()));
+            assert_eq!(rate_limit.begin(address("2001:db8::1"), now), Ok(()));
         }
         let later = now + Duration::from_secs(20);
-        assert_eq!(tries.begin(address("2001:db8::2"), later), Err(Duration::from_secs(40)));
-        assert_eq!(tries.begin(address("192.0.2.1"), later), Ok(()));
-        assert_eq!(tries.begin(address("2001:db8::2"), now + SPAN), Ok(()));
+        assert_eq!(rate_limit.begin(address("2001:db8::2"), later), Err(Duration::from_secs(40)));
+        assert_eq!(rate_limit.begin(address("192.0.2.1"), later), Ok(()));
+        assert_eq!(rate_limit.begin(address("2001:db8::2"), now + SPAN), Ok(()));
     }
 
     #[test]
     fn whoever_is_let_in_has_not_guessed() {
-        let (tries, now) = (Tries::default(), Instant::now());
+        let (rate_limit, now) = (RateLimiter::default(), Instant::now());
         let from = IpAddr::from([192, 0, 2, 1]);
         for _ in 0..3 * MOST {
-            assert_eq!(tries.begin(from, now), Ok(()));
-            tries.forgive(from);
+            assert_eq!(rate_limit.begin(from, now), Ok(()));
+            rate_limit.forgive(from);
         }
     }
 
     #[test]
     fn very_many_addresses_share_what_is_left() {
-        let (tries, now) = (Tries::default(), Instant::now());
+        let (rate_limit, now) = (RateLimiter::default(), Instant::now());
         let address = |number: usize| IpAddr::from(u32::try_from(number).unwrap().to_be_bytes());
-        let passed = (0..2 * SOURCES).filter(|number| tries.begin(address(*number), now).is_ok());
+        let passed =
+            (0..2 * SOURCES).filter(|number| rate_limit.begin(address(*number), now).is_ok());
         assert_eq!(passed.count(), SOURCES + MOST);
-        assert_eq!(tries.begin(address(2 * SOURCES), now + SPAN), Ok(()));
+        assert_eq!(rate_limit.begin(address(2 * SOURCES), now + SPAN), Ok(()));
     }
 }

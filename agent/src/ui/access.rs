@@ -5,12 +5,12 @@ use axum::http::header::COOKIE;
 use lvsmesh_kernel::clock::unix_ms;
 use tokio_util::sync::CancellationToken;
 
-use super::sessions::Door;
+use super::sessions::Sessions;
 use super::sessions::Visitor;
 use crate::fleet::handle::FleetHandle;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::{traffic, watch};
-use crate::transport::rate_limit::Tries;
+use crate::transport::rate_limit::RateLimiter;
 
 /// Browsers send it back to this machine alone, over TLS alone.
 pub(super) const PASS: &str = "__Host-lvsmesh";
@@ -21,10 +21,10 @@ pub struct WebUi {
     pub(crate) fleet: FleetHandle,
     pub(crate) kernel: KernelReader,
     /// `None`: this node does not serve the web UI.
-    pub(crate) door: Option<Door>,
+    pub(crate) sessions: Option<Sessions>,
     /// Whether the fleet has certificates, and so browsers must log in.
     pub(crate) authenticated: bool,
-    pub(crate) tries: Tries,
+    pub(crate) rate_limit: RateLimiter,
     pub(crate) shutdown: CancellationToken,
 }
 
@@ -32,14 +32,14 @@ pub struct WebUi {
 #[derive(Clone, Debug)]
 pub(super) struct Site {
     pub(super) ui: WebUi,
-    pub(super) status: watch::Picture,
-    pub(super) figures: traffic::Figures,
+    pub(super) status: watch::StatusCache,
+    pub(super) figures: traffic::TrafficCache,
 }
 
 impl Site {
     /// Who asks; `None`: somebody who has to log in. Where there are no certificates, everybody may do everything.
     pub(super) fn visitor(&self, headers: &HeaderMap) -> Option<Visitor> {
-        let Some(door) = &self.ui.door else { return Some(anybody()) };
+        let Some(sessions) = &self.ui.sessions else { return Some(anybody()) };
         if !self.ui.authenticated {
             return Some(anybody());
         }
@@ -47,7 +47,7 @@ impl Site {
         let mut pairs =
             cookies.flat_map(|line| line.split(';')).filter_map(|it| it.split_once('='));
         let (_, pass) = pairs.find(|(name, _)| name.trim() == PASS)?;
-        door.visitor(pass.trim()).filter(|visitor| self.may_look(visitor))
+        sessions.visitor(pass.trim()).filter(|visitor| self.may_look(visitor))
     }
 
     pub(super) fn may_look(&self, visitor: &Visitor) -> bool {

@@ -28,7 +28,7 @@ const AGAIN: Duration = Duration::from_secs(10);
 
 /// Why browsers cannot be shown a certificate.
 #[derive(Debug, thiserror::Error)]
-pub enum BrowsersError {
+pub enum CertificateError {
     /// A file cannot be read or written.
     #[error("cannot {doing} {}", path.display())]
     Io {
@@ -55,7 +55,7 @@ pub struct Pair {
 
 /// What is shown to browsers.
 #[derive(Debug)]
-pub struct Shown {
+pub struct UiCertificate {
     files: Pair,
     /// By which the machine is reached, if it makes the certificate itself.
     made_for: Option<Vec<String>>,
@@ -69,13 +69,13 @@ struct Material {
     fingerprint: String,
 }
 
-impl Shown {
+impl UiCertificate {
     /// The certificate in these files of somebody else's.
     ///
     /// # Errors
     ///
     /// If they cannot be used.
-    pub fn given(files: Pair) -> Result<Self, BrowsersError> {
+    pub fn given(files: Pair) -> Result<Self, CertificateError> {
         let read = Mutex::new((Instant::now(), Material::read(&files)?));
         Ok(Self { files, made_for: None, read })
     }
@@ -85,7 +85,7 @@ impl Shown {
     /// # Errors
     ///
     /// If the disk fails.
-    pub fn own(dir: &Path, names: Vec<String>) -> Result<Self, BrowsersError> {
+    pub fn own(dir: &Path, names: Vec<String>) -> Result<Self, CertificateError> {
         let files = Pair { cert: dir.join("cert.pem"), key: dir.join("key.pem") };
         let known = Material::read(&files).ok().filter(|known| known.is_good_for(&names));
         let material = match known {
@@ -123,13 +123,14 @@ impl Shown {
 }
 
 impl Material {
-    fn read(files: &Pair) -> Result<Self, BrowsersError> {
+    fn read(files: &Pair) -> Result<Self, CertificateError> {
         let read = |path: &PathBuf| {
-            let failed = |source| BrowsersError::Io { doing: "read", path: path.clone(), source };
+            let failed =
+                |source| CertificateError::Io { doing: "read", path: path.clone(), source };
             std::fs::read(path).map_err(failed)
         };
         Self::of(&read(&files.cert)?, &read(&files.key)?)
-            .map_err(|reason| BrowsersError::Unusable { path: files.cert.clone(), reason })
+            .map_err(|reason| CertificateError::Unusable { path: files.cert.clone(), reason })
     }
 
     fn of(cert: &[u8], key: &[u8]) -> Result<Self, String> {
@@ -170,13 +171,13 @@ impl Material {
     }
 }
 
-fn make(files: &Pair, names: &[String]) -> Result<Material, BrowsersError> {
-    let key = KeyPair::generate().map_err(BrowsersError::Make)?;
+fn make(files: &Pair, names: &[String]) -> Result<Material, CertificateError> {
+    let key = KeyPair::generate().map_err(CertificateError::Make)?;
     let mut params = CertificateParams::default();
     for name in names {
         params.subject_alt_names.push(match name.parse::<IpAddr>() {
             Ok(address) => SanType::IpAddress(address),
-            Err(_) => SanType::DnsName(name.as_str().try_into().map_err(BrowsersError::Make)?),
+            Err(_) => SanType::DnsName(name.as_str().try_into().map_err(CertificateError::Make)?),
         });
     }
     let subject = names.first().map_or("lvsmesh", String::as_str);
@@ -187,15 +188,19 @@ fn make(files: &Pair, names: &[String]) -> Result<Material, BrowsersError> {
     let now = SystemTime::now();
     params.not_before = (now - Duration::from_secs(3600)).into();
     params.not_after = (now + LIFETIME).into();
-    let cert = params.self_signed(&key).map_err(BrowsersError::Make)?.pem();
+    let cert = params.self_signed(&key).map_err(CertificateError::Make)?.pem();
     let key = key.serialize_pem();
     for (path, text) in [(&files.key, &key), (&files.cert, &cert)] {
-        let failed = |source| BrowsersError::Io { doing: "write", path: path.clone(), source };
+        let failed = |source| CertificateError::Io { doing: "write", path: path.clone(), source };
         private_file::write(path, text).map_err(failed)?;
     }
     Material::of(cert.as_bytes(), key.as_bytes())
-        .map_err(|reason| BrowsersError::Unusable { path: files.cert.clone(), reason })
+        .map_err(|reason| CertificateError::Unusable { path: files.cert.clone(), reason })
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use {CertificateError as BrowsersError, UiCertificate as Shown};
 
 #[cfg(test)]
 mod tests {
@@ -206,7 +211,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let own = |names: &[&str]| {
             let names = names.iter().map(|&name| name.to_owned()).collect();
-            Shown::own(dir.path(), names).unwrap().fingerprint().unwrap()
+            UiCertificate::own(dir.path(), names).unwrap().fingerprint().unwrap()
         };
         let first = own(&["lvs-1", "192.0.2.1", "2001:db8::1"]);
         assert_eq!(first.len(), 32 * 3 - 1, "{first}");
@@ -217,12 +222,12 @@ mod tests {
     #[test]
     fn files_of_others_are_taken_as_they_are_or_refused_by_name() {
         let dir = tempfile::tempdir().unwrap();
-        let made = Shown::own(dir.path(), vec!["lvs-1".into()]).unwrap();
-        assert_eq!(Shown::given(made.files.clone()).unwrap().fingerprint(), None);
+        let made = UiCertificate::own(dir.path(), vec!["lvs-1".into()]).unwrap();
+        assert_eq!(UiCertificate::given(made.files.clone()).unwrap().fingerprint(), None);
         let mixed = Pair { cert: made.files.key.clone(), key: made.files.key.clone() };
-        let error = Shown::given(mixed).unwrap_err().to_string();
+        let error = UiCertificate::given(mixed).unwrap_err().to_string();
         assert!(error.contains("key.pem") && error.contains("no certificate"), "{error}");
         let none = Pair { cert: dir.path().join("none"), ..made.files };
-        assert!(Shown::given(none).unwrap_err().to_string().starts_with("cannot read"));
+        assert!(UiCertificate::given(none).unwrap_err().to_string().starts_with("cannot read"));
     }
 }

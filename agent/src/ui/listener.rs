@@ -29,7 +29,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Why there is no page.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen on listen.page {address}")]
-pub struct PageError {
+pub struct ListenError {
     address: SocketAddr,
     #[source]
     source: io::Error,
@@ -37,22 +37,22 @@ pub struct PageError {
 
 /// The page's listener, bound.
 #[derive(Debug)]
-pub struct Page(TcpListener);
+pub struct UiListener(TcpListener);
 
-impl Page {
+impl UiListener {
     /// Takes the address.
     ///
     /// # Errors
     ///
     /// If another program has it.
-    pub async fn bind(address: SocketAddr) -> Result<Self, PageError> {
+    pub async fn bind(address: SocketAddr) -> Result<Self, ListenError> {
         let bound = TcpListener::bind(address).await;
-        bound.map(Self).map_err(|source| PageError { address, source })
+        bound.map(Self).map_err(|source| ListenError { address, source })
     }
 
     /// Serves the page until the agent stops; without a certificate in clear.
     pub async fn serve(self, ui: WebUi) {
-        let shown = ui.door.as_ref().and_then(|door| door.shown.clone());
+        let shown = ui.sessions.as_ref().and_then(|sessions| sessions.shown.clone());
         let router = router(ui.clone());
         let slots = Arc::new(Semaphore::new(CONNECTIONS));
         let mut browsers = JoinSet::new();

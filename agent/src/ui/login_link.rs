@@ -9,10 +9,10 @@ use tonic::Request;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::access::WebUi;
-use super::certificate::Shown;
+use super::certificate::UiCertificate;
 use super::sessions::{PATIENCE, Visitor};
 use crate::fleet::call_error::CallError;
-use crate::fleet::leader::Errand;
+use crate::fleet::leader::CallContext;
 use crate::tls::fingerprint::fingerprint_of;
 use crate::tls::peer_identity::Caller;
 
@@ -23,8 +23,8 @@ pub(crate) async fn open(
     ui: &WebUi,
     request: Request<v1::OpenPageRequest>,
 ) -> Result<v1::OpenPageResponse, CallError> {
-    let errand = Errand::from_call(&request, "", true);
-    let visitor = visitor(&request, &errand);
+    let context = CallContext::from_call(&request, "", true);
+    let visitor = visitor(&request, &context);
     let node = match request.into_inner().node {
         name if name.is_empty() => nearest(ui).await?,
         name => name,
@@ -33,25 +33,25 @@ pub(crate) async fn open(
     let end_unix_ms = visitor.end_ms;
     ui.fleet
         .at_node(
-            &errand,
+            &context,
             &node,
             async || here(ui, visitor),
             async |mut control, node| {
                 let message = v1::OpenPageRequest { node, key, end_unix_ms };
-                control.open_page(errand.request(message)).await
+                control.open_page(context.request(message)).await
             },
         )
         .await
 }
 
 /// Who is to be let in: the caller, or for whom another agent asks.
-fn visitor(request: &Request<v1::OpenPageRequest>, errand: &Errand) -> Visitor {
-    let name = errand.author.clone();
+fn visitor(request: &Request<v1::OpenPageRequest>, context: &CallContext) -> Visitor {
+    let name = context.author.clone();
     let message = request.get_ref();
     let speaks_for_others =
         request.extensions().get::<Caller>().is_some_and(Caller::speaks_for_others);
     let a_day = unix_ms() + u64::try_from(WITHOUT_CERTIFICATE.as_millis()).unwrap_or_default();
-    if errand.forwarded && speaks_for_others {
+    if context.forwarded && speaks_for_others {
         let key = message.key.as_slice().try_into().ok();
         let end_ms =
             if key.is_some() { message.end_unix_ms } else { message.end_unix_ms.min(a_day) };
@@ -72,7 +72,7 @@ fn visitor(request: &Request<v1::OpenPageRequest>, errand: &Errand) -> Visitor {
 
 /// This node if it serves the page, or else the first that does.
 async fn nearest(ui: &WebUi) -> Result<String, CallError> {
-    if ui.door.is_some() {
+    if ui.sessions.is_some() {
         return Ok(ui.fleet.identity.name.clone());
     }
     let answers = ui.fleet.answers().await;
@@ -84,10 +84,11 @@ async fn nearest(ui: &WebUi) -> Result<String, CallError> {
 
 fn here(ui: &WebUi, visitor: Visitor) -> Result<v1::OpenPageResponse, CallError> {
     let name = &ui.fleet.identity.name;
-    let door = ui.door.as_ref().ok_or_else(|| CallError::NoPage { name: Some(name.clone()) })?;
+    let sessions =
+        ui.sessions.as_ref().ok_or_else(|| CallError::NoPage { name: Some(name.clone()) })?;
     let mut answer = v1::OpenPageResponse {
         node: name.clone(),
-        link: format!("{}/", door.origin),
+        link: format!("{}/", sessions.origin),
         ..v1::OpenPageResponse::default()
     };
     // Without certificates there is nobody to tell from others.
@@ -97,12 +98,12 @@ fn here(ui: &WebUi, visitor: Visitor) -> Result<v1::OpenPageResponse, CallError>
             reason: error.to_string(),
         };
         answer.end_unix_ms = visitor.end_ms;
-        answer.link += &format!("#{}", door.token(visitor, Instant::now()).map_err(failed)?);
+        answer.link += &format!("#{}", sessions.token(visitor, Instant::now()).map_err(failed)?);
         answer.link_seconds = PATIENCE.as_secs();
-        answer.fingerprint = door
+        answer.fingerprint = sessions
             .shown
             .as_ref()
-            .and_then(|shown: &Arc<Shown>| shown.fingerprint())
+            .and_then(|shown: &Arc<UiCertificate>| shown.fingerprint())
             .unwrap_or_default();
     }
     Ok(answer)

@@ -14,7 +14,7 @@ use hmac::{Hmac, Mac as _};
 use lvsmesh_core::state::State;
 use sha2::{Digest as _, Sha256};
 
-use super::certificate::Shown;
+use super::certificate::UiCertificate;
 use crate::node::private_file;
 use crate::tls::fingerprint::Fingerprint;
 
@@ -51,11 +51,11 @@ type Tokens = BTreeMap<[u8; 32], (Instant, Visitor)>;
 
 /// Clones share the tokens.
 #[derive(Clone, Debug)]
-pub struct Door {
+pub struct Sessions {
     /// Where the page is: `https://192.0.2.1:7403`.
     pub origin: String,
     /// What browsers see; none where there are no certificates.
-    pub shown: Option<Arc<Shown>>,
+    pub shown: Option<Arc<UiCertificate>>,
     fleet: String,
     seal: Seal,
     tokens: Arc<Mutex<Tokens>>,
@@ -70,7 +70,7 @@ impl std::fmt::Debug for Seal {
     }
 }
 
-impl Door {
+impl Sessions {
     /// The door of this machine to that fleet, with the secret in that file, which is made if there is none.
     ///
     /// # Errors
@@ -80,7 +80,7 @@ impl Door {
         fleet: &str,
         secret: &Path,
         origin: String,
-        shown: Option<Arc<Shown>>,
+        shown: Option<Arc<UiCertificate>>,
     ) -> io::Result<Self> {
         let known = match std::fs::read_to_string(secret) {
             Ok(text) => HEXLOWER.decode(text.trim().as_bytes()).ok(),
@@ -166,17 +166,21 @@ impl Door {
     }
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use Sessions as Door;
+
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::command::Command;
-    use lvsmesh_core::pki::join_tokens::Doors;
+    use lvsmesh_core::pki::join_tokens::JoinTokens;
     use lvsmesh_core::pki::operators::{Operator, OperatorRole};
 
     use super::*;
     use crate::fixtures::{LVS_1, TestFleet};
 
-    fn open(fleet: &str, secret: &Path) -> Door {
-        Door::open(fleet, secret, String::new(), None).unwrap()
+    fn open(fleet: &str, secret: &Path) -> Sessions {
+        Sessions::open(fleet, secret, String::new(), None).unwrap()
     }
 
     fn ada() -> Visitor {
@@ -186,18 +190,19 @@ mod tests {
     #[test]
     fn a_token_lets_one_browser_in_and_in_time() {
         let dir = tempfile::tempdir().unwrap();
-        let door = open("blue", &dir.path().join("seal"));
+        let sessions = open("blue", &dir.path().join("seal"));
         let now = Instant::now();
-        let token = door.token(ada(), now).unwrap();
-        assert_eq!(door.take("aaaa", now), None);
-        assert_eq!(door.take(&format!("{token}\n"), now), Some(ada()));
-        assert_eq!(door.take(&token, now), None, "once");
-        let late = door.token(ada(), now).unwrap();
-        assert_eq!(door.take(&late, now + PATIENCE), None);
+        let token = sessions.token(ada(), now).unwrap();
+        assert_eq!(sessions.take("aaaa", now), None);
+        assert_eq!(sessions.take(&format!("{token}\n"), now), Some(ada()));
+        assert_eq!(sessions.take(&token, now), None, "once");
+        let late = sessions.token(ada(), now).unwrap();
+        assert_eq!(sessions.take(&late, now + PATIENCE), None);
         // Whoever asks again and again does not fill the memory, and the last link is good.
-        let tokens = (0..3 * TOKENS).map(|_| door.token(ada(), now).unwrap()).collect::<Vec<_>>();
-        assert_eq!(door.tokens.lock().unwrap().len(), TOKENS);
-        assert_eq!(door.take(tokens.last().unwrap(), now), Some(ada()));
+        let tokens =
+            (0..3 * TOKENS).map(|_| sessions.token(ada(), now).unwrap()).collect::<Vec<_>>();
+        assert_eq!(sessions.tokens.lock().unwrap().len(), TOKENS);
+        assert_eq!(sessions.take(tokens.last().unwrap(), now), Some(ada()));
     }
 
     #[test]
@@ -205,19 +210,19 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("seal");
         let pass = open("blue", &file).pass(&ada());
-        let door = open("blue", &file);
-        assert_eq!(door.visitor(&pass), Some(ada()));
+        let sessions = open("blue", &file);
+        assert_eq!(sessions.visitor(&pass), Some(ada()));
         let root = Visitor { name: "local/lvs-1".into(), key: None, end_ms: 7 };
-        assert_eq!(door.visitor(&door.pass(&root)), Some(root));
+        assert_eq!(sessions.visitor(&sessions.pass(&root)), Some(root));
 
         assert_eq!(open("red", &file).visitor(&pass), None);
         let other = open("blue", &dir.path().join("other"));
         assert_eq!(other.visitor(&pass), None);
         let (said, seal) = pass.split_once('.').unwrap();
         let longer = Visitor { end_ms: u64::MAX, ..ada() };
-        let forged = door.pass(&longer).split_once('.').unwrap().0.to_owned();
+        let forged = sessions.pass(&longer).split_once('.').unwrap().0.to_owned();
         for wrong in ["", ".", said, &format!("{forged}.{seal}"), &format!("{said}.")] {
-            assert_eq!(door.visitor(wrong), None, "{wrong}");
+            assert_eq!(sessions.visitor(wrong), None, "{wrong}");
         }
     }
 
@@ -226,7 +231,7 @@ mod tests {
         let mut fleet = TestFleet::new();
         // Nobody keeps a record of certificates from files.
         assert!(ada().may_look(&fleet.state, 999) && !ada().may_look(&fleet.state, 1000));
-        let mut doors = Doors::default();
+        let mut doors = JoinTokens::default();
         doors.keep(LVS_1, [7; 32]);
         fleet.state = fleet.state.clone().with_doors(doors);
         assert!(!ada().may_look(&fleet.state, 1));

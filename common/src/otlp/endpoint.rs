@@ -23,7 +23,7 @@ impl Signal {
 
 /// How one signal gets to its receiver.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Way {
+pub struct Endpoint {
     /// With HTTP the whole address, path included.
     pub endpoint: String,
     /// Otherwise gRPC.
@@ -42,7 +42,7 @@ pub struct Unusable {
 /// The port of OTLP over HTTP.
 const HTTP_PORT: &str = ":4318";
 
-impl Way {
+impl Endpoint {
     /// The way to the receiver at `given`, or else to the one that the environment names; `None` if this signal is not to be sent.
     ///
     /// # Errors
@@ -98,7 +98,7 @@ impl Way {
     }
 }
 
-impl fmt::Display for Way {
+impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.endpoint)
     }
@@ -127,7 +127,7 @@ mod tests {
             found.map(|(_, value)| (*value).to_owned())
         };
         [Signal::Traces, Signal::Metrics, Signal::Logs].map(|signal| {
-            match Way::find(signal, given, var) {
+            match Endpoint::find(signal, given, var) {
                 Ok(None) => String::new(),
                 Ok(Some(way)) => format!("{} {way}", if way.http { "http" } else { "grpc" }),
                 Err(error) => error.to_string(),

@@ -29,7 +29,7 @@ const CALM: Duration = Duration::from_secs(30);
 
 /// Keeps a pool from what its source says in haste.
 #[derive(Clone, Debug)]
-pub struct Intake {
+pub struct Safeguards {
     guard: Guard,
     /// Since when the source names less than half.
     thin: Option<Mono>,
@@ -59,7 +59,7 @@ pub struct Taken {
     pub restless: Vec<SocketAddr>,
 }
 
-impl Intake {
+impl Safeguards {
     /// For a pool that nothing is known of but what is replicated.
     #[must_use]
     pub const fn new(guard: Guard) -> Self {

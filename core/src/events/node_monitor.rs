@@ -48,7 +48,7 @@ pub struct Look<'a> {
 
 /// What is remembered from one look to the next.
 #[derive(Clone, Debug)]
-pub struct Lookout {
+pub struct NodeMonitor {
     own: NodeId,
     /// What an election may take, and a few more of them.
     election: Duration,
@@ -60,7 +60,7 @@ pub struct Lookout {
     leaderless: Option<(Mono, u64)>,
 }
 
-impl Lookout {
+impl NodeMonitor {
     /// Of that node. Without a leader for less than `election` there was none needed.
     #[must_use]
     pub const fn new(own: NodeId, election: Duration) -> Self {
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn short_silences_are_none() {
-        let mut lookout = Lookout::new(OWN, Duration::from_secs(6));
+        let mut lookout = NodeMonitor::new(OWN, Duration::from_secs(6));
         let holds = || Fact::Holds { node: OWN, why: String::new() };
         let regained = |since_ms, span_ms| Fact::Regained { since_ms, span_ms };
         #[rustfmt::skip]

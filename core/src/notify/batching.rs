@@ -52,7 +52,7 @@ pub enum Turn {
 
 /// One target's messages, as the leader sees them. A new leader knows no more than the replicated state, and may be a little early.
 #[derive(Clone, Debug)]
-pub struct Rhythm {
+pub struct Batcher {
     patience: Patience,
     /// Number of the newest event, and when it and the first one that waits were seen.
     waiting: Option<(u64, Mono, Mono)>,
@@ -61,7 +61,7 @@ pub struct Rhythm {
     failed: (u32, Mono),
 }
 
-impl Rhythm {
+impl Batcher {
     /// Of a target that nothing was sent to lately.
     #[must_use]
     pub const fn new(patience: Patience) -> Self {
@@ -156,7 +156,7 @@ mod tests {
             (327,   Last(107),      until(330)),
             (330,   Last(108),      Turn::Send(108)),
         ];
-        let mut rhythm = Rhythm::new(Patience::MAIL);
+        let mut rhythm = Batcher::new(Patience::MAIL);
         let (mut last, mut done, mut begun) = (0, 0, 0);
         for (second, what, expected) in steps {
             match what {
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn a_new_leader_finishes_what_another_had_begun() {
-        let mut rhythm = Rhythm::new(Patience::MAIL);
+        let mut rhythm = Batcher::new(Patience::MAIL);
         assert_eq!(rhythm.turn(Mono(0), 9, 3, 7), Turn::Send(7));
         for failures in 1..40 {
             rhythm.failed(Mono(0));

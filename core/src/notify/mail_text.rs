@@ -22,7 +22,7 @@ const SERVICES: usize = 20;
 
 /// A message without its envelope.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Letter {
+pub struct MailText {
     /// One line.
     pub subject: String,
     /// Lines that end with `\n`.
@@ -31,7 +31,7 @@ pub struct Letter {
 
 /// A letter about these events, of which there is at least one. `lost`: how many came before them and are no longer kept.
 #[must_use]
-pub fn letter(state: &State, facts: &Facts, events: &[&Event], lost: u64) -> Letter {
+pub fn letter(state: &State, facts: &Facts, events: &[&Event], lost: u64) -> MailText {
     let views = explain(state);
     let headlines = headlines(state, facts, &views, events);
     let subject = format!("{}: {}", state.fleet(), headlines.join(", "));
@@ -46,7 +46,7 @@ pub fn letter(state: &State, facts: &Facts, events: &[&Event], lost: u64) -> Let
     }
     text += &told(events);
     text += "\nlvsctl status shows more.\n";
-    Letter { subject, text }
+    MailText { subject, text }
 }
 
 /// The worst first.
@@ -249,6 +249,10 @@ fn many(count: usize) -> String {
     format!("{count} real servers")
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use MailText as Letter;
+
 #[cfg(test)]
 mod tests {
     use std::net::IpAddr;
@@ -308,7 +312,7 @@ mod tests {
             state.apply_at(state.applied() + 1, 1_709_251_190_000 + step * 10_000, command);
         }
         let events: Vec<&Event> = state.events().after(before).collect();
-        let Letter { subject, text } = letter(state, &Facts::recorded(state), &events, 0);
+        let MailText { subject, text } = letter(state, &Facts::recorded(state), &events, 0);
         format!("{subject}\n\n{text}")
     }
 

@@ -50,7 +50,7 @@ pub struct Rotation {
 
 /// One step, as the log has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum RotationStep {
     /// A new authority is there, which everybody is to trust beside the one that signs. Before the new one signs, another one may take its place.
     Begin {
         /// The one that signs.
@@ -83,7 +83,7 @@ pub(crate) enum Effect {
 
 /// What a member has said of itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Said {
+pub struct NodeProgress {
     /// It trusts the new authority.
     pub trusts: bool,
     /// It has the new authority's key.
@@ -111,7 +111,7 @@ pub enum Next {
     /// Nothing: no replacement is under way.
     Nothing,
     /// That step.
-    Take(Turn),
+    Take(RotationStep),
     /// To wait for these members.
     Wait(Vec<(NodeId, Lack)>),
     /// To begin again: every director that is waited for answers, and none has the new authority's key.
@@ -138,31 +138,35 @@ impl Authorities {
     }
 
     /// Takes a step, if it follows the last one.
-    pub(crate) fn take(&mut self, turn: Turn) -> Effect {
+    pub(crate) fn take(&mut self, turn: RotationStep) -> Effect {
         match (turn, &mut self.rotation) {
-            (Turn::Begin { .. }, Some(rotation)) if rotation.signs => {}
-            (Turn::Begin { current, next, author, unix_ms }, before) => {
+            (RotationStep::Begin { .. }, Some(rotation)) if rotation.signs => {}
+            (RotationStep::Begin { current, next, author, unix_ms }, before) => {
                 let without = before.take().map(|before| before.without).unwrap_or_default();
                 self.current = Some(current);
                 *before = Some(Rotation { next, signs: false, without, author, unix_ms });
             }
-            (Turn::Without(more), Some(rotation)) => rotation.without.extend(more),
-            (Turn::Sign(pin), Some(rotation)) if rotation.next.pin == pin && !rotation.signs => {
+            (RotationStep::Without(more), Some(rotation)) => rotation.without.extend(more),
+            (RotationStep::Sign(pin), Some(rotation))
+                if rotation.next.pin == pin && !rotation.signs =>
+            {
                 rotation.signs = true;
                 return Effect::Signs;
             }
-            (Turn::Finish(pin), Some(rotation)) if rotation.next.pin == pin && rotation.signs => {
+            (RotationStep::Finish(pin), Some(rotation))
+                if rotation.next.pin == pin && rotation.signs =>
+            {
                 self.current = self.rotation.take().map(|rotation| rotation.next);
                 return Effect::Ended;
             }
-            (Turn::Without(_) | Turn::Sign(_) | Turn::Finish(_), _) => {}
+            (RotationStep::Without(_) | RotationStep::Sign(_) | RotationStep::Finish(_), _) => {}
         }
         Effect::None
     }
 
     /// The next step. `said`: what each member says of itself, `None` if it does not answer.
     #[must_use]
-    pub fn next<'a>(&self, said: impl Iterator<Item = (&'a Member, Option<Said>)>) -> Next {
+    pub fn next<'a>(&self, said: impl Iterator<Item = (&'a Member, Option<NodeProgress>)>) -> Next {
         let Some(rotation) = &self.rotation else { return Next::Nothing };
         let (mut lacking, mut keys, mut silent_directors) = (Vec::new(), 0, 0);
         for (member, said) in said {
@@ -181,11 +185,15 @@ impl Authorities {
         match (rotation.signs, keys) {
             (false, 0) if silent_directors == 0 => Next::Again,
             _ if !lacking.is_empty() => Next::Wait(lacking),
-            (false, _) => Next::Take(Turn::Sign(pin)),
-            (true, _) => Next::Take(Turn::Finish(pin)),
+            (false, _) => Next::Take(RotationStep::Sign(pin)),
+            (true, _) => Next::Take(RotationStep::Finish(pin)),
         }
     }
 }
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use {NodeProgress as Said, RotationStep as Turn};
 
 #[cfg(test)]
 mod tests {
@@ -198,9 +206,9 @@ mod tests {
         Authority { pin: [number; 20], certificate: number.to_string() }
     }
 
-    fn begin(next: u8) -> Turn {
+    fn begin(next: u8) -> RotationStep {
         let (current, next) = (authority(1), authority(next));
-        Turn::Begin { current, next, author: "local/lvs-1".into(), unix_ms: 7 }
+        RotationStep::Begin { current, next, author: "local/lvs-1".into(), unix_ms: 7 }
     }
 
     fn member(id: u64, role: Role) -> Member {
@@ -219,11 +227,11 @@ mod tests {
     fn each_step_waits_for_every_member_and_names_those_it_waits_for() {
         let members = [member(1, Role::Director), member(2, Role::RealServer)];
         let (director, server) = (NodeId(1), NodeId(2));
-        let trusts = Said { trusts: true, ..Said::default() };
-        let entrusted = Said { has_key: true, ..trusts };
-        let done = Said { certified: true, ..entrusted };
+        let trusts = NodeProgress { trusts: true, ..NodeProgress::default() };
+        let entrusted = NodeProgress { has_key: true, ..trusts };
+        let done = NodeProgress { certified: true, ..entrusted };
         let mut authorities = Authorities::default();
-        let next = |authorities: &Authorities, said: [Option<Said>; 2]| {
+        let next = |authorities: &Authorities, said: [Option<NodeProgress>; 2]| {
             authorities.next(members.iter().zip(said))
         };
         assert_eq!(next(&authorities, [None, None]), Next::Nothing);
@@ -234,37 +242,40 @@ mod tests {
             // director             real server             next
             ([None,                 Some(trusts)],          Next::Wait(vec![(director, Lack::Silent)])),
             ([Some(trusts),         Some(trusts)],          Next::Again),
-            ([Some(entrusted),      Some(Said::default())], Next::Wait(vec![(server, Lack::Trust)])),
+            ([Some(entrusted),      Some(NodeProgress::default())], Next::Wait(vec![(server, Lack::Trust)])),
             ([Some(entrusted),      None],                  Next::Wait(vec![(server, Lack::Silent)])),
-            ([Some(entrusted),      Some(trusts)],          Next::Take(Turn::Sign([2; 20]))),
+            ([Some(entrusted),      Some(trusts)],          Next::Take(RotationStep::Sign([2; 20]))),
         ];
         for (said, expected) in cases {
             assert_eq!(next(&authorities, said), expected, "{said:?}");
         }
-        assert_eq!(authorities.take(Turn::Sign([2; 20])), Effect::Signs);
+        assert_eq!(authorities.take(RotationStep::Sign([2; 20])), Effect::Signs);
         assert_eq!(authorities.trusted(), [&authority(2), &authority(1)]);
         let waiting = Next::Wait(vec![(server, Lack::Certificate)]);
         assert_eq!(next(&authorities, [Some(done), Some(trusts)]), waiting);
         let waiting = Next::Wait(vec![(server, Lack::Silent)]);
         assert_eq!(next(&authorities, [Some(done), None]), waiting);
-        authorities.take(Turn::Without([server].into()));
-        assert_eq!(next(&authorities, [Some(done), None]), Next::Take(Turn::Finish([2; 20])));
-        assert_eq!(authorities.take(Turn::Finish([2; 20])), Effect::Ended);
+        authorities.take(RotationStep::Without([server].into()));
+        assert_eq!(
+            next(&authorities, [Some(done), None]),
+            Next::Take(RotationStep::Finish([2; 20]))
+        );
+        assert_eq!(authorities.take(RotationStep::Finish([2; 20])), Effect::Ended);
         assert_eq!(authorities, Authorities { current: Some(authority(2)), rotation: None });
     }
 
     #[test]
     fn no_step_is_left_out_and_none_is_taken_back() {
         let mut authorities = Authorities::default();
-        authorities.take(Turn::Sign([2; 20]));
+        authorities.take(RotationStep::Sign([2; 20]));
         authorities.take(begin(2));
-        authorities.take(Turn::Finish([2; 20]));
-        authorities.take(Turn::Sign([3; 20]));
+        authorities.take(RotationStep::Finish([2; 20]));
+        authorities.take(RotationStep::Sign([3; 20]));
         assert!(authorities.rotation.as_ref().is_some_and(|rotation| !rotation.signs));
         // Its key was lost.
         authorities.take(begin(3));
         assert_eq!(authorities.trusted(), [&authority(1), &authority(3)]);
-        authorities.take(Turn::Sign([3; 20]));
+        authorities.take(RotationStep::Sign([3; 20]));
         authorities.take(begin(4));
         assert_eq!(authorities.signer(), Some(&authority(3)));
     }
@@ -273,7 +284,7 @@ mod tests {
     fn nobody_signs_with_a_key_that_nobody_has() {
         let mut authorities = Authorities::default();
         authorities.take(begin(2));
-        authorities.take(Turn::Without([NodeId(1)].into()));
+        authorities.take(RotationStep::Without([NodeId(1)].into()));
         let member = member(1, Role::Director);
         assert_eq!(authorities.next([(&member, None)].into_iter()), Next::Again);
     }

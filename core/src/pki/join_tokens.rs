@@ -39,14 +39,14 @@ const REMEMBERED_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 
 /// Tokens and keys, as replicated.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Doors {
+pub struct JoinTokens {
     /// By id.
     tokens: BTreeMap<String, Token>,
     /// Of members only: what a machine's key is known by.
     keys: BTreeMap<NodeId, [u8; 32]>,
 }
 
-impl Doors {
+impl JoinTokens {
     /// As they were written down. Whether each key is a member's is for the caller to check.
     #[must_use]
     pub fn restored(
@@ -278,6 +278,10 @@ fn matches(pattern: &str, text: &str) -> bool {
     left.ends_with(end)
 }
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use JoinTokens as Doors;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -320,7 +324,7 @@ mod tests {
 
     #[test]
     fn a_token_lets_in_as_many_machines_as_it_says_and_never_in_a_directors_place() {
-        let mut doors = Doors::default();
+        let mut doors = JoinTokens::default();
         assert!(doors.are_unused());
         assert!(doors.create(Token { uses: 2, ..token() }, 0));
         let (server, director) = (token().roles, BTreeSet::from([Role::Director]));
@@ -343,7 +347,7 @@ mod tests {
 
     #[test]
     fn tokens_that_ended_long_ago_make_room() {
-        let mut doors = Doors::default();
+        let mut doors = JoinTokens::default();
         let named = |number: usize| Token { id: number.to_string(), ..token() };
         for number in 0..MOST_TOKENS {
             assert!(doors.create(named(number), 0));

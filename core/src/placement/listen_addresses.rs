@@ -10,7 +10,7 @@ use crate::state::State;
 
 /// Where clients' packets arrive on a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Door {
+pub struct ListenAddress {
     /// Of the service.
     pub protocol: Protocol,
     /// The VIP, or the machine's own address where it is translated.
@@ -19,7 +19,7 @@ pub struct Door {
 
 /// Every door of that member. Services of all ports or of firewall marks do not say which they use.
 #[must_use]
-pub fn doors(state: &State, member: &Member) -> BTreeSet<Door> {
+pub fn doors(state: &State, member: &Member) -> BTreeSet<ListenAddress> {
     let document = state.document();
     let names = Names::of(document);
     let mut doors = BTreeSet::new();
@@ -36,7 +36,7 @@ pub fn doors(state: &State, member: &Member) -> BTreeSet<Door> {
                     .filter(|vip| can_be_behind(service, own, *vip, mixed(document, all, *vip)));
                 doors.extend(behind.map(|vip| {
                     let address = if keeps { vip } else { own.address };
-                    Door { protocol, at: SocketAddr::new(address, own.port) }
+                    ListenAddress { protocol, at: SocketAddr::new(address, own.port) }
                 }));
             }
         }

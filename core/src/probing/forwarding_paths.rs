@@ -6,7 +6,7 @@ use crate::model::{Document, Forwarding, Pool, RealServer, Service, Through, Vip
 
 /// How a director sends on what comes for a VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Way {
+pub struct ForwardingPath {
     /// The address that the real server has, too.
     pub vip: IpAddr,
     /// Never [`Forwarding::Nat`].
@@ -24,13 +24,21 @@ pub(super) fn services<'a>(document: &'a Document, pool: &Pool) -> Vec<(&'a Serv
 }
 
 /// Each way to a real server once, in a fixed order. A VIP of the other IP version has none: the agent has no address from which it could ask for it.
-pub(super) fn of(services: &[(&Service, &Vip)], real_server: &RealServer) -> Vec<Option<Way>> {
-    let mut ways: Vec<Option<Way>> = Vec::new();
+pub(super) fn of(
+    services: &[(&Service, &Vip)],
+    real_server: &RealServer,
+) -> Vec<Option<ForwardingPath>> {
+    let mut ways: Vec<Option<ForwardingPath>> = Vec::new();
     for (service, vip) in services {
         let forwarding = service.forwarding_to(real_server);
         let alike = |vip: &IpAddr| vip.is_ipv4() == real_server.address.is_ipv4();
         if forwarding != Forwarding::Nat {
-            ways.extend(service.served(vip).filter(alike).map(|vip| Some(Way { vip, forwarding })));
+            ways.extend(
+                service
+                    .served(vip)
+                    .filter(alike)
+                    .map(|vip| Some(ForwardingPath { vip, forwarding })),
+            );
         }
     }
     ways.sort_unstable();

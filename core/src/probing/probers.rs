@@ -18,7 +18,7 @@ pub struct Delegate {
 
 /// One of the things that a pool wants to know of each real server.
 #[derive(Debug)]
-pub(super) struct Wish<'a> {
+pub(super) struct ProbeRequest<'a> {
     /// The pool's check that it comes from.
     check: &'a Check,
     /// `None`: the real server's own.
@@ -29,7 +29,7 @@ pub(super) struct Wish<'a> {
 }
 
 /// What a pool wants to know, in the order of its checks.
-pub(super) fn wishes(pool: &Pool, rounds: u32) -> Vec<Wish<'_>> {
+pub(super) fn wishes(pool: &Pool, rounds: u32) -> Vec<ProbeRequest<'_>> {
     let wishes = pool.checks.iter().flat_map(|check| {
         let interval = check.interval.saturating_mul(rounds);
         let settings =
@@ -41,7 +41,7 @@ pub(super) fn wishes(pool: &Pool, rounds: u32) -> Vec<Wish<'_>> {
                 (settings.source, settings.fwmark) = (None, None);
             }
             let settings = Arc::new(settings);
-            Wish { check, port: check.port, settings, by }
+            ProbeRequest { check, port: check.port, settings, by }
         };
         match check.by {
             By::Director => vec![wish(By::Director, check.through)],
@@ -52,7 +52,7 @@ pub(super) fn wishes(pool: &Pool, rounds: u32) -> Vec<Wish<'_>> {
     wishes.collect()
 }
 
-impl Wish<'_> {
+impl ProbeRequest<'_> {
     /// Whether it makes sense for a real server with that agent.
     pub(super) fn applies(&self, real_server: SocketAddr, agent: Option<SocketAddr>) -> bool {
         self.check.is_for(real_server) && (self.by != By::Both || agent.is_some())

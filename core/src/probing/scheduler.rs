@@ -14,7 +14,7 @@ use crate::model::{self, Through};
 use crate::state::State;
 use crate::time::Mono;
 
-use super::forwarding_paths::{self, Way};
+use super::forwarding_paths::{self, ForwardingPath};
 use super::probers::{self, Delegate};
 
 /// First probes are this far apart, so that a new leader does not open thousands of connections at once; closer if they would not fit into one interval.
@@ -29,7 +29,7 @@ pub struct Query {
     /// The real server, and the port that is asked.
     pub target: SocketAddr,
     /// By which way the probe goes to a VIP that the real server has; `None`: it goes to the real server's own address.
-    pub way: Option<Way>,
+    pub way: Option<ForwardingPath>,
     /// Who probes in place of this machine.
     pub agent: Option<Delegate>,
     /// How; the port is the target's.
@@ -56,7 +56,7 @@ const SHARE: usize = 2;
 
 /// Every check of every real server.
 #[derive(Debug)]
-pub struct Rounds {
+pub struct ProbeScheduler {
     asked: BTreeMap<Key, Asked>,
     /// Who wants to know; follows from `asked`.
     askers: BTreeMap<Query, Vec<Key>>,
@@ -76,7 +76,7 @@ pub struct Rounds {
     state: Option<Arc<State>>,
 }
 
-impl Default for Rounds {
+impl Default for ProbeScheduler {
     fn default() -> Self {
         Self::with_room(usize::MAX)
     }
@@ -126,7 +126,7 @@ impl Asked {
     }
 }
 
-impl Rounds {
+impl ProbeScheduler {
     /// No checks yet. `room`: so many probes may be under way, which the caller sees to.
     #[must_use]
     pub fn with_room(room: usize) -> Self {
@@ -339,7 +339,7 @@ impl Rounds {
         self.next().map(|(due, _)| due)
     }
 
-    /// Takes the probes that are due, but no more than `most`. For each, one [`Rounds::record`] or [`Rounds::postpone`] follows.
+    /// Takes the probes that are due, but no more than `most`. For each, one [`ProbeScheduler::record`] or [`ProbeScheduler::postpone`] follows.
     pub fn start(&mut self, now: Mono, most: usize) -> Vec<Query> {
         let mut started = Vec::new();
         while started.len() < most

@@ -18,9 +18,9 @@ const AGAIN: Duration = Duration::from_secs(1);
 
 /// What the leader counts.
 #[derive(Debug, Default)]
-pub struct Easing(BTreeMap<(String, SocketAddr), (u8, Mono)>);
+pub struct SlowStart(BTreeMap<(String, SocketAddr), (u8, Mono)>);
 
-impl Easing {
+impl SlowStart {
     /// Takes what the fleet knows. A new leader does not know since when, and lets a whole step pass.
     pub fn update(&mut self, state: &State, now: Mono) {
         let mut before = std::mem::take(&mut self.0);

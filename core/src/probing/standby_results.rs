@@ -1,11 +1,11 @@
 //! Where a director that does not lead finds something else of real servers than the fleet knows: it may be cut off from them, or the leader may.
 //!
-//! *In*: probes of its own, of [`Rounds::sparse`]. *Out*: an [`Opinion`], once the leader has had the time to find the same.
+//! *In*: probes of its own, of [`ProbeScheduler::sparse`]. *Out*: an [`Opinion`], once the leader has had the time to find the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use super::scheduler::Rounds;
+use super::scheduler::ProbeScheduler;
 use crate::command::Command;
 use crate::health::Unhealthy;
 use crate::time::Mono;
@@ -36,7 +36,7 @@ pub struct Opinions(BTreeMap<(String, SocketAddr), Mono>);
 
 impl Opinions {
     /// What differs now, and has for so long that the leader must have noticed if it were so for it, too.
-    pub fn look(&mut self, rounds: &Rounds, now: Mono) -> Opinion {
+    pub fn look(&mut self, rounds: &ProbeScheduler, now: Mono) -> Opinion {
         let mut before = std::mem::take(&mut self.0);
         let (mut missed, mut reached) = (BTreeMap::new(), BTreeMap::new());
         for (pool, at, found) in rounds.differing() {

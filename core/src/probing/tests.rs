@@ -35,7 +35,7 @@ fn first_probes_fit_into_one_interval() {
 /// A fleet that takes what it is told, and real servers that are well or not.
 struct Site {
     state: State,
-    rounds: Rounds,
+    rounds: ProbeScheduler,
     now: Mono,
     /// Probes made.
     probes: u32,
@@ -63,7 +63,7 @@ impl Site {
             lease: nowhere,
         };
         let state = State::init("f", first);
-        let mut site = Self { state, rounds: Rounds::default(), now: T0, probes: 0 };
+        let mut site = Self { state, rounds: ProbeScheduler::default(), now: T0, probes: 0 };
         site.apply(pools);
         site
     }
@@ -92,7 +92,7 @@ impl Site {
 
     /// The same, who may have so many probes under way.
     fn succeed_with_room(&mut self, room: usize) {
-        self.rounds = Rounds::with_room(room);
+        self.rounds = ProbeScheduler::with_room(room);
         self.rounds.update(&Arc::new(self.state.clone()), self.now);
     }
 
@@ -213,7 +213,7 @@ fn a_real_server_that_is_back_gets_its_weight_in_ten_steps() {
     slow.slow_start = Some(30 * SECOND);
     let mut site = Site::new(vec![slow]);
     site.pass(7 * SECOND, |port| (port == 80).then_some("refused"));
-    let (share, mut easing) = (|site: &Site| site.state.share("web", at(80)), Easing::default());
+    let (share, mut easing) = (|site: &Site| site.state.share("web", at(80)), SlowStart::default());
     site.pass(6 * SECOND, |_| None);
     assert_eq!((share(&site), site.state.share("web", at(81))), (Some(1), None));
 
@@ -350,7 +350,7 @@ fn each_vip_that_leads_to_a_real_server_is_probed_and_must_answer() {
     }));
     let queries = site.rounds.start(T0.after(SECOND), 9);
     let ways: Vec<_> = queries.iter().map(|it| it.way.unwrap()).collect();
-    let way = |last: u8, forwarding| Way { vip: [192, 0, 2, last].into(), forwarding };
+    let way = |last: u8, forwarding| ForwardingPath { vip: [192, 0, 2, last].into(), forwarding };
     let tunnel = Forwarding::Tunnel(Encapsulation::Ipip);
     assert_eq!(ways, [way(10, Forwarding::Dr), way(20, tunnel)]);
     assert!(queries.iter().all(|it| it.target == at(80)));
@@ -390,8 +390,11 @@ fn the_agent_of_a_real_server_is_asked_where_its_word_counts() {
     assert!(queries.iter().all(|it| it.agent.is_none_or(|agent| agent.at == grpc)));
 
     // What an agent alone can see does not cut another director's leader off.
-    let mut standby =
-        Standby { rounds: Rounds::sparse(usize::MAX), opinions: Opinions::default(), probes: 0 };
+    let mut standby = Standby {
+        rounds: ProbeScheduler::sparse(usize::MAX),
+        opinions: Opinions::default(),
+        probes: 0,
+    };
     let fault = Some(Unhealthy::FailedOnAgent("refused".to_owned()));
     let change = HealthChange { pool: "web".into(), real_server: at(80), fault };
     site.run(Command::Health(vec![change]));
@@ -450,8 +453,11 @@ fn thousands_of_silent_real_servers_hide_none_that_dies() {
 fn a_director_that_does_not_lead_asks_a_tenth_as_often_and_says_what_it_finds_otherwise() {
     let mut site =
         Site::new(vec![pool("web", settings(1), &[80, 81]), pool("mail", settings(1), &[80])]);
-    let mut standby =
-        Standby { rounds: Rounds::sparse(usize::MAX), opinions: Opinions::default(), probes: 0 };
+    let mut standby = Standby {
+        rounds: ProbeScheduler::sparse(usize::MAX),
+        opinions: Opinions::default(),
+        probes: 0,
+    };
     let well = |_| None;
     let lost = |port: u16| (port == 80).then_some("refused");
     standby.follow(&mut site, 600, well, well);
@@ -489,7 +495,7 @@ fn a_director_that_does_not_lead_asks_a_tenth_as_often_and_says_what_it_finds_ot
 
 /// Another director, beside the leader.
 struct Standby {
-    rounds: Rounds,
+    rounds: ProbeScheduler,
     opinions: Opinions,
     probes: u32,
 }

@@ -9,9 +9,9 @@ pub const ACTS: usize = 200;
 
 /// The last acts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Acts(VecDeque<(u64, Act)>);
+pub struct AuditLog(VecDeque<(u64, Act)>);
 
-impl Acts {
+impl AuditLog {
     /// Remembers one, with the revision that was in force, and forgets the oldest if there are too many.
     pub(super) fn push(&mut self, revision: u64, act: Act) {
         if self.0.len() == ACTS {
@@ -26,7 +26,7 @@ impl Acts {
     }
 }
 
-impl FromIterator<(u64, Act)> for Acts {
+impl FromIterator<(u64, Act)> for AuditLog {
     /// As they were written down, oldest first.
     fn from_iter<I: IntoIterator<Item = (u64, Act)>>(acts: I) -> Self {
         let mut kept = Self::default();

@@ -7,14 +7,14 @@ use crate::model::RealServer;
 
 /// All that stands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Said {
+pub(super) struct DrainsAndOverrides {
     /// Real servers that get no new connection.
     pub(super) drains: Drains,
     /// Real servers of which an operator knows better than document and checks.
     pub(super) overrides: Overrides,
 }
 
-impl Said {
+impl DrainsAndOverrides {
     /// Real servers get no new connection, or are taken back.
     pub(super) fn drain(&mut self, places: &[Place], drain: Option<&Drain>, events: &mut Events) {
         let standing = &self.drains.0;

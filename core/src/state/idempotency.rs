@@ -9,7 +9,7 @@ const ANSWERED: usize = 256;
 
 /// The last requests with a name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Answered(VecDeque<Answer>);
+pub struct IdempotencyCache(VecDeque<Answer>);
 
 /// A request that was carried out.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct Answer {
     pub unchanged: bool,
 }
 
-impl Answered {
+impl IdempotencyCache {
     /// What the same request was answered with.
     #[must_use]
     pub fn of(&self, author: &str, request: &str) -> Option<Outcome> {
@@ -62,7 +62,7 @@ impl Answered {
     }
 }
 
-impl FromIterator<Answer> for Answered {
+impl FromIterator<Answer> for IdempotencyCache {
     fn from_iter<I: IntoIterator<Item = Answer>>(answers: I) -> Self {
         Self(answers.into_iter().take(ANSWERED).collect())
     }

@@ -3,19 +3,19 @@
 use std::net::SocketAddr;
 
 use super::State;
-use super::audit_log::Acts;
+use super::audit_log::AuditLog;
 use super::document_diff::Step;
 use super::dynamic_weights::Ratings;
 use super::events::Events;
 use super::history::Revision;
-use super::idempotency::Answered;
+use super::idempotency::IdempotencyCache;
 use super::pending_change::Trial;
 use crate::command::{Discovered, Drain, Override, Place, Readiness, Share};
 use crate::events::Fact;
 use crate::health::Unhealthy;
 use crate::model::{Member, NodeId, RealServer};
 use crate::pki::ca_rotation::Authorities;
-use crate::pki::join_tokens::Doors;
+use crate::pki::join_tokens::JoinTokens;
 use crate::pki::lease_keys::LeaseKeys;
 use crate::pki::operators::Operators;
 use crate::version::Feature;
@@ -61,7 +61,7 @@ impl State {
 
     /// Tokens, and the keys of members; nothing in a fleet whose certificates are not its own.
     #[must_use]
-    pub const fn doors(&self) -> &Doors {
+    pub const fn doors(&self) -> &JoinTokens {
         &self.doors
     }
 
@@ -85,13 +85,13 @@ impl State {
 
     /// What operators did lately, beside changing the document.
     #[must_use]
-    pub const fn acts(&self) -> &Acts {
+    pub const fn acts(&self) -> &AuditLog {
         &self.acts
     }
 
     /// What came of requests that have a name.
     #[must_use]
-    pub const fn answered(&self) -> &Answered {
+    pub const fn answered(&self) -> &IdempotencyCache {
         &self.answered
     }
 

@@ -2,15 +2,15 @@
 
 use std::net::IpAddr;
 
-use super::audit_log::Acts;
+use super::audit_log::AuditLog;
 use super::events::Events;
 use super::history::History;
-use super::idempotency::Answered;
+use super::idempotency::IdempotencyCache;
 use super::pending_change::Trial;
 use crate::command::{Discovered, Drain, HealthChange, Override, Place, Rating, Readiness, Share};
 use crate::model::Member;
 use crate::pki::ca_rotation::Authorities;
-use crate::pki::join_tokens::Doors;
+use crate::pki::join_tokens::JoinTokens;
 use crate::pki::lease_keys::LeaseKeys;
 use crate::pki::operators::Operators;
 
@@ -50,7 +50,7 @@ pub struct Parts {
     /// Names of pools with a hysteresis that are below their quorum.
     pub short: Vec<String>,
     /// As [`State::doors`](super::State::doors).
-    pub doors: Doors,
+    pub doors: JoinTokens,
     /// As [`State::authorities`](super::State::authorities).
     pub authorities: Authorities,
     /// As [`State::lease_keys`](super::State::lease_keys).
@@ -58,9 +58,9 @@ pub struct Parts {
     /// As [`State::operators`](super::State::operators).
     pub operators: Operators,
     /// As [`State::acts`](super::State::acts).
-    pub acts: Acts,
+    pub acts: AuditLog,
     /// As [`State::answered`](super::State::answered).
-    pub answered: Answered,
+    pub answered: IdempotencyCache,
     /// As [`State::events`](super::State::events).
     pub events: Events,
     /// As [`State::trial`](super::State::trial).

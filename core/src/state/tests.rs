@@ -17,7 +17,7 @@ use crate::model::{
     Amendment, Check, CheckKind, DnsRecord, DnsSource, Fleet, RealServer, Role, Scheduler, Service,
     Vip,
 };
-use crate::pki::ca_rotation::{Authority, Turn};
+use crate::pki::ca_rotation::{Authority, RotationStep};
 use crate::pki::join_tokens::{Token, TokenRefusal};
 use crate::pki::operators::{Operator, OperatorRole};
 

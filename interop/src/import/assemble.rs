@@ -12,7 +12,7 @@ use lvsmesh_core::model::{Attach, Document, Vip, VrrpVersion};
 use super::differences;
 use super::draft::{Draft, Entry, Group};
 use super::names;
-use super::outcomes::Fates;
+use super::outcomes::Outcomes;
 use super::report::Report;
 use builder::{Made, Used, VipOrigin};
 use prune::prune;
@@ -30,13 +30,18 @@ pub struct Names {
 }
 
 /// Names everything and leaves out what cannot stand.
-pub fn assemble(draft: Draft, names: &Names, fates: &mut Fates, report: &mut Report) -> Document {
+pub fn assemble(
+    draft: Draft,
+    names: &Names,
+    outcomes: &mut Outcomes,
+    report: &mut Report,
+) -> Document {
     let Draft { mut fleet, mut groups, mut entries } = draft;
     fleet.name.clone_from(&names.fleet);
-    homeless(&mut groups, &mut entries, names, fates);
-    let mut made = build(groups, &entries, fates, report);
+    homeless(&mut groups, &mut entries, names, outcomes);
+    let mut made = build(groups, &entries, outcomes, report);
     made.document.fleet = fleet;
-    prune(&mut made, fates, report);
+    prune(&mut made, outcomes, report);
     let Document { vips, services, .. } = &mut made.document;
     for vip in vips {
         vip.prefixes.retain(|address, _| vip.addresses.contains(address));
@@ -56,7 +61,12 @@ pub fn assemble(draft: Draft, names: &Names, fates: &mut Fates, report: &mut Rep
 }
 
 /// Gives addresses that no group has a group of their own, or leaves their services out.
-fn homeless(groups: &mut Vec<Group>, entries: &mut Vec<Entry>, names: &Names, fates: &mut Fates) {
+fn homeless(
+    groups: &mut Vec<Group>,
+    entries: &mut Vec<Entry>,
+    names: &Names,
+    outcomes: &mut Outcomes,
+) {
     let known: BTreeSet<IpAddr> =
         groups.iter().flat_map(|group| &group.addresses).map(|&(address, _)| address).collect();
     let Some(interface) = &names.interface else {
@@ -67,8 +77,8 @@ fn homeless(groups: &mut Vec<Group>, entries: &mut Vec<Entry>, names: &Names, fa
                 let why = format!(
                     "left out: no VIP group has {address}; it needs --vip-interface, the interface that is to carry it"
                 );
-                fates.unsupported(entry.listen, why.clone());
-                fates.unsupported(entry.origin, why);
+                outcomes.unsupported(entry.listen, why.clone());
+                outcomes.unsupported(entry.origin, why);
             }
             at_home
         });
@@ -107,7 +117,12 @@ fn free_vrid(groups: &[Group], interface: &str, from: u8) -> u8 {
 }
 
 /// Makes a VIP group of each group, with the services of its addresses; of one that has too many addresses several.
-fn build(groups: Vec<Group>, entries: &[Entry], fates: &mut Fates, report: &mut Report) -> Made {
+fn build(
+    groups: Vec<Group>,
+    entries: &[Entry],
+    outcomes: &mut Outcomes,
+    report: &mut Report,
+) -> Made {
     let mut by_address: BTreeMap<IpAddr, Vec<&Entry>> = BTreeMap::new();
     for entry in entries {
         if let Some(address) = entry.address {
@@ -165,7 +180,7 @@ fn build(groups: Vec<Group>, entries: &[Entry], fates: &mut Fates, report: &mut 
             made.document.vips.push(vip);
         }
     }
-    made.marks(entries, &mut used, fates);
+    made.marks(entries, &mut used, outcomes);
     made
 }
 

@@ -12,7 +12,7 @@ use lvsmesh_core::plan::{Destination, Method, ServiceKey, ServiceSpec, Table};
 use lvsmesh_proto::v1;
 
 use super::draft::{Draft, Entry};
-use super::outcomes::Fates;
+use super::outcomes::Outcomes;
 
 /// One service of a table, with the lines that it and its real servers come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,12 +24,12 @@ pub(crate) struct Row {
 }
 
 /// Every service that can be taken; the others are said.
-pub(crate) fn draft(rows: &[Row], fates: &mut Fates) -> Draft {
-    let entries = rows.iter().filter_map(|row| entry(row, fates)).collect();
+pub(crate) fn draft(rows: &[Row], outcomes: &mut Outcomes) -> Draft {
+    let entries = rows.iter().filter_map(|row| entry(row, outcomes)).collect();
     Draft { fleet: Fleet::default(), groups: Vec::new(), entries }
 }
 
-fn entry(row: &Row, fates: &mut Fates) -> Option<Entry> {
+fn entry(row: &Row, outcomes: &mut Outcomes) -> Option<Entry> {
     let Row { key, spec, origin, destinations } = row;
     let (address, listen) = match *key {
         ServiceKey::Address { protocol, address, port } => {
@@ -43,7 +43,7 @@ fn entry(row: &Row, fates: &mut Fates) -> Option<Entry> {
     };
     let named = |scheduler: &Scheduler| scheduler.name() == spec.scheduler;
     let Some(scheduler) = Scheduler::ALL.into_iter().find(named) else {
-        lose(row, &format!("no scheduler `{}`", spec.scheduler), fates);
+        lose(row, &format!("no scheduler `{}`", spec.scheduler), outcomes);
         return None;
     };
     let engine = match &spec.engine {
@@ -51,7 +51,7 @@ fn entry(row: &Row, fates: &mut Fates) -> Option<Entry> {
         Some(name) => match Engine::ALL.into_iter().find(|engine| engine.name() == name) {
             Some(engine) => Some(engine),
             None => {
-                lose(row, &format!("no persistence engine `{name}`"), fates);
+                lose(row, &format!("no persistence engine `{name}`"), outcomes);
                 return None;
             }
         },
@@ -79,7 +79,7 @@ fn entry(row: &Row, fates: &mut Fates) -> Option<Entry> {
     for ((at, destination, origin), method) in destinations.iter().zip(methods) {
         let Some(method) = method else {
             let why = format!("no forwarding method {}", destination.method);
-            fates.unsupported(*origin, why);
+            outcomes.unsupported(*origin, why);
             continue;
         };
         listed.push(RealServer {
@@ -110,10 +110,10 @@ fn entry(row: &Row, fates: &mut Fates) -> Option<Entry> {
     Some(Entry { address, ipv6, service, pool, origin, listen, real_servers: origins, sorry: None })
 }
 
-fn lose(row: &Row, why: &str, fates: &mut Fates) {
-    fates.unsupported(row.origin, why);
+fn lose(row: &Row, why: &str, outcomes: &mut Outcomes) {
+    outcomes.unsupported(row.origin, why);
     for (_, _, origin) in &row.destinations {
-        fates.unsupported(*origin, format!("its service is left out: {why}"));
+        outcomes.unsupported(*origin, format!("its service is left out: {why}"));
     }
 }
 

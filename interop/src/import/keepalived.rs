@@ -18,8 +18,8 @@ pub use preprocess::{Files, Text};
 
 use super::Import;
 use super::assemble::{Names, assemble};
-use super::outcomes::Fates;
-use super::report::{Fate, Place, Report};
+use super::outcomes::Outcomes;
+use super::report::{Outcome, Place, Report};
 use keywords::{Context, Inner};
 use positions::Places;
 use syntax_tree::Node;
@@ -37,7 +37,7 @@ pub struct Source {
 /// `id` is what keepalived is started with as `--config-id`. Without one it is the director's name, as keepalived takes the host's.
 pub fn import(sources: &[Source], files: &dyn Files, id: Option<&str>, names: &Names) -> Import {
     let mut report = Report::default();
-    let mut fates = Fates::default();
+    let mut outcomes = Outcomes::default();
     let mut directors = Vec::new();
     let mut trees = Vec::new();
     let mut order: Vec<Arc<str>> = Vec::new();
@@ -48,22 +48,22 @@ pub fn import(sources: &[Source], files: &dyn Files, id: Option<&str>, names: &N
         let (nodes, opened, after) = reader.read(&source.text);
         next = after;
         let label: Arc<str> = source.text.name.as_str().into();
-        directors.push(interpret::director(source.name.clone(), &label, &nodes, &mut fates));
+        directors.push(interpret::director(source.name.clone(), &label, &nodes, &mut outcomes));
         trees.push(nodes);
         order.extend(opened.into_iter().filter(|file| !order.contains(file)).collect::<Vec<_>>());
     }
     let places = Places::of(&trees);
-    agent_configs::track_own_servers(&mut directors, &mut fates);
+    agent_configs::track_own_servers(&mut directors, &mut outcomes);
     let checks = agent_configs::name_checks(&mut directors);
-    let draft = merge::merge(&mut directors, &places, &mut fates, &mut report);
-    let document = assemble(draft, names, &mut fates, &mut report);
+    let draft = merge::merge(&mut directors, &places, &mut outcomes, &mut report);
+    let document = assemble(draft, names, &mut outcomes, &mut report);
     report.lead(differences::directors(&directors, &document));
     for nodes in &trees {
-        settle(nodes, Inner::Words(Context::Top), None, None, &fates, &mut report);
+        settle(nodes, Inner::Words(Context::Top), None, None, &outcomes, &mut report);
     }
     report.arrange(&order);
     let differences =
-        fates.differences().into_iter().map(|(id, note)| format!("{}: {note}", places.name(id)));
+        outcomes.differences().into_iter().map(|(id, note)| format!("{}: {note}", places.name(id)));
     report.lead_differences(
         super::differences::torn(&document).into_iter().chain(differences).collect(),
     );
@@ -79,9 +79,9 @@ pub fn import(sources: &[Source], files: &dyn Files, id: Option<&str>, names: &N
 fn settle(
     nodes: &[Node],
     inner: Inner,
-    above: Option<(Fate, &str)>,
+    above: Option<(Outcome, &str)>,
     lost: Option<&Place>,
-    fates: &Fates,
+    outcomes: &Outcomes,
     report: &mut Report,
 ) {
     for node in nodes {
@@ -89,7 +89,7 @@ fn settle(
             Inner::Words(context) => context.word(node.keyword()),
             Inner::Nothing | Inner::Lines => None,
         };
-        let own = fates.get(node.id);
+        let own = outcomes.get(node.id);
         let unknown = match inner {
             Inner::Words(context) if word.is_none() => {
                 let meant = context.nearest(node.keyword());
@@ -100,9 +100,9 @@ fn settle(
         };
         let stated = match (word, inner) {
             (Some(word), _) => (word.fate, word.note),
-            (None, Inner::Lines) => (Fate::Taken, ""),
-            (None, Inner::Nothing) => (Fate::Unknown, "no block belongs here"),
-            (None, Inner::Words(_)) => (Fate::Unknown, unknown.as_str()),
+            (None, Inner::Lines) => (Outcome::Taken, ""),
+            (None, Inner::Nothing) => (Outcome::Unknown, "no block belongs here"),
+            (None, Inner::Words(_)) => (Outcome::Unknown, unknown.as_str()),
         };
         let (fate, note) = match (own, above) {
             (Some(own), None) => own,
@@ -127,7 +127,7 @@ fn settle(
             Some(_) if !unknown.is_empty() => {
                 report.add(node.place.clone(), node.text(), stated.0, stated.1);
             }
-            Some(_) if own.is_some_and(|own| own.0 == Fate::Wrong) => {
+            Some(_) if own.is_some_and(|own| own.0 == Outcome::Wrong) => {
                 report.add(node.place.clone(), node.text(), fate, note);
             }
             Some(block) => report.add_inside(block, node.place.clone(), node.text(), fate, note),
@@ -140,14 +140,14 @@ fn settle(
         let why = format!("belongs to line {}", node.place.line);
         let shared = match inside {
             // Lines of a list have no word of their own that says anything.
-            Inner::Lines if fate != Fate::Taken => Some((fate, note)),
+            Inner::Lines if fate != Outcome::Taken => Some((fate, note)),
             _ if fate.is_loss() && (own.is_some() || above.is_some() || word.is_none()) => {
                 Some((fate, why.as_str()))
             }
             Inner::Lines | Inner::Nothing | Inner::Words(_) => None,
         };
         let lost = lost.or_else(|| fate.is_loss().then_some(&node.place));
-        settle(&node.children, inside, shared, lost, fates, report);
+        settle(&node.children, inside, shared, lost, outcomes, report);
     }
 }
 

@@ -10,14 +10,14 @@ use lvsmesh_proto::v1;
 use super::Import;
 use super::assemble::{Names, assemble};
 use super::ipvs_table::{Row, draft};
-use super::outcomes::Fates;
-use super::report::{Fate, Place, Report};
+use super::outcomes::Outcomes;
+use super::report::{Outcome, Place, Report};
 use crate::ipvsadm::listing::save;
 
 /// Makes a document of a node's table. The report's lines are the rules that make the table.
 pub fn import(table: &v1::ListIpvsResponse, names: &Names) -> Import {
     let file: Arc<str> = table.node.as_str().into();
-    let mut fates = Fates::default();
+    let mut outcomes = Outcomes::default();
     let mut report = Report::default();
     let mut rows = Vec::new();
     let mut lines: Vec<String> = vec![String::new()];
@@ -33,14 +33,14 @@ pub fn import(table: &v1::ListIpvsResponse, names: &Names) -> Import {
             Ok(row) => rows.push(row),
             Err(why) => {
                 for line in [origin].into_iter().chain(destinations) {
-                    fates.unsupported(line, why.clone());
+                    outcomes.unsupported(line, why.clone());
                 }
             }
         }
     }
-    let document = assemble(draft(&rows, &mut fates), names, &mut fates, &mut report);
+    let document = assemble(draft(&rows, &mut outcomes), names, &mut outcomes, &mut report);
     for (number, line) in lines.into_iter().enumerate().skip(1) {
-        let (fate, note) = fates.get(number).unwrap_or((Fate::Taken, ""));
+        let (fate, note) = outcomes.get(number).unwrap_or((Outcome::Taken, ""));
         report.add(Place::new(&file, number), line, fate, note);
     }
     Import { document, report, agents: Vec::new() }

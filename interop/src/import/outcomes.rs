@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use super::report::Fate;
+use super::report::Outcome;
 
 /// Fates that differ from what a statement's word says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Fates(BTreeMap<usize, (Fate, String)>, BTreeMap<String, usize>);
+pub struct Outcomes(BTreeMap<usize, (Outcome, String)>, BTreeMap<String, usize>);
 
-impl Fates {
+impl Outcomes {
     /// Says what became of a statement. Of several sayings the one that an operator should care about most stands, the first of equals.
-    pub fn set(&mut self, id: usize, fate: Fate, note: impl Into<String>) {
+    pub fn set(&mut self, id: usize, fate: Outcome, note: impl Into<String>) {
         match self.0.get(&id) {
             Some((before, _)) if *before >= fate => {}
             Some(_) | None => {
@@ -20,11 +20,11 @@ impl Fates {
     }
 
     pub fn wrong(&mut self, id: usize, note: impl Into<String>) {
-        self.set(id, Fate::Wrong, note);
+        self.set(id, Outcome::Wrong, note);
     }
 
     pub fn changed(&mut self, id: usize, note: impl Into<String>) {
-        self.set(id, Fate::Changed, note);
+        self.set(id, Outcome::Changed, note);
     }
 
     /// A change after which the holder, a check's result or a script call may differ.
@@ -43,10 +43,10 @@ impl Fates {
     }
 
     pub fn unsupported(&mut self, id: usize, note: impl Into<String>) {
-        self.set(id, Fate::Unsupported, note);
+        self.set(id, Outcome::Unsupported, note);
     }
 
-    pub fn get(&self, id: usize) -> Option<(Fate, &str)> {
+    pub fn get(&self, id: usize) -> Option<(Outcome, &str)> {
         self.0.get(&id).map(|(fate, note)| (*fate, note.as_str()))
     }
 }

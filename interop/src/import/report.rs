@@ -11,7 +11,7 @@ use lvsmesh_common::tree::{map, number};
 ///
 /// Ordered by how much an operator should care.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Fate {
+pub enum Outcome {
     /// The document says the same.
     Taken,
     /// Nothing in the document stands for it and nothing is lost: the note says why.
@@ -26,7 +26,7 @@ pub enum Fate {
     Wrong,
 }
 
-impl Fate {
+impl Outcome {
     /// All of them.
     pub const ALL: [Self; 6] =
         [Self::Taken, Self::Idle, Self::Changed, Self::Unsupported, Self::Unknown, Self::Wrong];
@@ -94,7 +94,7 @@ pub struct Line {
     pub place: Place,
     /// The line's words, cut where they are very long, passwords left out.
     pub words: String,
-    pub fate: Fate,
+    pub fate: Outcome,
     /// Why, or what instead; may be empty.
     pub note: String,
     /// The block that was not taken and that this line merely belongs to.
@@ -117,7 +117,7 @@ impl Report {
         &mut self,
         place: Place,
         words: impl AsRef<str>,
-        fate: Fate,
+        fate: Outcome,
         note: impl Into<String>,
     ) {
         let (words, note) = (shorten(words.as_ref()), printable(&note.into()));
@@ -130,7 +130,7 @@ impl Report {
         block: &Place,
         place: Place,
         words: impl AsRef<str>,
-        fate: Fate,
+        fate: Outcome,
         note: impl Into<String>,
     ) {
         let (words, note) = (shorten(words.as_ref()), printable(&note.into()));
@@ -179,7 +179,7 @@ impl Report {
         });
         self.lines.dedup();
         // A line that one director skips and another reads was read.
-        let is_skipped = |line: &Line| line.fate == Fate::Idle && line.words.starts_with('@');
+        let is_skipped = |line: &Line| line.fate == Outcome::Idle && line.words.starts_with('@');
         let read = self.lines.iter().filter(|line| !is_skipped(line));
         let read: BTreeSet<Place> = read.map(|line| line.place.clone()).collect();
         self.lines.retain(|line| !(is_skipped(line) && read.contains(&line.place)));
@@ -200,13 +200,13 @@ impl Report {
         Some(format!("{place}: {words}: {note}"))
     }
 
-    fn count(&self, fate: Fate) -> usize {
+    fn count(&self, fate: Outcome) -> usize {
         self.lines.iter().filter(|line| line.fate == fate).count()
     }
 
     /// `57 lines: 30 taken, 5 changed`.
     fn summary(&self) -> String {
-        let counts: Vec<String> = Fate::ALL
+        let counts: Vec<String> = Outcome::ALL
             .into_iter()
             .map(|fate| (fate, self.count(fate)))
             .filter(|&(_, count)| count > 0)
@@ -293,9 +293,9 @@ mod tests {
     fn a_line_says_where_what_and_why() {
         let file: Arc<str> = "a.conf".into();
         let mut report = Report::default();
-        report.add(Place::new(&file, 12), "smtp_alert", Fate::Unsupported, "no mail");
-        report.add(Place::new(&file, 2), "priority 100", Fate::Taken, "");
-        report.add(Place::new(&file, 2), "priority 100", Fate::Taken, "");
+        report.add(Place::new(&file, 12), "smtp_alert", Outcome::Unsupported, "no mail");
+        report.add(Place::new(&file, 2), "priority 100", Outcome::Taken, "");
+        report.add(Place::new(&file, 2), "priority 100", Outcome::Taken, "");
         report.remark("nothing moves back by itself");
         report.remark("nothing moves back by itself");
         report.arrange(&[file]);
@@ -314,9 +314,9 @@ mod tests {
         let file: Arc<str> = "a.conf".into();
         let block = Place::new(&file, 1);
         let mut report = Report::default();
-        report.add(block.clone(), "virtual_server x 80", Fate::Wrong, "`x` is no address");
+        report.add(block.clone(), "virtual_server x 80", Outcome::Wrong, "`x` is no address");
         for line in 2..5 {
-            report.add_inside(&block, Place::new(&file, line), "weight 1", Fate::Wrong, "");
+            report.add_inside(&block, Place::new(&file, line), "weight 1", Outcome::Wrong, "");
         }
         assert_eq!(
             report.text(),
@@ -330,8 +330,8 @@ mod tests {
     fn notes_and_remarks_have_no_control_characters() {
         let (place, quoted) = (Place::new(&"a.conf".into(), 1), "`x\n\u{1b}[2J` is no address");
         let mut report = Report::default();
-        report.add(place.clone(), "x", Fate::Wrong, quoted);
-        report.add_inside(&place, place.clone(), "x", Fate::Wrong, quoted);
+        report.add(place.clone(), "x", Outcome::Wrong, quoted);
+        report.add_inside(&place, place.clone(), "x", Outcome::Wrong, quoted);
         report.remark(quoted);
         report.lead([quoted.to_owned()]);
         for text in report.lines.iter().map(|line| &line.note).chain(&report.remarks) {
@@ -346,7 +346,7 @@ mod tests {
         report.add(
             Place::new(&file, 1),
             format!("x\n\u{1b}[2J{}", "y".repeat(200)),
-            Fate::Unknown,
+            Outcome::Unknown,
             "",
         );
         let words = &report.lines[0].words;

@@ -463,7 +463,7 @@ impl Site {
             let real_server = if self.way.real_ipv6 { v6(last) } else { v4(last) };
             let name = inside(self.node(1), async |_| {
                 let passages = Passages::default();
-                let way = lvsmesh_core::probing::Way { vip, forwarding };
+                let way = lvsmesh_core::probing::ForwardingPath { vip, forwarding };
                 let passage = passages.open(way, real_server).await.expect("it is a way");
                 let passage = passage.expect("the director is no real server");
                 let to = SocketAddr::new(vip, PORT);

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use lvsmesh_agent::clients::http::Request;
-use lvsmesh_agent::clients::http_exchange::Answer;
+use lvsmesh_agent::clients::http_exchange::HttpResponse;
 use lvsmesh_agent::clients::tls::Tls;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -205,7 +205,7 @@ impl Kubernetes {
             let answer = async { tokio::time::timeout(Duration::from_secs(10), answer).await };
             runtime.expect("a runtime").block_on(answer)
         });
-        let Answer { status, body, .. } = answer.map_err(|late| late.to_string())??;
+        let HttpResponse { status, body, .. } = answer.map_err(|late| late.to_string())??;
         let said = String::from_utf8_lossy(&body);
         match status.is_success() {
             true => serde_json::from_str(&said).map_err(|error| error.to_string()),

@@ -10,14 +10,14 @@ use lvsmesh_kernel::modules;
 
 use crate::clients::secret_files::Secrets;
 use crate::config::Config;
-use crate::health::Allowed;
+use crate::health::AllowedPrograms;
 
 /// More lines would hide the other warnings.
 const MOST: usize = 8;
 
 /// Check programs, discovery files, secret files and certificates, one line each.
 pub(super) fn lacks(config: &Config, document: &Document) -> Vec<String> {
-    let allowed = Allowed::with_scripts(config);
+    let allowed = AllowedPrograms::with_scripts(config);
     let checks =
         || document.pools.iter().flat_map(|pool| &pool.checks).filter(|it| it.by != By::Agent);
     let programs: BTreeSet<&str> = checks().filter_map(|check| check.command.as_deref()).collect();

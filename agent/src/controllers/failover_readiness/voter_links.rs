@@ -67,7 +67,7 @@ impl Tester {
 
 async fn answers(fleet: &FleetHandle, member: &Member) -> bool {
     let mut peer = fleet.channels.peer(member.grpc);
-    match timeout(fleet.pace.answer, peer.ping(PingRequest {})).await {
+    match timeout(fleet.timeouts.answer, peer.ping(PingRequest {})).await {
         Ok(Ok(_)) => true,
         // An older agent does not know the call.
         Ok(Err(status)) => matches!(status.code(), Code::Unimplemented | Code::PermissionDenied),

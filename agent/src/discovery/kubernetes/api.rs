@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::slices::{GONE, Slices, Status, read};
 use crate::clients::http::{Lines, Request};
-use crate::clients::http_exchange::{Answer, encoded};
+use crate::clients::http_exchange::{HttpResponse, encoded};
 use crate::clients::secret_files::Secrets;
 use crate::clients::tls::Tls;
 
@@ -25,7 +25,7 @@ const MOST_OF_A_SLICE: usize = 4 << 20;
 
 /// What the Kubernetes around an agent tells each of its pods.
 #[derive(Clone, Debug)]
-pub(super) struct Inside {
+pub(super) struct InCluster {
     /// Where its API is; `None` outside of any.
     pub(super) url: Option<String>,
     /// Has the files `token`, `ca.crt` and `namespace`.
@@ -35,7 +35,7 @@ pub(super) struct Inside {
 /// A service's slices in an API.
 #[derive(Debug)]
 pub(super) struct Api {
-    inside: Inside,
+    inside: InCluster,
     source: KubernetesSource,
     secrets: Secrets,
 }
@@ -61,7 +61,7 @@ impl Access {
     }
 }
 
-impl Inside {
+impl InCluster {
     pub(super) fn of_this_process() -> Self {
         let told = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let host = told("KUBERNETES_SERVICE_HOST");
@@ -83,7 +83,7 @@ impl Inside {
 }
 
 impl Api {
-    pub(super) fn new(inside: Inside, source: &KubernetesSource, secrets: &Secrets) -> Self {
+    pub(super) fn new(inside: InCluster, source: &KubernetesSource, secrets: &Secrets) -> Self {
         Self { inside, source: source.clone(), secrets: secrets.clone() }
     }
 
@@ -161,7 +161,7 @@ impl Api {
 }
 
 /// The server's own words, which name the right that is missing.
-fn refusal(answer: &Answer) -> String {
+fn refusal(answer: &HttpResponse) -> String {
     let said = read::<Status>(&answer.body).map(|status| status.message).unwrap_or_default();
     let colon = if said.is_empty() { "" } else { ": " };
     format!("answered {}{colon}{said}", answer.status)

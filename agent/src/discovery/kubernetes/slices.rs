@@ -106,7 +106,7 @@ pub(super) struct Status {
 
 /// What a line of a watch comes to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Heard {
+pub(super) enum WatchEvent {
     /// Slices are others than before.
     Change,
     /// Only time has passed.
@@ -135,10 +135,10 @@ impl Slices {
     }
 
     /// Takes a line of a watch.
-    pub(super) fn hear(&mut self, line: &[u8]) -> Heard {
+    pub(super) fn hear(&mut self, line: &[u8]) -> WatchEvent {
         let event = match read(line) {
             Ok(event) => event,
-            Err(reason) => return Heard::Lost(reason),
+            Err(reason) => return WatchEvent::Lost(reason),
         };
         let slice = match event {
             Event::Added(slice) | Event::Modified(slice) => {
@@ -147,21 +147,21 @@ impl Slices {
                     (slice.metadata.name.clone(), self.by_name.get(&slice.metadata.name));
                 let same = known.is_some_and(|known| known.says_the_same_as(&slice));
                 self.by_name.insert(name, slice);
-                return if same { Heard::Nothing } else { Heard::Change };
+                return if same { WatchEvent::Nothing } else { WatchEvent::Change };
             }
             Event::Deleted(slice) => slice,
             Event::Bookmark(Bookmark { metadata }) => {
                 self.version = metadata.resource_version;
-                return Heard::Nothing;
+                return WatchEvent::Nothing;
             }
             Event::Error(Status { code, message }) => {
                 let code = code.map_or_else(String::new, |code| format!("{code} "));
-                return Heard::Lost(format!("{code}{message}"));
+                return WatchEvent::Lost(format!("{code}{message}"));
             }
         };
         self.by_name.remove(&slice.metadata.name);
         self.version = slice.metadata.resource_version;
-        Heard::Change
+        WatchEvent::Change
     }
 
     /// The endpoints as real servers, at the port of that name; `None`: at the only one.

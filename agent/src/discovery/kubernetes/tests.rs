@@ -103,16 +103,23 @@ fn a_watch_changes_what_was_listed() {
     };
     let now = |heard, version: &str, found: &str| (heard, version.to_owned(), found.to_owned());
     let both = "10.0.0.1:8080=1 10.0.0.2:8080=1";
-    assert_eq!(hear("ADDED", &slice("web-b", 8, &at("10.0.0.2"))), now(Heard::Change, "8", both));
+    assert_eq!(
+        hear("ADDED", &slice("web-b", 8, &at("10.0.0.2"))),
+        now(WatchEvent::Change, "8", both)
+    );
     let again = slice("web-b", 9, &at("10.0.0.2"));
-    assert_eq!(hear("MODIFIED", &again), now(Heard::Nothing, "9", both), "nothing that matters");
+    assert_eq!(
+        hear("MODIFIED", &again),
+        now(WatchEvent::Nothing, "9", both),
+        "nothing that matters"
+    );
     let bookmark = json!({ "kind": "EndpointSlice", "metadata": { "resourceVersion": "12" } });
-    assert_eq!(hear("BOOKMARK", &bookmark), now(Heard::Nothing, "12", both));
+    assert_eq!(hear("BOOKMARK", &bookmark), now(WatchEvent::Nothing, "12", both));
     let gone = slice("web-a", 13, &at("10.0.0.1"));
-    assert_eq!(hear("DELETED", &gone), now(Heard::Change, "13", "10.0.0.2:8080=1"));
+    assert_eq!(hear("DELETED", &gone), now(WatchEvent::Change, "13", "10.0.0.2:8080=1"));
     let old = json!({ "kind": "Status", "code": 410, "reason": "Expired", "message": "too old resource version" });
-    assert_eq!(hear("ERROR", &old).0, Heard::Lost("410 too old resource version".to_owned()));
-    assert!(matches!(slices.hear(b"<html>"), Heard::Lost(_)));
+    assert_eq!(hear("ERROR", &old).0, WatchEvent::Lost("410 too old resource version".to_owned()));
+    assert!(matches!(slices.hear(b"<html>"), WatchEvent::Lost(_)));
 }
 
 /// A small API server: whatever is in `listed`, and a watch whose lines come from the test.
@@ -222,7 +229,7 @@ async fn a_service_is_listed_once_and_then_watched() {
     let token = directory.path().join("token");
     std::fs::write(&token, "shut").unwrap();
     let (secrets, outside) =
-        (Secrets::below(directory.path()), Inside { url: None, account: "/".into() });
+        (Secrets::below(directory.path()), InCluster { url: None, account: "/".into() });
     let source = source(Some(url.clone()), Some(token.display().to_string()));
     let mut web = Kubernetes::within(outside, &source, &secrets);
     let refused =
@@ -288,7 +295,7 @@ async fn an_agent_in_a_pod_knows_its_kubernetes() {
     }
     let secrets = Secrets::below(&account.path().join("secrets"));
     let ask = async |own: Option<&String>, named: Option<&String>| {
-        let inside = Inside { url: own.cloned(), account: account.path().to_owned() };
+        let inside = InCluster { url: own.cloned(), account: account.path().to_owned() };
         found(Kubernetes::within(inside, &source(named.cloned(), None), &secrets).snapshot().await)
     };
     assert_eq!(ask(Some(&url), None).await, "10.0.0.1=1");

@@ -8,7 +8,7 @@ use hickory_resolver::proto::serialize::binary::{BinDecodable as _, BinDecoder};
 use lvsmesh_core::model::{Lookup, RecordType};
 use lvsmesh_kernel::datagram::receive;
 
-use crate::health::connect::{Found, Target, datagrams, fault};
+use crate::health::connect::{ProbeResult, Target, datagrams, fault};
 
 /// RFC 1035 §4.2.1: answers to a question without EDNS have no more bytes. What comes after is cut off.
 const MOST: usize = 512;
@@ -41,7 +41,7 @@ impl Question {
         format!("asking {target} for {} {}", self.0.name(), self.0.query_type())
     }
 
-    pub(super) async fn ask(&self, target: &Target) -> Found {
+    pub(super) async fn ask(&self, target: &Target) -> ProbeResult {
         let what = self.what(target.at);
         // It gets a random id.
         let mut message = Message::query();
@@ -49,7 +49,7 @@ impl Question {
         message.add_query(self.0.clone());
         let bytes = match message.to_vec() {
             Ok(bytes) => bytes,
-            Err(error) => return Found::Unasked(format!("{what}: {error}")),
+            Err(error) => return ProbeResult::Unasked(format!("{what}: {error}")),
         };
         let socket = match datagrams(target).await {
             Ok(socket) => socket,
@@ -66,8 +66,8 @@ impl Question {
             };
             match self.judge(&answer[..length], message.metadata.id) {
                 None => {}
-                Some(Ok(())) => return Found::Well,
-                Some(Err(reason)) => return Found::Failed(format!("{what}: {reason}")),
+                Some(Ok(())) => return ProbeResult::Well,
+                Some(Err(reason)) => return ProbeResult::Failed(format!("{what}: {reason}")),
             }
         }
     }
@@ -102,7 +102,7 @@ mod tests {
     use tokio::net::UdpSocket;
 
     use super::*;
-    use crate::health::probe::{How, Probe};
+    use crate::health::probe::{Probe, ProbeKind};
 
     /// Answers each question with these datagrams.
     async fn answering(answers: fn(Message) -> Vec<Vec<u8>>) -> SocketAddr {
@@ -119,10 +119,12 @@ mod tests {
         at
     }
 
-    async fn probe(at: SocketAddr, patience: Duration) -> Found {
+    async fn probe(at: SocketAddr, patience: Duration) -> ProbeResult {
         let lookup = Lookup { name: "www.lab.test".into(), record: RecordType::A };
         let check = Check { lookup: Some(lookup), ..Check::new(CheckKind::Dns) };
-        Probe { how: How::of(&check, &Arc::default()), target: at.into(), patience }.run().await
+        Probe { how: ProbeKind::of(&check, &Arc::default()), target: at.into(), patience }
+            .run()
+            .await
     }
 
     fn answer(mut question: Message) -> Message {
@@ -156,8 +158,8 @@ mod tests {
         ];
         for (why, answers, patience, fault) in cases {
             let at = answering(answers).await;
-            let expected = fault.map_or(Found::Well, |fault| {
-                Found::Failed(format!("asking {at} for www.lab.test. A: {fault}"))
+            let expected = fault.map_or(ProbeResult::Well, |fault| {
+                ProbeResult::Failed(format!("asking {at} for www.lab.test. A: {fault}"))
             });
             assert_eq!(probe(at, patience).await, expected, "{why}");
         }
@@ -167,14 +169,14 @@ mod tests {
     async fn junk_without_end_is_no_answer() {
         let at = answering(|_| vec![vec![9; 300]; 2000]).await;
         let found = probe(at, Duration::from_millis(300)).await;
-        assert!(matches!(found, Found::Failed(fault) if fault.contains("no answer within")));
+        assert!(matches!(found, ProbeResult::Failed(fault) if fault.contains("no answer within")));
     }
 
     #[tokio::test]
     async fn a_closed_port_is_told_at_once() {
         let at = UdpSocket::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         let fault = format!("asking {at} for www.lab.test. A: Connection refused");
-        assert_eq!(probe(at, Duration::from_secs(20)).await, Found::Failed(fault));
+        assert_eq!(probe(at, Duration::from_secs(20)).await, ProbeResult::Failed(fault));
     }
 
     proptest! {

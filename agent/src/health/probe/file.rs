@@ -5,17 +5,17 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::health::connect::{Found, reason};
+use crate::health::connect::{ProbeResult, reason};
 use crate::node::sandbox_paths;
 
 /// No number has more bytes.
 const MOST: u64 = 32;
 
-pub(super) async fn ask(file: &Arc<Path>) -> Found {
+pub(super) async fn ask(file: &Arc<Path>) -> ProbeResult {
     match number(file).await {
-        Ok(0) => Found::Well,
-        Ok(number) => Found::Failed(format!("{} says {number}", file.display())),
-        Err(why) => Found::Unasked(why),
+        Ok(0) => ProbeResult::Well,
+        Ok(number) => ProbeResult::Failed(format!("{} says {number}", file.display())),
+        Err(why) => ProbeResult::Unasked(why),
     }
 }
 
@@ -54,22 +54,25 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file: Arc<Path> = directory.path().join("out").into();
         let shown = file.display();
-        assert_eq!(ask(&file).await, Found::Well, "there is none");
+        assert_eq!(ask(&file).await, ProbeResult::Well, "there is none");
         let endless = "7".repeat(100);
         #[rustfmt::skip]
         let cases = [
-            ("",        Found::Well),
-            ("0\n",     Found::Well),
-            ("1\n",     Found::Failed(format!("{shown} says 1"))),
-            ("-253",    Found::Failed(format!("{shown} says -253"))),
-            ("secret",  Found::Unasked(format!("{shown} has no number"))),
-            (&endless,  Found::Unasked(format!("{shown} has no number"))),
+            ("",        ProbeResult::Well),
+            ("0\n",     ProbeResult::Well),
+            ("1\n",     ProbeResult::Failed(format!("{shown} says 1"))),
+            ("-253",    ProbeResult::Failed(format!("{shown} says -253"))),
+            ("secret",  ProbeResult::Unasked(format!("{shown} has no number"))),
+            (&endless,  ProbeResult::Unasked(format!("{shown} has no number"))),
         ];
         for (text, expected) in cases {
             fs::write(&file, text).unwrap();
             assert_eq!(ask(&file).await, expected, "{text:?}");
         }
         let found = ask(&directory.path().into()).await;
-        assert_eq!(found, Found::Unasked(format!("{}: is no file", directory.path().display())));
+        assert_eq!(
+            found,
+            ProbeResult::Unasked(format!("{}: is no file", directory.path().display()))
+        );
     }
 }

@@ -13,7 +13,7 @@ use tonic_health::pb::health_client::HealthClient;
 
 use crate::clients::http2_tasks::Tasks;
 use crate::clients::tls::Encryption;
-use crate::health::connect::{Connection, Found, Target, authority, open};
+use crate::health::connect::{Connection, ProbeResult, Target, authority, open};
 use crate::scripts::program::first_line;
 
 /// Bytes of an answer, which has one number in it.
@@ -40,13 +40,17 @@ impl Question {
         }
     }
 
-    pub(super) async fn ask(&self, target: &Target, encryption: Option<&Encryption>) -> Found {
+    pub(super) async fn ask(
+        &self,
+        target: &Target,
+        encryption: Option<&Encryption>,
+    ) -> ProbeResult {
         let connection = match open(target, encryption).await {
             Ok(connection) => connection,
             Err(found) => return found,
         };
         let target = target.at;
-        let failed = |reason: &str| Found::Failed(format!("{}: {reason}", self.what(target)));
+        let failed = |reason: &str| ProbeResult::Failed(format!("{}: {reason}", self.what(target)));
         let scheme = if encryption.is_some() { "https" } else { "http" };
         let authority = authority(self.host.as_deref(), target);
         let origin: Uri = match format!("{scheme}://{authority}/").parse() {
@@ -62,7 +66,7 @@ impl Question {
         let mut client = HealthClient::new(channel).max_decoding_message_size(ANSWER);
         let request = HealthCheckRequest { service: self.service.clone() };
         match client.check(request).await.map(|answer| answer.into_inner().status()) {
-            Ok(status) if status as i32 == ServingStatus::Serving as i32 => Found::Well,
+            Ok(status) if status as i32 == ServingStatus::Serving as i32 => ProbeResult::Well,
             Ok(status) => failed(status.as_str_name()),
             Err(status) => failed(&reason(&status)),
         }
@@ -110,12 +114,14 @@ mod tests {
     use tokio_stream::wrappers::TcpListenerStream;
 
     use super::*;
-    use crate::health::probe::{How, Probe};
+    use crate::health::probe::{Probe, ProbeKind};
 
-    async fn probe(at: SocketAddr, service: Option<&str>, patience: Duration) -> Found {
+    async fn probe(at: SocketAddr, service: Option<&str>, patience: Duration) -> ProbeResult {
         let service = service.map(ToOwned::to_owned);
         let check = Check { service, ..Check::new(CheckKind::Grpc) };
-        Probe { how: How::of(&check, &Arc::default()), target: at.into(), patience }.run().await
+        Probe { how: ProbeKind::of(&check, &Arc::default()), target: at.into(), patience }
+            .run()
+            .await
     }
 
     async fn listen() -> (TcpListener, SocketAddr) {
@@ -133,10 +139,10 @@ mod tests {
         tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
 
         let of = |service: &str, fault: &str| {
-            Found::Failed(format!("gRPC health of {service} at {at}: {fault}"))
+            ProbeResult::Failed(format!("gRPC health of {service} at {at}: {fault}"))
         };
         let long = Duration::from_secs(20);
-        assert_eq!(probe(at, None, long).await, Found::Well);
+        assert_eq!(probe(at, None, long).await, ProbeResult::Well);
         let found = probe(at, Some("shop.v1.Orders"), long).await;
         assert_eq!(found, of("shop.v1.Orders", "NOT_SERVING"));
         let found = probe(at, Some("shop.v1.Else"), long).await;
@@ -172,7 +178,7 @@ mod tests {
                 }
             });
             let found = probe(at, None, Duration::from_millis(300)).await;
-            assert!(matches!(found, Found::Failed(_)), "{why}: {found:?}");
+            assert!(matches!(found, ProbeResult::Failed(_)), "{why}: {found:?}");
             let ended = tokio::time::timeout(Duration::from_secs(20), ended).await;
             ended.unwrap_or_else(|_| panic!("{why}: the connection is still there")).unwrap();
         }
@@ -201,7 +207,7 @@ mod tests {
                 });
                 probe(at, None, Duration::from_secs(20)).await
             });
-            prop_assert!(matches!(found, Found::Failed(_)), "{:?}", found);
+            prop_assert!(matches!(found, ProbeResult::Failed(_)), "{:?}", found);
         }
     }
 }

@@ -12,10 +12,10 @@ use lvsmesh_core::model::{self, Header, Method, Page, Statuses};
 use md5::{Digest as _, Md5};
 use regex_lite::Regex;
 
-use crate::clients::http_exchange::{Answer, exchange, exchange_http2};
+use crate::clients::http_exchange::{HttpResponse, exchange, exchange_http2};
 use crate::clients::tls::Encryption;
-use crate::health::command::Allowed;
-use crate::health::connect::{Found, Target, authority, open};
+use crate::health::command::AllowedPrograms;
+use crate::health::connect::{ProbeResult, Target, authority, open};
 
 /// Of an answer's body; what comes after it is not looked at.
 const MOST: usize = 1 << 20;
@@ -27,11 +27,11 @@ pub(in crate::health) struct Question {
     page: Page,
     /// Of [`Page::body`]. The document's rules have compiled it before.
     expression: Option<Regex>,
-    allowed: Arc<Allowed>,
+    allowed: Arc<AllowedPrograms>,
 }
 
 impl Question {
-    pub(super) fn new(host: Option<String>, page: Page, allowed: Arc<Allowed>) -> Self {
+    pub(super) fn new(host: Option<String>, page: Page, allowed: Arc<AllowedPrograms>) -> Self {
         let expression = page.body.as_deref().and_then(|body| Regex::new(body).ok());
         Self { host, page, expression, allowed }
     }
@@ -43,7 +43,11 @@ impl Question {
         format!("{scheme}://{target}{}", self.page.path.split('?').next().unwrap_or_default())
     }
 
-    pub(super) async fn ask(&self, target: &Target, encryption: Option<&Encryption>) -> Found {
+    pub(super) async fn ask(
+        &self,
+        target: &Target,
+        encryption: Option<&Encryption>,
+    ) -> ProbeResult {
         let headers = match self.headers() {
             Ok(headers) => headers,
             Err(found) => return found,
@@ -59,7 +63,7 @@ impl Question {
                 request.headers_mut().extend(headers);
                 request
             }
-            Err(error) => return Found::Failed(format!("{url}: {error}")),
+            Err(error) => return ProbeResult::Failed(format!("{url}: {error}")),
         };
         let reads = self.expression.is_some() || self.page.digest.is_some();
         let most = if reads { MOST } else { 0 };
@@ -69,29 +73,30 @@ impl Question {
         };
         match answer {
             Ok(answer) => match self.judge(&answer) {
-                None => Found::Well,
-                Some(fault) => Found::Failed(format!("{url} {fault}")),
+                None => ProbeResult::Well,
+                Some(fault) => ProbeResult::Failed(format!("{url} {fault}")),
             },
             Err(error) if self.page.http2 => {
-                Found::Failed(format!("{url}: no answer in HTTP/2: {error}"))
+                ProbeResult::Failed(format!("{url}: no answer in HTTP/2: {error}"))
             }
-            Err(error) => Found::Failed(format!("{url}: {error}")),
+            Err(error) => ProbeResult::Failed(format!("{url}: {error}")),
         }
     }
 
     /// Those that the document says, with secrets as they are now. They replace what every request has.
-    fn headers(&self) -> Result<HeaderMap, Found> {
+    fn headers(&self) -> Result<HeaderMap, ProbeResult> {
         let mut headers = HeaderMap::new();
         for Header { name, value } in &self.page.headers {
             let (value, source) = match value {
                 model::HeaderValue::Text(text) => (text.into(), "the document"),
                 model::HeaderValue::File(file) => (self.allowed.secret(file)?, file.as_str()),
             };
-            let wrong = |_| Found::Unasked(format!("{source}: no value for the header `{name}`"));
+            let wrong =
+                |_| ProbeResult::Unasked(format!("{source}: no value for the header `{name}`"));
             let mut value = HeaderValue::try_from(value.expose()).map_err(wrong)?;
             value.set_sensitive(true);
-            let name =
-                HeaderName::try_from(name).map_err(|error| Found::Unasked(error.to_string()))?;
+            let name = HeaderName::try_from(name)
+                .map_err(|error| ProbeResult::Unasked(error.to_string()))?;
             headers.append(name, value);
         }
         Ok(headers)
@@ -120,8 +125,8 @@ impl Question {
     }
 
     /// What is wrong with the answer.
-    fn judge(&self, answer: &Answer) -> Option<String> {
-        let Answer { status, body, whole, .. } = answer;
+    fn judge(&self, answer: &HttpResponse) -> Option<String> {
+        let HttpResponse { status, body, whole, .. } = answer;
         let expected = |range: &Statuses| (range.first..=range.last).contains(&status.as_u16());
         if !self.page.status.iter().any(expected) {
             return Some(format!("answered {status}"));
@@ -158,7 +163,7 @@ mod tests {
     use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::health::probe::{How, Probe};
+    use crate::health::probe::{Probe, ProbeKind};
 
     async fn listen() -> (TcpListener, SocketAddr) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -166,10 +171,12 @@ mod tests {
         (listener, at)
     }
 
-    async fn probe(at: SocketAddr, page: Page, patience: Duration) -> Found {
+    async fn probe(at: SocketAddr, page: Page, patience: Duration) -> ProbeResult {
         let host = Some("www.example.org".to_owned());
         let check = Check { host, page: Some(page), ..Check::new(CheckKind::Http) };
-        Probe { how: How::of(&check, &Arc::default()), target: at.into(), patience }.run().await
+        Probe { how: ProbeKind::of(&check, &Arc::default()), target: at.into(), patience }
+            .run()
+            .await
     }
 
     fn page(path: &str) -> Page {
@@ -212,12 +219,12 @@ mod tests {
         let sum: String = sum.iter().map(|byte| format!("{byte:02x}")).collect();
         for (page, expected) in cases {
             let found = probe(at, page.clone(), Duration::from_secs(20)).await;
-            let expected =
-                expected.map_or(Found::Well, |fault| Found::Failed(fault.replace("SUM", &sum)));
+            let expected = expected
+                .map_or(ProbeResult::Well, |fault| ProbeResult::Failed(fault.replace("SUM", &sum)));
             assert_eq!(found, expected, "{page:?}");
         }
         let right = Page { digest: Some(sum.to_uppercase()), ..page("/ready") };
-        assert_eq!(probe(at, right, Duration::from_secs(20)).await, Found::Well);
+        assert_eq!(probe(at, right, Duration::from_secs(20)).await, ProbeResult::Well);
     }
 
     #[tokio::test]
@@ -242,17 +249,18 @@ mod tests {
         let body = r#"^\["1"\] \["Basic YTpi"\] \["me"\]$"#;
         let page = Page { headers, body: Some(body.to_owned()), ..page("/") };
         let check = Check { page: Some(page), ..Check::new(CheckKind::Http) };
-        let allowed = Arc::new(Allowed::new(&crate::config::Checks::default(), directory.path()));
+        let allowed =
+            Arc::new(AllowedPrograms::new(&crate::config::Checks::default(), directory.path()));
         let ask = || {
-            let how = How::of(&check, &allowed);
+            let how = ProbeKind::of(&check, &allowed);
             async move {
                 Probe { how, target: at.into(), patience: Duration::from_secs(20) }.run().await
             }
         };
         // A secret that is missing here says nothing of the real server.
-        assert!(matches!(ask().await, Found::Unasked(why) if why.starts_with(&file)));
+        assert!(matches!(ask().await, ProbeResult::Unasked(why) if why.starts_with(&file)));
         std::fs::write(&file, "Basic YTpi\n").unwrap();
-        assert_eq!(ask().await, Found::Well);
+        assert_eq!(ask().await, ProbeResult::Well);
     }
 
     /// Answers one request with these bytes, and then keeps the connection or closes it.
@@ -290,14 +298,14 @@ mod tests {
                 let at = answering(answer.clone().into_bytes(), keeps).await;
                 let asked = Page { http2, body: Some("ready".into()), ..page("/") };
                 let found = probe(at, asked, Duration::from_millis(300)).await;
-                assert!(matches!(found, Found::Failed(_)), "{why}, http2 {http2}: {found:?}");
+                assert!(matches!(found, ProbeResult::Failed(_)), "{why}, http2 {http2}: {found:?}");
             }
         }
         let at = answering(endless.into_bytes(), true).await;
         let asked = Page { body: Some("ready".into()), ..page("/") };
         let found = probe(at, asked, Duration::from_secs(20)).await;
         let fault = format!("http://{at}/ does not have what `check.body` asks for");
-        assert_eq!(found, Found::Failed(fault), "no more is read than the limit");
+        assert_eq!(found, ProbeResult::Failed(fault), "no more is read than the limit");
     }
 
     proptest! {
@@ -321,7 +329,7 @@ mod tests {
                 let asked = Page { body: Some("^ready$".into()), ..page("/") };
                 probe(at, asked, Duration::from_secs(20)).await
             });
-            prop_assert!(found != Found::Well || answer.ends_with(b"ready"), "{:?}", answer);
+            prop_assert!(found != ProbeResult::Well || answer.ends_with(b"ready"), "{:?}", answer);
         }
     }
 }

@@ -6,7 +6,7 @@ use tokio::io::{
     AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader, split,
 };
 
-use crate::health::connect::{Found, Target, connect};
+use crate::health::connect::{ProbeResult, Target, connect};
 use crate::scripts::program::first_line;
 
 /// Of all that the server says. RFC 5321 §4.5.3.1.5 allows 512 bytes a line, and some greet with many.
@@ -20,7 +20,7 @@ pub(super) fn what(target: SocketAddr) -> String {
 }
 
 /// `name`: what the server is told that this machine is called.
-pub(super) async fn ask(target: &Target, name: Option<&str>) -> Found {
+pub(super) async fn ask(target: &Target, name: Option<&str>) -> ProbeResult {
     let connection = match connect(target).await {
         Ok(connection) => connection,
         Err(found) => return found,
@@ -30,7 +30,7 @@ pub(super) async fn ask(target: &Target, name: Option<&str>) -> Found {
         (Some(name), _) => name.to_owned(),
         (None, Ok(IpAddr::V4(own))) => format!("[{own}]"),
         (None, Ok(IpAddr::V6(own))) => format!("[IPv6:{own}]"),
-        (None, Err(error)) => return Found::Unasked(error.to_string()),
+        (None, Err(error)) => return ProbeResult::Unasked(error.to_string()),
     };
     let (answers, mut questions) = split(connection);
     let mut answers = BufReader::new(answers.take(MOST));
@@ -43,8 +43,8 @@ pub(super) async fn ask(target: &Target, name: Option<&str>) -> Found {
         expect(&mut answers, "its answer to QUIT", None).await
     };
     match talk.await {
-        Ok(()) => Found::Well,
-        Err(reason) => Found::Failed(format!("{}: {reason}", what(target.at))),
+        Ok(()) => ProbeResult::Well,
+        Err(reason) => ProbeResult::Failed(format!("{}: {reason}", what(target.at))),
     }
 }
 
@@ -105,7 +105,7 @@ mod tests {
     use tokio::task::JoinHandle;
 
     use super::*;
-    use crate::health::probe::{How, Probe};
+    use crate::health::probe::{Probe, ProbeKind};
 
     /// Says one of these at the beginning and after each line, and then keeps the connection or closes it. Gives back what it was told.
     async fn talking(answers: &[&str], keeps: bool) -> (SocketAddr, JoinHandle<String>) {
@@ -132,9 +132,11 @@ mod tests {
         (at, heard)
     }
 
-    async fn probe(at: SocketAddr, helo: Option<&str>, patience: Duration) -> Found {
+    async fn probe(at: SocketAddr, helo: Option<&str>, patience: Duration) -> ProbeResult {
         let check = Check { helo: helo.map(ToOwned::to_owned), ..Check::new(CheckKind::Smtp) };
-        Probe { how: How::of(&check, &Arc::default()), target: at.into(), patience }.run().await
+        Probe { how: ProbeKind::of(&check, &Arc::default()), target: at.into(), patience }
+            .run()
+            .await
     }
 
     #[tokio::test]
@@ -161,8 +163,9 @@ mod tests {
         ];
         for (answers, keeps, patience, fault) in cases {
             let (at, _heard) = talking(answers, keeps).await;
-            let expected = fault
-                .map_or(Found::Well, |fault| Found::Failed(format!("SMTP with {at}: {fault}")));
+            let expected = fault.map_or(ProbeResult::Well, |fault| {
+                ProbeResult::Failed(format!("SMTP with {at}: {fault}"))
+            });
             let found = probe(at, None, patience).await;
             assert_eq!(found, expected, "{:?}", answers.first().map(|it| &it[..it.len().min(40)]));
         }
@@ -172,7 +175,7 @@ mod tests {
     async fn it_is_told_a_name_or_an_address() {
         for (helo, told) in [(Some("lvs.example.org"), "lvs.example.org"), (None, "[127.0.0.1]")] {
             let (at, heard) = talking(&["220 a\r\n", "250 b\r\n", "221 c\r\n"], false).await;
-            assert_eq!(probe(at, helo, Duration::from_secs(20)).await, Found::Well);
+            assert_eq!(probe(at, helo, Duration::from_secs(20)).await, ProbeResult::Well);
             assert_eq!(heard.await.unwrap(), format!("HELO {told}\r\nQUIT\r\n"));
         }
     }

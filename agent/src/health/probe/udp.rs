@@ -8,7 +8,7 @@ use lvsmesh_kernel::datagram::receive;
 
 use tokio::time::timeout;
 
-use crate::health::connect::{Found, Target, datagrams, fault};
+use crate::health::connect::{ProbeResult, Target, datagrams, fault};
 
 /// Linux refuses one datagram a second after the first few (`icmp_ratelimit`, icmp(7)) and is silent about the others. Where silence is well, the
 /// datagram is sent again after so long, or a closed port would count as up in between.
@@ -44,7 +44,7 @@ impl Question {
         self.reply.is_none()
     }
 
-    pub(super) async fn ask(&self, target: &Target) -> Found {
+    pub(super) async fn ask(&self, target: &Target) -> ProbeResult {
         let what = Self::what(target.at);
         let socket = match datagrams(target).await {
             Ok(socket) => socket,
@@ -65,9 +65,9 @@ impl Question {
         };
         match received {
             Ok(length) if self.reply.as_ref().is_none_or(|it| it.begins(&answer[..length])) => {
-                Found::Well
+                ProbeResult::Well
             }
-            Ok(_) => Found::Failed(format!(
+            Ok(_) => ProbeResult::Failed(format!(
                 "{what}: the answer does not begin with what `check.reply` says"
             )),
             Err(error) => fault(&what, &error),
@@ -84,11 +84,13 @@ mod tests {
     use tokio::net::UdpSocket;
 
     use super::*;
-    use crate::health::probe::{How, Probe};
+    use crate::health::probe::{Probe, ProbeKind};
 
-    async fn probe(at: SocketAddr, exchange: Exchange, patience: Duration) -> Found {
+    async fn probe(at: SocketAddr, exchange: Exchange, patience: Duration) -> ProbeResult {
         let check = Check { exchange: Some(exchange), ..Check::new(CheckKind::Udp) };
-        Probe { how: How::of(&check, &Arc::default()), target: at.into(), patience }.run().await
+        Probe { how: ProbeKind::of(&check, &Arc::default()), target: at.into(), patience }
+            .run()
+            .await
     }
 
     /// Answers `ping` with these datagrams, and nothing else with anything.
@@ -132,8 +134,9 @@ mod tests {
             let at = answering(answers).await;
             let reply = reply.map(ToOwned::to_owned);
             let exchange = Exchange { payload: payload.into(), reply };
-            let expected = fault
-                .map_or(Found::Well, |fault| Found::Failed(format!("a datagram to {at}: {fault}")));
+            let expected = fault.map_or(ProbeResult::Well, |fault| {
+                ProbeResult::Failed(format!("a datagram to {at}: {fault}"))
+            });
             assert_eq!(probe(at, exchange.clone(), patience).await, expected, "{exchange:?}");
         }
     }
@@ -145,7 +148,7 @@ mod tests {
         // The first datagram is swallowed, and from then on nobody is there.
         tokio::spawn(async move { socket.recv(&mut [0; 9]).await });
         let found = probe(at, Exchange::default(), Duration::from_secs(20)).await;
-        assert_eq!(found, Found::Failed(format!("a datagram to {at}: Connection refused")));
+        assert_eq!(found, ProbeResult::Failed(format!("a datagram to {at}: Connection refused")));
     }
 
     #[tokio::test]
@@ -154,7 +157,7 @@ mod tests {
             let at = UdpSocket::bind(family).await.unwrap().local_addr().unwrap();
             let found = probe(at, Exchange::default(), Duration::from_secs(20)).await;
             let fault = format!("a datagram to {at}: Connection refused");
-            assert_eq!(found, Found::Failed(fault));
+            assert_eq!(found, ProbeResult::Failed(fault));
         }
     }
 }

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use super::resources::Tools;
+use super::resources::Resources;
 use super::state::Group;
 use crate::lease::advert_schedule::Schedule;
 
 impl Group {
-    pub(super) fn attach(&mut self, tools: &mut Tools<'_>) {
+    pub(super) fn attach(&mut self, tools: &mut Resources<'_>) {
         let Ok(segment) = &self.segment else { return };
         // The guard first, before the kernel has the addresses and before anything is announced.
         if let Some(guard) = tools.guard {
@@ -31,7 +31,7 @@ impl Group {
         self.emit(tools);
     }
 
-    pub(super) fn detach(&mut self, tools: &mut Tools<'_>) {
+    pub(super) fn detach(&mut self, tools: &mut Resources<'_>) {
         self.announcing = None;
         if self.schedule.take().is_none() {
             return self.retire(tools);
@@ -59,7 +59,7 @@ impl Group {
     }
 
     /// Removes what is left of an earlier claim: addresses that could not be removed then, or those of a group that this one has replaced.
-    pub(crate) fn retire(&mut self, tools: &mut Tools<'_>) {
+    pub(crate) fn retire(&mut self, tools: &mut Resources<'_>) {
         if self.armed.is_none() || self.is_attached() || self.is_checking() {
             return;
         }
@@ -71,14 +71,14 @@ impl Group {
     }
 
     /// Takes the gate away, when nothing of the group is left in the kernel.
-    pub(super) fn disarm(&mut self, tools: &mut Tools<'_>) {
+    pub(super) fn disarm(&mut self, tools: &mut Resources<'_>) {
         if let Some(armed) = self.armed.take() {
             tools.gates.disarm(armed);
         }
     }
 
     /// Moves the gate's deadline to the present end of the lease.
-    pub(crate) fn keep_open(&self, tools: &Tools<'_>) {
+    pub(crate) fn keep_open(&self, tools: &Resources<'_>) {
         if let Some(armed) = self.armed.as_ref().filter(|_| self.is_attached())
             && let Some(until) = tools.until(&self.fallback)
         {
@@ -87,7 +87,7 @@ impl Group {
     }
 
     /// Arms the group after the gate was attached to its interface.
-    pub(crate) fn rearm(&mut self, ifindex: u32, tools: &mut Tools<'_>) {
+    pub(crate) fn rearm(&mut self, ifindex: u32, tools: &mut Resources<'_>) {
         let Ok(segment) = &self.segment else { return };
         if segment.interface.index == ifindex && self.is_attached() && self.armed.is_none() {
             // With its deadline from the start, because the group is in use.
@@ -98,14 +98,14 @@ impl Group {
     }
 
     /// Has the gate attached to the group's interface.
-    pub(crate) fn prepare(&self, tools: &mut Tools<'_>) {
+    pub(crate) fn prepare(&self, tools: &mut Resources<'_>) {
         if let Ok(segment) = &self.segment {
             tools.gates.prepare(segment.interface.index);
         }
     }
 
     /// Removes the group's addresses from its interface, whoever put them there.
-    pub(crate) fn clear(&mut self, tools: &mut Tools<'_>) {
+    pub(crate) fn clear(&mut self, tools: &mut Resources<'_>) {
         let Ok(segment) = &mut self.segment else { return };
         let mut left = BTreeSet::new();
         for address in &mut segment.addresses {

@@ -3,12 +3,12 @@
 use lvsmesh_core::vrrp::coexist::{Effect, Foreign, Input, State};
 use lvsmesh_core::vrrp::fallback;
 
-use super::resources::Tools;
+use super::resources::Resources;
 use super::state::Group;
 
 impl Group {
     /// There is a lease: claims, unless a foreign master is in the way.
-    pub(crate) fn acquired(&mut self, alone: bool, tools: &mut Tools<'_>) {
+    pub(crate) fn acquired(&mut self, alone: bool, tools: &mut Resources<'_>) {
         let now = tools.clock.now();
         let held = self.fallback.is_master();
         if held {
@@ -36,7 +36,7 @@ impl Group {
     }
 
     /// The lease has run out, and another is asked for. A foreign backup may take the addresses meanwhile; after the renewal it is treated as at any claim.
-    pub(crate) fn lapsed(&mut self, tools: &mut Tools<'_>) {
+    pub(crate) fn lapsed(&mut self, tools: &mut Resources<'_>) {
         let now = tools.clock.now();
         let beside = self.is_attached() && self.coexist.foreign(now).is_some();
         let _ = self.coexist.step(now, Input::Lost);
@@ -46,7 +46,7 @@ impl Group {
     }
 
     /// Releases the group. `goodbye`: the lease still runs, so foreign backups are told that they can take over.
-    pub(crate) fn lost(&mut self, goodbye: bool, tools: &mut Tools<'_>) {
+    pub(crate) fn lost(&mut self, goodbye: bool, tools: &mut Resources<'_>) {
         if goodbye
             && self.is_attached()
             && let Ok(segment) = &mut self.segment
@@ -59,7 +59,7 @@ impl Group {
         self.detach(tools);
     }
 
-    pub(super) fn heard(&mut self, foreign: Foreign, tools: &mut Tools<'_>) {
+    pub(super) fn heard(&mut self, foreign: Foreign, tools: &mut Resources<'_>) {
         tools.counters.foreign_adverts.add();
         if self.logged.insert(foreign.source) {
             tracing::warn!(
@@ -73,7 +73,7 @@ impl Group {
         self.perform(effect, tools);
     }
 
-    pub(super) fn perform(&mut self, effect: Option<Effect>, tools: &mut Tools<'_>) {
+    pub(super) fn perform(&mut self, effect: Option<Effect>, tools: &mut Resources<'_>) {
         match effect {
             None => {}
             Some(Effect::Claim) => self.attach(tools),
@@ -90,7 +90,7 @@ impl Group {
     }
 
     /// Asks who has the addresses that adverts name. A foreign master has all of them or none.
-    fn ask(&mut self, advert: bool, tools: &mut Tools<'_>) {
+    fn ask(&mut self, advert: bool, tools: &mut Resources<'_>) {
         if self.lodged.is_some() {
             self.sighting = None;
             let effect = self.coexist.step(tools.clock.now(), Input::Sighted);

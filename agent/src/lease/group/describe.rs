@@ -10,7 +10,7 @@ use lvsmesh_core::vrrp::fallback::{self, Policy};
 use super::state::Group;
 use crate::lease::egress_filter::Gates;
 use crate::lease::sockets::Sighting;
-use crate::lease::status::{Foreign, Outlook, Ungated, Unleased};
+use crate::lease::status::{Foreign, LeaseStatus, Ungated, Unleased};
 
 impl Group {
     /// Why it cannot be claimed here.
@@ -20,7 +20,7 @@ impl Group {
     }
 
     /// Adds the group to the outlook.
-    pub(crate) fn describe(&self, now: Mono, gates: &Gates, outlook: &mut Outlook) {
+    pub(crate) fn describe(&self, now: Mono, gates: &Gates, outlook: &mut LeaseStatus) {
         if let Some(ifindex) = self.ifindex() {
             let fault = gates.fault(ifindex);
             // A group that was claimed before there was a gate, or for which the gate has no room, is not armed.
@@ -95,7 +95,7 @@ impl Group {
     }
 
     /// Adds the group to the outlook.
-    fn describe_fallback(&self, now: Mono, outlook: &mut Outlook) {
+    fn describe_fallback(&self, now: Mono, outlook: &mut LeaseStatus) {
         let held = match self.fallback.state() {
             fallback::State::Master { sticky: true } => Some(Unleased::Sticky),
             fallback::State::Master { sticky: false } => Some(Unleased::Vrrp),

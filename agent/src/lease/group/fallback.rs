@@ -6,17 +6,17 @@ use lvsmesh_core::vrrp::fallback::{Effect, Input};
 use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE};
 
 use super::no_quorum_policy::NodeTerms;
-use super::resources::Tools;
+use super::resources::Resources;
 use super::state::Group;
 
 impl Group {
     /// One step of the machine, and its effect.
-    pub(crate) fn step_fallback(&mut self, input: Input, tools: &mut Tools<'_>) {
+    pub(crate) fn step_fallback(&mut self, input: Input, tools: &mut Resources<'_>) {
         let effect = self.fallback.step(tools.clock.now(), input);
         self.perform_fallback(effect, tools);
     }
 
-    fn perform_fallback(&mut self, effect: Option<Effect>, tools: &mut Tools<'_>) {
+    fn perform_fallback(&mut self, effect: Option<Effect>, tools: &mut Resources<'_>) {
         match effect {
             None => {}
             Some(Effect::Claim) => {
@@ -67,7 +67,7 @@ impl Group {
         &mut self,
         advert: &Advert,
         source: IpAddr,
-        tools: &mut Tools<'_>,
+        tools: &mut Resources<'_>,
     ) {
         let priority = advert.priority;
         if priority != PRIORITY_GOODBYE {
@@ -76,7 +76,7 @@ impl Group {
     }
 
     /// Takes what this node may do without a quorum.
-    pub(crate) fn allow(&mut self, node_terms: &NodeTerms, tools: &mut Tools<'_>) {
+    pub(crate) fn allow(&mut self, node_terms: &NodeTerms, tools: &mut Resources<'_>) {
         let now = tools.clock.now();
         let terms = node_terms.for_group(&self.vip, self.segment.as_ref().ok());
         let effect = self.fallback.change(now, terms);
@@ -91,7 +91,7 @@ impl Group {
     }
 
     /// Releases a group that is held without a lease, because this node stops. Tells the others, so that they need not wait.
-    pub(crate) fn resign(&mut self, tools: &mut Tools<'_>) {
+    pub(crate) fn resign(&mut self, tools: &mut Resources<'_>) {
         if self.fallback.is_master()
             && let Ok(segment) = &mut self.segment
             && let Err(error) = segment.say_goodbye()
@@ -102,7 +102,7 @@ impl Group {
     }
 
     /// Goes on without a lease as the group did that this one replaces.
-    pub(super) fn take_over_fallback(&mut self, old: &mut Self, tools: &mut Tools<'_>) {
+    pub(super) fn take_over_fallback(&mut self, old: &mut Self, tools: &mut Resources<'_>) {
         let terms = *self.fallback.terms();
         let mut fallback = old.fallback.clone();
         let effect = fallback.change(tools.clock.now(), terms);

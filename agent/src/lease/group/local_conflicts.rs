@@ -14,11 +14,11 @@ use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE};
 use super::state::Group;
 
 /// Interfaces of this machine by name, with their addresses.
-pub(crate) type Home = BTreeSet<(String, IpAddr)>;
+pub(crate) type LocalAddresses = BTreeSet<(String, IpAddr)>;
 
 impl Group {
     /// Checks whether another program has one of the VIPs on the group's interface.
-    pub(crate) fn look_at_home(&mut self, home: &Home) {
+    pub(crate) fn look_at_home(&mut self, home: &LocalAddresses) {
         let on_interface = self.segment.as_ref().is_ok_and(|segment| segment.responder.is_none());
         if on_interface && !self.is_attached() && (self.is_checking() || self.armed.is_some()) {
             // The address may be left from this group's predecessor.

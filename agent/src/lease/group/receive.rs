@@ -8,10 +8,10 @@ use lvsmesh_core::vrrp::fallback::{self, Policy};
 use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE, TTL};
 
 use super::describe::Hex;
-use super::resources::Tools;
+use super::resources::Resources;
 use super::state::Group;
 use crate::lease::advert_mismatch::Reason;
-use crate::lease::sockets::{Said, Sighting};
+use crate::lease::sockets::{Sighting, Transmission};
 
 /// The longest advert that is read: 255 IPv6 addresses, or 255 of IPv4 behind the longest IP header.
 const LONGEST: usize = 8 + 255 * 16;
@@ -21,7 +21,7 @@ const AT_ONCE: usize = 32;
 
 impl Group {
     /// Reads what has come. Returns whether foreign masters may have changed.
-    pub(crate) fn listen(&mut self, members: &BTreeSet<IpAddr>, tools: &mut Tools<'_>) -> bool {
+    pub(crate) fn listen(&mut self, members: &BTreeSet<IpAddr>, tools: &mut Resources<'_>) -> bool {
         let sighted = self.look_around(tools);
         let heard = self.hear(members, tools);
         self.fallback.listened(tools.clock.now());
@@ -29,14 +29,14 @@ impl Group {
     }
 
     /// Reads ARP and neighbour discovery.
-    fn look_around(&mut self, tools: &mut Tools<'_>) -> bool {
+    fn look_around(&mut self, tools: &mut Resources<'_>) -> bool {
         let mut news = false;
         for _ in 0..AT_ONCE {
             let Ok(segment) = &self.segment else { return news };
             let Some(said) = segment.sighted() else { return news };
             let sighting = match said {
-                Said::Vip(sighting) => sighting,
-                Said::Arbiter => {
+                Transmission::Vip(sighting) => sighting,
+                Transmission::Arbiter => {
                     self.step_fallback(fallback::Input::Arbiter, tools);
                     continue;
                 }
@@ -55,7 +55,7 @@ impl Group {
         news
     }
 
-    fn hear(&mut self, members: &BTreeSet<IpAddr>, tools: &mut Tools<'_>) -> bool {
+    fn hear(&mut self, members: &BTreeSet<IpAddr>, tools: &mut Resources<'_>) -> bool {
         let mut buffer = [0; LONGEST];
         let mut news = false;
         for _ in 0..AT_ONCE {
@@ -116,7 +116,7 @@ impl Group {
     }
 
     /// Counts an odd advert, and logs it if it is new.
-    fn odd(&mut self, source: IpAddr, reason: Reason, text: &str, tools: &Tools<'_>) {
+    fn odd(&mut self, source: IpAddr, reason: Reason, text: &str, tools: &Resources<'_>) {
         tools.counters.odd_adverts(reason).add();
         if self.oddities.note(tools.clock.now(), source, reason, text) {
             tracing::warn!(vip = %self.vip.name, %source, reason = reason.name(), text, "an advert is not as it should be");
@@ -161,7 +161,7 @@ impl Group {
         &mut self,
         (source, marked): (IpAddr, bool),
         advert: Option<Advert>,
-        tools: &mut Tools<'_>,
+        tools: &mut Resources<'_>,
     ) -> bool {
         let now = tools.clock.now();
         let own = self.vip.vrrp.priority;

@@ -1,4 +1,4 @@
-//! What a group acts with. [`Tools::may_emit`] is the one place that decides whether a packet may be sent.
+//! What a group acts with. [`Resources::may_emit`] is the one place that decides whether a packet may be sent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,22 +13,22 @@ use crate::guard::Guard;
 use crate::lease::clock::Clock;
 use crate::lease::counters::Counters;
 use crate::lease::egress_filter::{Armed, Gates};
-use crate::lease::status::Outlook;
+use crate::lease::status::LeaseStatus;
 
 /// What a group needs to act.
-pub(crate) struct Tools<'a> {
+pub(crate) struct Resources<'a> {
     pub(crate) lease: &'a Lease,
     pub(crate) clock: &'a Clock,
     pub(crate) routes: &'a mut RouteSocket,
     pub(crate) gates: &'a mut Gates,
     pub(crate) counters: &'a Counters,
     pub(crate) guard: Option<&'a Guard>,
-    pub(crate) outlook: &'a watch::Sender<Outlook>,
+    pub(crate) outlook: &'a watch::Sender<LeaseStatus>,
     /// When the last announcement went out on an interface.
     pub(crate) announced: &'a mut BTreeMap<u32, Mono>,
 }
 
-impl Tools<'_> {
+impl Resources<'_> {
     /// Whether a packet may be sent now. Reads the clock, and checks the lease or what replaces it without a quorum. Also moves the gate's deadline to the same moment.
     pub(super) fn may_emit(&self, fallback: &Fallback, armed: Option<&Armed>) -> bool {
         let until = self.until(fallback);

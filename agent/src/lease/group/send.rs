@@ -1,8 +1,8 @@
-//! A claimed group's packets: adverts, announcements, answers. [`Tools::may_emit`] is asked immediately before each.
+//! A claimed group's packets: adverts, announcements, answers. [`Resources::may_emit`] is asked immediately before each.
 
 use crate::lease::advert_schedule::Due;
 
-use super::resources::Tools;
+use super::resources::Resources;
 use super::state::Group;
 
 /// Questions that are looked at in one go, so that a flood of them cannot keep the thread from its adverts.
@@ -10,7 +10,7 @@ const ANSWERS_AT_ONCE: usize = 32;
 
 impl Group {
     /// Refreshes addresses, advertises and announces, as far as that is due.
-    pub(super) fn emit(&mut self, tools: &mut Tools<'_>) {
+    pub(super) fn emit(&mut self, tools: &mut Resources<'_>) {
         let (Some(schedule), Ok(segment)) = (&mut self.schedule, &mut self.segment) else { return };
         if self.fallback.is_master() && !self.fallback.may_emit(tools.clock.now()) {
             // It stays due until the next round, which listens to the segment first.
@@ -57,7 +57,7 @@ impl Group {
     }
 
     /// Goes on with the announcement that is under way, as fast as the interface's limit permits. Returns what went wrong.
-    fn announce(&mut self, tools: &mut Tools<'_>) -> Option<String> {
+    fn announce(&mut self, tools: &mut Resources<'_>) -> Option<String> {
         let Ok(segment) = &self.segment else { return None };
         let pace = self.vip.garp.interval;
         let mut trouble = None;
@@ -84,7 +84,7 @@ impl Group {
     }
 
     /// Counts a failure, and logs it unless it is the same as before.
-    pub(super) fn complain(&self, trouble: &str, tools: &Tools<'_>) {
+    pub(super) fn complain(&self, trouble: &str, tools: &Resources<'_>) {
         tools.counters.emission_errors.add();
         if self.trouble.as_deref() != Some(trouble) {
             tracing::error!(vip = %self.vip.name, interface = %self.vip.interface, error = %trouble, "cannot claim, announce or answer for a VIP");
@@ -92,7 +92,7 @@ impl Group {
     }
 
     /// Answers questions for the VIPs. Those beyond the limit wait for the next round.
-    pub(crate) fn answer(&mut self, tools: &mut Tools<'_>) {
+    pub(crate) fn answer(&mut self, tools: &mut Resources<'_>) {
         let (true, Ok(segment)) = (self.is_attached(), &self.segment) else { return };
         let Some(responder) = &segment.responder else { return };
         let mut budget = ANSWERS_AT_ONCE;

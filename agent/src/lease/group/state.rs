@@ -12,7 +12,7 @@ use lvsmesh_core::vrrp::fallback::{self, Fallback, Policy};
 
 use super::no_quorum_policy::NodeTerms;
 use crate::guard::Guard;
-use crate::lease::advert_mismatch::Oddities;
+use crate::lease::advert_mismatch::Mismatches;
 use crate::lease::advert_schedule::Schedule;
 use crate::lease::arp_responder::Responder;
 use crate::lease::egress_filter::Armed;
@@ -49,7 +49,7 @@ pub(crate) struct Group {
     /// Unlisted addresses that members' adverts have come from.
     pub(super) kin: BTreeSet<IpAddr>,
     /// Adverts that are not as they should be.
-    pub(super) oddities: Oddities,
+    pub(super) oddities: Mismatches,
     /// The last machine that said it has one of the VIPs.
     pub(super) sighting: Option<Sighting>,
     /// The last error, so that a persistent one is logged once.
@@ -86,7 +86,7 @@ impl Group {
             lodged: None,
             held_since: None,
             kin: BTreeSet::new(),
-            oddities: Oddities::default(),
+            oddities: Mismatches::default(),
             sighting: None,
             trouble: None,
         };

@@ -5,7 +5,7 @@ use std::net::UdpSocket;
 use lvsmesh_core::lease::wire::MAX_LEN;
 
 use super::*;
-use crate::transport::lease_hmac::Seal;
+use crate::transport::lease_hmac::Authenticator;
 
 #[test]
 fn nothing_counts_that_was_sealed_with_a_key_retired_before_it_came() {
@@ -15,7 +15,7 @@ fn nothing_counts_that_was_sealed_with_a_key_retired_before_it_came() {
     let [old, new] = [(1, 7), (2, 8)].map(|(id, fill)| LeaseKey { id, secret: [fill; 32] });
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let say = |key: &LeaseKey| {
-        let seal = Seal::new("blue", NodeId(2), 1, std::slice::from_ref(key));
+        let seal = Authenticator::new("blue", NodeId(2), 1, std::slice::from_ref(key));
         let mut buffer = [0; MAX_LEN];
         let message = Message::Nack { group: 0, epoch: 7, term: 8 };
         let length = seal.write(&message, &mut buffer).unwrap();

@@ -13,7 +13,7 @@ use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::macvlan;
 
 use super::state::{LOOK, RENEW, Thread};
-use crate::lease::group::{Group, Home};
+use crate::lease::group::{Group, LocalAddresses};
 
 impl Thread {
     /// Checks what causes no event: new or changed interfaces, foreign masters that have fallen silent.
@@ -199,7 +199,7 @@ fn dispose(group: Group) {
 }
 
 /// The addresses on the groups' interfaces. An interface that cannot be looked up is reported by its groups.
-fn home(groups: &[Group]) -> Home {
+fn home(groups: &[Group]) -> LocalAddresses {
     let names: BTreeSet<&String> = groups.iter().map(|group| &group.vip.interface).collect();
     let listed = names.into_iter().flat_map(|name| {
         let addresses = look_up(name).into_iter().flat_map(|found| found.addresses);

@@ -14,18 +14,18 @@ use lvsmesh_kernel::route_socket::RouteSocket;
 use tokio::sync::watch;
 
 use super::socket_opener::Opening;
-use crate::guard::{Credentials, Guard, Page};
+use crate::guard::{Credentials, Guard, SharedMemory};
 use crate::lease::clock::Clock;
 use crate::lease::commands::LeaseReceiver;
 use crate::lease::config::{LeaseStartError, LeaseThreadConfig};
 use crate::lease::counters::Counters;
 use crate::lease::egress_filter::Gates;
 use crate::lease::failover_timing::{Stopwatch, Takeover};
-use crate::lease::group::{Group, NodeTerms, Tools};
+use crate::lease::group::{Group, NodeTerms, Resources};
 use crate::lease::promise_record::{Bound, FILE, PromiseRecord};
-use crate::lease::status::{Outlook, Tenure};
+use crate::lease::status::{LeaseStatus, Tenure};
 use crate::raft::Directive;
-use crate::transport::lease_hmac::{LeaseKey, Seal};
+use crate::transport::lease_hmac::{Authenticator, LeaseKey};
 
 /// At least this often the thread looks at suspends, interfaces and foreign masters that have fallen silent.
 pub(super) const LOOK: Duration = Duration::from_secs(1);
@@ -57,7 +57,7 @@ pub(super) struct Thread {
 
 /// Lease datagrams.
 pub(super) struct Wire {
-    pub(super) seal: Seal,
+    pub(super) seal: Authenticator,
     /// This node, and what else the guard has to know to speak for it.
     own: NodeId,
     fleet: String,
@@ -114,12 +114,12 @@ pub(super) struct Shown {
     /// Directives to Raft.
     pub(super) tell: Tell,
     pub(super) tenure: watch::Sender<Tenure>,
-    pub(super) outlook: watch::Sender<Outlook>,
+    pub(super) outlook: watch::Sender<LeaseStatus>,
     pub(super) counters: Arc<Counters>,
     pub(super) stopwatch: Stopwatch,
     pub(super) takeover: watch::Sender<Option<Takeover>>,
     /// Where the guard sees that this thread is alive, and what there is to relinquish if it is not.
-    pub(super) page: Option<Page>,
+    pub(super) page: Option<SharedMemory>,
 }
 
 /// When the loop has what to do.
@@ -141,7 +141,7 @@ impl Thread {
         receiver: LeaseReceiver,
         tell: Tell,
         tenure: watch::Sender<Tenure>,
-        outlook: watch::Sender<Outlook>,
+        outlook: watch::Sender<LeaseStatus>,
     ) -> Result<Self, LeaseStartError> {
         let system = |what| move |source: io::Error| LeaseStartError::System { what, source };
         let bind = |source| LeaseStartError::Bind { address: config.listen, source };
@@ -175,7 +175,7 @@ impl Thread {
             record,
             receiver,
             wire: Wire {
-                seal: Seal::new(&config.fleet, config.own, incarnation, &config.keys),
+                seal: Authenticator::new(&config.fleet, config.own, incarnation, &config.keys),
                 own: config.own,
                 fleet: config.fleet,
                 realtime: config.realtime,
@@ -244,8 +244,8 @@ impl Thread {
     }
 
     /// Does something with each group.
-    pub(super) fn with_groups(&mut self, mut act: impl FnMut(&mut Group, &mut Tools<'_>)) {
-        let mut tools = Tools {
+    pub(super) fn with_groups(&mut self, mut act: impl FnMut(&mut Group, &mut Resources<'_>)) {
+        let mut tools = Resources {
             lease: &self.lease,
             clock: &self.clock,
             routes: &mut self.kernel.routes,
@@ -263,7 +263,7 @@ impl Thread {
     pub(super) fn with_group(
         &mut self,
         index: usize,
-        mut act: impl FnMut(&mut Group, &mut Tools<'_>),
+        mut act: impl FnMut(&mut Group, &mut Resources<'_>),
     ) {
         let mut at = 0;
         self.with_groups(|group, tools| {
@@ -276,7 +276,7 @@ impl Thread {
 
     pub(super) fn publish(&mut self) {
         let now = self.clock.now();
-        let mut seen = Outlook::default();
+        let mut seen = LeaseStatus::default();
         for group in &self.groups {
             group.describe(now, &self.kernel.gates, &mut seen);
         }

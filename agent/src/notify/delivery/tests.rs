@@ -79,7 +79,7 @@ async fn each_webhook_is_told_everything_whatever_becomes_of_the_others() {
     fleet.apply(document);
     let (state, seen) = watch::channel(fleet.applied());
     let log = Log { fleet: Arc::new(Mutex::new(fleet)), state };
-    let undelivered = Undelivered::default();
+    let undelivered = DeliveryFailures::default();
     let secrets = Secrets::below(directory.path());
     let duty = tokio::spawn(lead(
         log.clone(),
@@ -139,7 +139,7 @@ async fn a_rejected_message_is_shortened_or_dropped_and_blocks_no_other() {
     fleet.apply(document);
     let (state, seen) = watch::channel(fleet.applied());
     let log = Log { fleet: Arc::new(Mutex::new(fleet)), state };
-    let undelivered = Undelivered::default();
+    let undelivered = DeliveryFailures::default();
     let secrets = Secrets::below(std::path::Path::new("/nonexistent"));
     let duty = tokio::spawn(lead(
         log.clone(),

@@ -98,7 +98,7 @@ fn event(event: &Event) -> Value {
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::events::Kind;
-    use lvsmesh_core::notify::mail_text::Letter;
+    use lvsmesh_core::notify::mail_text::MailText;
 
     use super::*;
 
@@ -106,7 +106,7 @@ mod tests {
         Message {
             id: "lab.1-1.0".into(),
             fleet: "lab".into(),
-            letter: Letter { subject: "lab: web".into(), text: text.into() },
+            letter: MailText { subject: "lab: web".into(), text: text.into() },
             events: vec![Event { service: "web".into(), ..Event::new(Kind::Drained) }],
             at: std::time::UNIX_EPOCH,
         }

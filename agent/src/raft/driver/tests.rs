@@ -7,7 +7,7 @@ use lvsmesh_core::command::{Candidate, Command, Outcome, Rejection};
 use lvsmesh_core::lease::GateRequest;
 use lvsmesh_core::membership::Change;
 use lvsmesh_core::model::Role;
-use lvsmesh_core::pki::join_tokens::Doors;
+use lvsmesh_core::pki::join_tokens::JoinTokens;
 use prost::Message as _;
 use tempfile::TempDir;
 
@@ -128,7 +128,8 @@ impl Fleet {
             wire: Wire::default(),
             compaction: Compaction::default(),
         };
-        new_log::found(&fleet.log(NodeId(1)), "test", candidate("n1"), Doors::default()).unwrap();
+        new_log::found(&fleet.log(NodeId(1)), "test", candidate("n1"), JoinTokens::default())
+            .unwrap();
         fleet
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use lvsmesh_core::command::{Apply, Candidate, Command};
 use lvsmesh_core::model::{Document, Fleet, Role};
-use lvsmesh_core::pki::join_tokens::Doors;
+use lvsmesh_core::pki::join_tokens::JoinTokens;
 use raft::eraftpb::Entry;
 use tempfile::TempDir;
 
@@ -56,7 +56,7 @@ impl Survivor {
             state.apply(index, Command::Admit(candidate(name, 1)));
         }
         let keys = [(NodeId(1), [1; 32]), (NodeId(2), [2; 32]), (NodeId(3), [3; 32])];
-        let state = state.with_doors(Doors::restored([], keys));
+        let state = state.with_doors(JoinTokens::restored([], keys));
         std::fs::create_dir(&config.data_dir).unwrap();
         let mut store = RedbStore::open(&log_path(&config.data_dir)).unwrap();
         new_log::join_in(&mut store, NodeId(2), &State::default()).unwrap();

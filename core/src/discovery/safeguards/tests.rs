@@ -10,14 +10,14 @@ fn at(last: u8) -> SocketAddr {
 
 /// A pool whose log takes everything, and its clock in seconds.
 struct Pool {
-    intake: Intake,
+    intake: Safeguards,
     last: Option<Discovered>,
     in_use: BTreeSet<SocketAddr>,
 }
 
 impl Pool {
     fn new(guard: Guard, first: &[u8]) -> Self {
-        let mut pool = Self { intake: Intake::new(guard), last: None, in_use: BTreeSet::new() };
+        let mut pool = Self { intake: Safeguards::new(guard), last: None, in_use: BTreeSet::new() };
         pool.says(0, first);
         pool
     }
@@ -103,7 +103,7 @@ fn a_new_leader_goes_on_with_what_is_on_its_way_out() {
     let mut pool = Pool::new(Guard::default(), &[1, 2, 3]);
     pool.in_use = BTreeSet::from([at(3)]);
     assert_eq!(pool.says(10, &[1, 2]), "1:1 2:1 3:0");
-    pool.intake = Intake::new(Guard::default());
+    pool.intake = Safeguards::new(Guard::default());
     assert_eq!(pool.says(11, &[1]), "1:1 2:0 3:0", "it is no half that is missing: 3 was going");
     pool.in_use.clear();
     assert_eq!(pool.says(13, &[1]), "1:1");

@@ -14,7 +14,7 @@ fn packets_arrive_at_the_vip_or_where_they_are_translated_to() {
     let fleet = Fleet3::new(document);
     let of = |node| {
         let doors = doors(&fleet.state, fleet.state.member(node).unwrap());
-        let told = |door: Door| format!("{} {}", door.protocol.name(), door.at);
+        let told = |door: ListenAddress| format!("{} {}", door.protocol.name(), door.at);
         doors.into_iter().map(told).collect::<Vec<_>>()
     };
     assert_eq!(of(WEB_1), ["tcp 192.168.3.3:80", "tcp 192.168.3.100:80", "udp 192.168.3.100:80"]);

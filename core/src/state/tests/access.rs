@@ -121,7 +121,7 @@ fn certificates_of_operators_end_with_the_authority_that_made_them() {
         unix_ms: 0,
     };
     let authority = |number| Authority { pin: [number; 20], certificate: String::new() };
-    let begin = Turn::Begin {
+    let begin = RotationStep::Begin {
         current: authority(1),
         next: authority(2),
         author: String::new(),
@@ -130,13 +130,13 @@ fn certificates_of_operators_end_with_the_authority_that_made_them() {
     fleet.run(operator("ada", 1));
     fleet.run(Command::Authority(begin));
     fleet.run(operator("bob", 2));
-    fleet.run(Command::Authority(Turn::Sign([2; 20])));
+    fleet.run(Command::Authority(RotationStep::Sign([2; 20])));
     fleet.run(operator("eve", 3));
     let names = |fleet: &Fixture| -> Vec<(String, bool)> {
         fleet.state.operators().all().map(|one| (one.name.clone(), one.outgoing)).collect()
     };
     let all = [("ada".into(), true), ("bob".into(), true), ("eve".into(), false)];
     assert_eq!(names(&fleet), all);
-    fleet.run(Command::Authority(Turn::Finish([2; 20])));
+    fleet.run(Command::Authority(RotationStep::Finish([2; 20])));
     assert_eq!(names(&fleet), all[2..]);
 }

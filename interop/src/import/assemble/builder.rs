@@ -7,7 +7,7 @@ use lvsmesh_core::model::{Document, Listen, Pool, PoolSource, Protocol, RealServ
 
 use crate::import::draft::Entry;
 use crate::import::names;
-use crate::import::outcomes::Fates;
+use crate::import::outcomes::Outcomes;
 
 /// A document with the statements that its objects come from.
 #[derive(Debug, Default)]
@@ -108,7 +108,7 @@ impl Made {
     }
 
     /// Services of firewall marks have no address; they go to the first VIP group that has one of their family, with which all others move.
-    pub(super) fn marks(&mut self, entries: &[Entry], used: &mut Used, fates: &mut Fates) {
+    pub(super) fn marks(&mut self, entries: &[Entry], used: &mut Used, outcomes: &mut Outcomes) {
         for entry in entries.iter().filter(|entry| entry.address.is_none()) {
             let of_family = |vip: &&Vip| vip.served().any(|it| it.is_ipv6() == entry.ipv6);
             let mut possible = self.document.vips.iter().filter(of_family);
@@ -118,14 +118,14 @@ impl Made {
                 let why = format!(
                     "a firewall mark's service belongs to a VIP group, and none has an {family} address"
                 );
-                fates.unsupported(entry.origin, why.clone());
-                fates.unsupported(entry.listen, why);
+                outcomes.unsupported(entry.origin, why.clone());
+                outcomes.unsupported(entry.listen, why);
                 continue;
             };
             if another {
                 let name = &vip.name;
                 let why = format!("the service belongs to VIP group {name}, with which all move");
-                fates.changed(entry.listen, why);
+                outcomes.changed(entry.listen, why);
             }
             let pool = self.pool(entry, &service_name(&vip.name, &entry.service), used);
             let addresses = vip.served().filter(|it| it.is_ipv6() == entry.ipv6).collect();

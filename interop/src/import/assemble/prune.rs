@@ -7,11 +7,11 @@ use lvsmesh_core::document::{Fault, faults};
 use lvsmesh_core::model::{Document, Pool, PoolSource, Service};
 
 use super::builder::Made;
-use crate::import::outcomes::Fates;
-use crate::import::report::{Fate, Report};
+use crate::import::outcomes::Outcomes;
+use crate::import::report::{Outcome, Report};
 
 /// Leaves out what the document's rules refuse, until what is left keeps them all.
-pub(super) fn prune(made: &mut Made, fates: &mut Fates, report: &mut Report) {
+pub(super) fn prune(made: &mut Made, outcomes: &mut Outcomes, report: &mut Report) {
     loop {
         made.drop_unused_pools();
         let faults = faults(&made.document);
@@ -35,7 +35,7 @@ pub(super) fn prune(made: &mut Made, fates: &mut Fates, report: &mut Report) {
             }
         };
         for (target, fault) in &targets[..together] {
-            made.leave_out(target, fault, fates, report);
+            made.leave_out(target, fault, outcomes, report);
         }
     }
 }
@@ -100,14 +100,14 @@ impl Made {
         &mut self,
         target: &Target,
         fault: &Fault,
-        fates: &mut Fates,
+        outcomes: &mut Outcomes,
         report: &mut Report,
     ) {
         let Fault { message, hint, .. } = fault;
         let why = hint.as_ref().map_or(message.clone(), |hint| format!("{message}; {hint}"));
         let mut say = |origins: &[usize], what: &str| {
             for &origin in origins {
-                fates.set(origin, Fate::Unsupported, format!("{what} left out: {why}"));
+                outcomes.set(origin, Outcome::Unsupported, format!("{what} left out: {why}"));
             }
         };
         match *target {
@@ -117,7 +117,7 @@ impl Made {
                 say(&[origin.group], "VIP group");
                 say(&origin.addresses, "VIP group");
                 report.remark(format!("VIP group {} is left out: {why}", gone.name));
-                self.leave_services(&why, fates, |service| service.vip == gone.name);
+                self.leave_services(&why, outcomes, |service| service.vip == gone.name);
             }
             Target::Excluded(vip, at) => {
                 let group = &mut self.document.vips[vip];
@@ -126,7 +126,7 @@ impl Made {
                 let gone = group.addresses.remove(at);
                 let name = group.name.clone();
                 say(&[self.vips[vip].addresses.remove(at)], "address");
-                self.leave_address(&name, gone, &why, fates);
+                self.leave_address(&name, gone, &why, outcomes);
             }
             Target::Address(vip, at) => {
                 let group = &mut self.document.vips[vip];
@@ -136,14 +136,14 @@ impl Made {
                 if empty {
                     self.document.vips.remove(vip);
                     self.vips.remove(vip);
-                    self.leave_services(&why, fates, |service| service.vip == name);
+                    self.leave_services(&why, outcomes, |service| service.vip == name);
                 } else {
-                    self.leave_address(&name, gone, &why, fates);
+                    self.leave_address(&name, gone, &why, outcomes);
                 }
             }
             Target::Pool(pool) => {
                 let name = self.document.pools[pool].name.clone();
-                self.leave_services(&why, fates, |service| service.pool == name);
+                self.leave_services(&why, outcomes, |service| service.pool == name);
             }
             Target::RealServer(pool, at) => {
                 let PoolSource::Listed(listed) = &mut self.document.pools[pool].source else {
@@ -164,22 +164,27 @@ impl Made {
     }
 
     /// Takes an address of that VIP group from the services that name it, and leaves out those that named no other.
-    fn leave_address(&mut self, vip: &str, address: IpAddr, why: &str, fates: &mut Fates) {
+    fn leave_address(&mut self, vip: &str, address: IpAddr, why: &str, outcomes: &mut Outcomes) {
         let on_it_alone =
             |service: &Service| service.vip == vip && service.addresses.as_slice() == [address];
-        self.leave_services(why, fates, on_it_alone);
+        self.leave_services(why, outcomes, on_it_alone);
         for service in self.document.services.iter_mut().filter(|service| service.vip == vip) {
             service.addresses.retain(|other| *other != address);
         }
     }
 
-    fn leave_services(&mut self, why: &str, fates: &mut Fates, which: impl Fn(&Service) -> bool) {
+    fn leave_services(
+        &mut self,
+        why: &str,
+        outcomes: &mut Outcomes,
+        which: impl Fn(&Service) -> bool,
+    ) {
         let services = std::mem::take(&mut self.document.services);
         let origins = std::mem::take(&mut self.services);
         for (service, origins) in services.into_iter().zip(origins) {
             if which(&service) {
                 for origin in origins {
-                    fates.set(origin, Fate::Unsupported, format!("service left out: {why}"));
+                    outcomes.set(origin, Outcome::Unsupported, format!("service left out: {why}"));
                 }
             } else {
                 self.document.services.push(service);

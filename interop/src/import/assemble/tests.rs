@@ -18,12 +18,12 @@ fn entry(address: &str, port: u16, origin: usize, real_server: &str) -> Entry {
     }
 }
 
-fn assembled(entries: Vec<Entry>) -> (Document, Fates, Report) {
+fn assembled(entries: Vec<Entry>) -> (Document, Outcomes, Report) {
     let draft = Draft { fleet: lvsmesh_core::model::Fleet::default(), groups: Vec::new(), entries };
     let names = Names { fleet: "f".into(), interface: Some("eth0".into()), vrid: Some(255) };
-    let (mut fates, mut report) = (Fates::default(), Report::default());
-    let document = assemble(draft, &names, &mut fates, &mut report);
-    (document, fates, report)
+    let (mut outcomes, mut report) = (Outcomes::default(), Report::default());
+    let document = assemble(draft, &names, &mut outcomes, &mut report);
+    (document, outcomes, report)
 }
 
 #[test]
@@ -62,12 +62,12 @@ fn what_the_rules_refuse_is_left_out_and_said() {
     let good = entry("10.0.0.1", 80, 10, "10.1.0.1");
     let loopback = entry("127.0.0.1", 80, 20, "10.1.0.1");
     let broadcast = entry("10.0.0.1", 81, 30, "255.255.255.255");
-    let (document, fates, report) = assembled(vec![good, loopback, broadcast]);
+    let (document, outcomes, report) = assembled(vec![good, loopback, broadcast]);
     assert_eq!(faults(&document), [], "{}", report.text());
     let addresses: Vec<_> = document.vips.iter().flat_map(|vip| &vip.addresses).collect();
     assert_eq!(addresses, [&IpAddr::from([10, 0, 0, 1])]);
     assert!(document.services.iter().any(|service| service.name == "imported-80"));
-    let why = |id: usize| fates.get(id).map(|(_, note)| note.to_owned()).unwrap_or_default();
+    let why = |id: usize| outcomes.get(id).map(|(_, note)| note.to_owned()).unwrap_or_default();
     assert!(why(20).contains("127.0.0.1 is a loopback address"), "{}", why(20));
     assert!(why(31).contains("255.255.255.255"), "{}", why(31));
     assert_eq!(why(10), "");
@@ -82,10 +82,10 @@ fn an_address_that_is_left_out_leaves_the_services_that_name_it() {
         entry("127.0.0.1", 80, 30, "10.1.0.2"),
         entry("127.0.0.1", 81, 40, "10.1.0.2"),
     ];
-    let (document, fates, report) = assembled(entries);
+    let (document, outcomes, report) = assembled(entries);
     assert_eq!(faults(&document), [], "{}", report.text());
     let on: Vec<_> = document.services.iter().map(|it| (&*it.name, it.addresses.len())).collect();
     assert_eq!(on, [("imported-80", 1), ("imported-80-2", 1)]);
-    assert!(fates.get(40).is_some_and(|(_, why)| why.contains("service left out")));
-    assert_eq!(fates.get(20), None);
+    assert!(outcomes.get(40).is_some_and(|(_, why)| why.contains("service left out")));
+    assert_eq!(outcomes.get(20), None);
 }

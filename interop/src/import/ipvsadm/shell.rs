@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::import::outcomes::Fates;
-use crate::import::report::Fate;
+use crate::import::outcomes::Outcomes;
+use crate::import::report::Outcome;
 
 const ADVICE: &str = "run the script, and import what `ipvsadm -Sn` prints then";
 
@@ -18,9 +18,13 @@ const INERT: [&str; 11] =
 type Line<'a> = (usize, &'a str);
 
 /// The rules that the lines stand for, each with its line's number. What else they have is said.
-pub(super) fn rules(lines: &[Line<'_>], fates: &mut Fates) -> Vec<(usize, String)> {
-    let mut script =
-        Script { variables: BTreeMap::new(), rules: Vec::new(), steps: MOST + lines.len(), fates };
+pub(super) fn rules(lines: &[Line<'_>], outcomes: &mut Outcomes) -> Vec<(usize, String)> {
+    let mut script = Script {
+        variables: BTreeMap::new(),
+        rules: Vec::new(),
+        steps: MOST + lines.len(),
+        outcomes,
+    };
     script.run(lines, 0);
     script.rules
 }
@@ -30,7 +34,7 @@ struct Script<'a> {
     variables: BTreeMap<String, Option<String>>,
     rules: Vec<(usize, String)>,
     steps: usize,
-    fates: &'a mut Fates,
+    outcomes: &'a mut Outcomes,
 }
 
 fn is_name(text: &str) -> bool {
@@ -42,7 +46,7 @@ impl Script<'_> {
         while let Some((&(number, line), rest)) = lines.split_first() {
             lines = rest;
             if self.steps == 0 || depth > 8 {
-                return self.fates.unsupported(number, format!("too many loops: {ADVICE}"));
+                return self.outcomes.unsupported(number, format!("too many loops: {ADVICE}"));
             }
             self.steps -= 1;
             let line = line.split(" #").next().unwrap_or_default().trim();
@@ -62,7 +66,7 @@ impl Script<'_> {
             let values: Vec<Option<String>> = match self.expand(list).filter(|_| end.is_some()) {
                 Some(words) => words.split_whitespace().map(|it| Some(it.to_owned())).collect(),
                 None => {
-                    self.fates.unsupported(
+                    self.outcomes.unsupported(
                         number,
                         format!(
                             "only a shell can make this list: write its words out, or {ADVICE}"
@@ -83,11 +87,11 @@ impl Script<'_> {
         if let Some((name, value)) = assignment.filter(|(name, _)| is_name(name)) {
             let value = self.expand(value);
             self.variables.insert(name.to_owned(), value);
-            return self.fates.set(number, Fate::Idle, "a variable");
+            return self.outcomes.set(number, Outcome::Idle, "a variable");
         }
         let first = line.split_whitespace().next().unwrap_or_default();
         if INERT.contains(&first) || line.ends_with(')') && !line.contains(' ') {
-            return self.fates.set(number, Fate::Idle, "it changes no table");
+            return self.outcomes.set(number, Outcome::Idle, "it changes no table");
         }
         match self.expand(line) {
             Some(line)
@@ -97,13 +101,13 @@ impl Script<'_> {
                 self.rules.push((number, line));
             }
             None if first.starts_with('$') || first.ends_with("ipvsadm") => {
-                self.fates
+                self.outcomes
                     .unsupported(number, format!("only a shell knows a value in it: {ADVICE}"));
             }
             Some(_) | None if self.variables.is_empty() => {
                 self.rules.push((number, line.to_owned()));
             }
-            Some(_) | None => self.fates.unsupported(
+            Some(_) | None => self.outcomes.unsupported(
                 number,
                 "no call of ipvsadm; commands are not run, and conditions not evaluated",
             ),

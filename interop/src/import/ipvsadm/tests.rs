@@ -41,16 +41,17 @@ fn rules_that_cannot_be_read_are_said_and_the_others_taken() {
         ipvsadm::export(&made.document).text,
         "-A -t 192.0.2.1:80 -s wlc\n-a -t 192.0.2.1:80 -r 192.0.2.2:80 -g -w 1\n-a -t 192.0.2.1:80 -r 192.0.2.3:80 -g -w 1\n"
     );
-    let fates: Vec<_> = made.report.lines.iter().map(|line| (line.place.line, line.fate)).collect();
+    let outcomes: Vec<_> =
+        made.report.lines.iter().map(|line| (line.place.line, line.fate)).collect();
     assert_eq!(
-        fates,
+        outcomes,
         [
-            (2, Fate::Taken),
-            (3, Fate::Wrong),
-            (4, Fate::Taken),
-            (5, Fate::Wrong),
-            (6, Fate::Unsupported),
-            (7, Fate::Taken),
+            (2, Outcome::Taken),
+            (3, Outcome::Wrong),
+            (4, Outcome::Taken),
+            (5, Outcome::Wrong),
+            (6, Outcome::Unsupported),
+            (7, Outcome::Taken),
         ],
         "{}",
         made.report.text()

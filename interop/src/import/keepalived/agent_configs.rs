@@ -7,7 +7,7 @@ use lvsmesh_core::model::{CheckKind, Document};
 use super::interpret::{Director, Instance, Listen, Virtual, generalise, span};
 use crate::agent_config::{AgentFile, Entries, Entry, Section};
 use crate::import::names;
-use crate::import::outcomes::Fates;
+use crate::import::outcomes::Outcomes;
 
 /// Gives the scripts of all checks their names: a program's own, without its arguments, which may be secrets. Every director gets them all.
 pub(super) fn name_checks(directors: &mut [Director]) -> Entries {
@@ -34,7 +34,7 @@ pub(super) fn name_checks(directors: &mut [Director]) -> Entries {
 
 /// A virtual server whose only real server differs from file to file is each director's own: a database pair, usually. A pool would balance between
 /// them, so the holder serves by itself and tracks that server.
-pub(super) fn track_own_servers(directors: &mut [Director], fates: &mut Fates) {
+pub(super) fn track_own_servers(directors: &mut [Director], outcomes: &mut Outcomes) {
     let listens = |server: &Virtual| {
         (server.listens.iter().map(|(it, _)| *it).collect::<Vec<_>>(), server.protocol)
     };
@@ -67,7 +67,7 @@ pub(super) fn track_own_servers(directors: &mut [Director], fates: &mut Fates) {
             let why = format!(
                 "each file has another single real server on port {port}, which is taken to be the director itself: there is no service, the holder answers at the VIP and tracks that server, and notify_up and notify_down are not run"
             );
-            fates.differs(server.origin, why);
+            outcomes.differs(server.origin, why);
             director.notifies.retain(|notify| notify.owner != server.origin);
             let mut names: BTreeSet<String> = director.track.names().cloned().collect();
             for check in server.reals.iter().flat_map(|real| &real.checks) {
@@ -89,13 +89,13 @@ pub(super) fn track_own_servers(directors: &mut [Director], fates: &mut Fates) {
                         .port
                         .insert(name, Entry { address: Some(address.to_string()), ..entry });
                     if settings.kind != CheckKind::Tcp {
-                        fates.differs(
+                        outcomes.differs(
                             check.origin,
                             "a director's own server is tracked by a TCP connection alone",
                         );
                     }
                 } else {
-                    fates.unsupported(
+                    outcomes.unsupported(
                         check.origin,
                         "a director's own server is tracked by TCP or by a script",
                     );

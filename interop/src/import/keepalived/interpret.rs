@@ -20,9 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub(super) use check::Check;
-pub(super) use inherited_flags::Wish;
+pub(super) use inherited_flags::InheritedFlag;
 pub(super) use listen::Listen;
-pub(super) use mail::Letters;
+pub(super) use mail::MailSettings;
 pub(super) use notify::Notify;
 pub(super) use real_server::Real;
 pub(super) use script::generalise;
@@ -32,7 +32,7 @@ pub(super) use vrrp::Instance;
 
 use super::syntax_tree::Node;
 use crate::agent_config::Section;
-use crate::import::outcomes::Fates;
+use crate::import::outcomes::Outcomes;
 
 /// What one director's configuration asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub(super) struct Director {
     pub virtuals: Vec<Virtual>,
     pub timeouts: Option<Timeouts>,
     pub sync: Option<Sync>,
-    pub letters: Letters,
+    pub letters: MailSettings,
 }
 
 /// `lvs_timeouts`, in seconds.
@@ -83,32 +83,36 @@ pub(super) fn director(
     name: Option<String>,
     label: &Arc<str>,
     nodes: &[Node],
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
 ) -> Director {
     let mut director = Director { name, label: label.to_string(), ..Director::default() };
     let mut defaults = vrrp::Defaults::default();
     for node in nodes.iter().filter(|node| node.keyword() == "global_defs") {
-        globals(node, &mut director, &mut defaults, fates);
+        globals(node, &mut director, &mut defaults, outcomes);
     }
     let mut groups = listen::Groups::of(nodes);
     for node in nodes {
         match node.keyword() {
             "vrrp_instance" => {
-                let instance = vrrp::instance(node, &defaults, fates);
+                let instance = vrrp::instance(node, &defaults, outcomes);
                 if let Some(instance) = &instance {
-                    old_sync(node, instance.vrrp.vrid, &mut director, fates);
+                    old_sync(node, instance.vrrp.vrid, &mut director, outcomes);
                 }
                 director.instances.extend(instance);
             }
             "virtual_server" => {
-                director.virtuals.extend(virtual_server::virtual_server(node, &mut groups, fates));
+                director.virtuals.extend(virtual_server::virtual_server(
+                    node,
+                    &mut groups,
+                    outcomes,
+                ));
             }
             // The words' own fates say the rest.
             _ => {}
         }
     }
-    scripts(nodes, &mut director, fates);
-    unused_groups(nodes, fates);
+    scripts(nodes, &mut director, outcomes);
+    unused_groups(nodes, outcomes);
     director
 }
 
@@ -116,30 +120,32 @@ fn globals(
     block: &Node,
     director: &mut Director,
     defaults: &mut vrrp::Defaults,
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
 ) {
     for node in &block.children {
-        director.letters.take(node, fates);
+        director.letters.take(node, outcomes);
         match node.keyword() {
             "router_id" | "lvs_id" => match node.value(1) {
                 Some(id) => director.router_id = Some((id.to_owned(), node.id)),
-                None => fates.wrong(node.id, "no value"),
+                None => outcomes.wrong(node.id, "no value"),
             },
             word if word.starts_with("vrrp_garp_") || word == "vrrp_gna_interval" => {
-                defaults.garp.take(node, fates);
+                defaults.garp.take(node, outcomes);
             }
-            "notify_fifo" | "vrrp_notify_fifo" | "lvs_notify_fifo" => fifo(node, director, fates),
-            "vrrp_version" => defaults.version = value::version(node, fates),
-            "default_interface" => defaults.interface = value::interface(node, fates),
-            "lvs_timeouts" => director.timeouts = timeouts(node, fates),
-            "lvs_sync_daemon" => director.sync = sync(node, fates),
+            "notify_fifo" | "vrrp_notify_fifo" | "lvs_notify_fifo" => {
+                fifo(node, director, outcomes)
+            }
+            "vrrp_version" => defaults.version = value::version(node, outcomes),
+            "default_interface" => defaults.interface = value::interface(node, outcomes),
+            "lvs_timeouts" => director.timeouts = timeouts(node, outcomes),
+            "lvs_sync_daemon" => director.sync = sync(node, outcomes),
             _ => {}
         }
     }
 }
 
 /// What belongs into the director's `agent.toml`.
-fn scripts(nodes: &[Node], director: &mut Director, fates: &mut Fates) {
+fn scripts(nodes: &[Node], director: &mut Director, outcomes: &mut Outcomes) {
     let globals = nodes.iter().filter(|node| node.keyword() == "global_defs");
     let script_user = globals.filter_map(|block| block.child("script_user")).next_back();
     let blocks =
@@ -147,25 +153,25 @@ fn scripts(nodes: &[Node], director: &mut Director, fates: &mut Fates) {
     let by_id: BTreeMap<usize, &Node> = nodes.iter().map(|node| (node.id, node)).collect();
     let instances = director.instances.iter().filter_map(|it| Some((it, *by_id.get(&it.origin)?)));
     let instances: Vec<(&Instance, &Node)> = instances.collect();
-    director.track = track::section(&blocks, &instances, fates);
-    director.notifies = notify::of_instances(&blocks, &instances, fates);
+    director.track = track::section(&blocks, &instances, outcomes);
+    director.notifies = notify::of_instances(&blocks, &instances, outcomes);
     for server in &mut director.virtuals {
         for real in &mut server.reals {
-            real.checks.retain_mut(|check| check.complete(&blocks, fates));
+            real.checks.retain_mut(|check| check.complete(&blocks, outcomes));
         }
         if let Some(block) = by_id.get(&server.origin) {
-            director.notifies.extend(notify::of_virtual(&blocks, server, block, fates));
+            director.notifies.extend(notify::of_virtual(&blocks, server, block, outcomes));
         }
     }
 }
 
-fn fifo(node: &Node, director: &mut Director, fates: &mut Fates) {
+fn fifo(node: &Node, director: &mut Director, outcomes: &mut Outcomes) {
     let path = node.value(1).filter(|path| path.starts_with('/') && director.fifo.is_none());
     let Some(path) = path.filter(|path| !path.starts_with("/tmp/")) else {
-        return fates.unsupported(node.id, "`notify.fifo` is one absolute path, outside /tmp");
+        return outcomes.unsupported(node.id, "`notify.fifo` is one absolute path, outside /tmp");
     };
     if node.keyword() != "notify_fifo" || node.value(2).is_some() {
-        fates.differs(
+        outcomes.differs(
             node.id,
             "the FIFO gets the lines of instances and of servers, and only root can read it",
         );
@@ -175,26 +181,26 @@ fn fifo(node: &Node, director: &mut Director, fates: &mut Fates) {
 
 /// `lvs_sync_daemon_interface` of an instance, from before `lvs_sync_daemon`, which wins. keepalived still starts the daemon for it, with the
 /// instance's VRID.
-fn old_sync(block: &Node, vrid: u8, director: &mut Director, fates: &mut Fates) {
+fn old_sync(block: &Node, vrid: u8, director: &mut Director, outcomes: &mut Outcomes) {
     for node in &block.children {
         if node.keyword() != "lvs_sync_daemon_interface" {
             continue;
         }
         if director.sync.is_some() {
             let why = "the daemon has an interface already";
-            fates.set(node.id, crate::import::report::Fate::Idle, why);
+            outcomes.set(node.id, crate::import::report::Outcome::Idle, why);
             continue;
         }
-        director.sync = sync(node, fates).map(|sync| Sync { id: Some(vrid.into()), ..sync });
+        director.sync = sync(node, outcomes).map(|sync| Sync { id: Some(vrid.into()), ..sync });
     }
 }
 
-fn timeouts(node: &Node, fates: &mut Fates) -> Option<Timeouts> {
+fn timeouts(node: &Node, outcomes: &mut Outcomes) -> Option<Timeouts> {
     let mut found = Timeouts { tcp: None, tcp_fin: None, udp: None, origin: node.id };
     let mut words = node.words.iter().skip(1);
     while let Some(word) = words.next() {
         let Some(seconds) = words.next().and_then(|text| text.parse::<u32>().ok()) else {
-            fates.wrong(node.id, format!("no whole number of seconds follows `{word}`"));
+            outcomes.wrong(node.id, format!("no whole number of seconds follows `{word}`"));
             return None;
         };
         match word.as_str() {
@@ -202,7 +208,7 @@ fn timeouts(node: &Node, fates: &mut Fates) -> Option<Timeouts> {
             "tcpfin" => found.tcp_fin = Some(seconds),
             "udp" => found.udp = Some(seconds),
             other => {
-                fates.wrong(node.id, format!("no timeout `{other}`: tcp, tcpfin or udp"));
+                outcomes.wrong(node.id, format!("no timeout `{other}`: tcp, tcpfin or udp"));
                 return None;
             }
         }
@@ -210,9 +216,9 @@ fn timeouts(node: &Node, fates: &mut Fates) -> Option<Timeouts> {
     Some(found)
 }
 
-fn sync(node: &Node, fates: &mut Fates) -> Option<Sync> {
+fn sync(node: &Node, outcomes: &mut Outcomes) -> Option<Sync> {
     let Some(interface) = node.value(1) else {
-        fates.wrong(node.id, "no interface");
+        outcomes.wrong(node.id, "no interface");
         return None;
     };
     let mut found = Sync {
@@ -242,7 +248,7 @@ fn sync(node: &Node, fates: &mut Fates) -> Option<Sync> {
             }
         };
         if !read {
-            fates.wrong(node.id, format!("`{word}` has no value that can be read"));
+            outcomes.wrong(node.id, format!("`{word}` has no value that can be read"));
             return None;
         }
     }
@@ -250,7 +256,7 @@ fn sync(node: &Node, fates: &mut Fates) -> Option<Sync> {
 }
 
 /// A group that no virtual server names makes no services.
-fn unused_groups(nodes: &[Node], fates: &mut Fates) {
+fn unused_groups(nodes: &[Node], outcomes: &mut Outcomes) {
     let named: BTreeSet<Option<&str>> = nodes
         .iter()
         .filter(|node| node.keyword() == "virtual_server" && node.value(1) == Some("group"))
@@ -258,9 +264,9 @@ fn unused_groups(nodes: &[Node], fates: &mut Fates) {
         .collect();
     for group in nodes.iter().filter(|node| node.keyword() == "virtual_server_group") {
         if !named.contains(&group.value(1)) {
-            fates.set(
+            outcomes.set(
                 group.id,
-                crate::import::report::Fate::Idle,
+                crate::import::report::Outcome::Idle,
                 "no virtual_server names this group",
             );
         }

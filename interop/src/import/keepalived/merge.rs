@@ -15,16 +15,16 @@ use super::positions::Places;
 use super::translate;
 use crate::import::draft::{Draft, Entry, Group};
 use crate::import::names;
-use crate::import::outcomes::Fates;
+use crate::import::outcomes::Outcomes;
 use crate::import::report::Report;
 
 pub(super) fn merge(
     directors: &mut [Director],
     places: &Places,
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
     report: &mut Report,
 ) -> Draft {
-    name_directors(directors, fates, report);
+    name_directors(directors, outcomes, report);
     let several = directors.len() > 1;
     let mut groups: Vec<Gathered> = Vec::new();
     let mut entries = Entries::default();
@@ -36,19 +36,19 @@ pub(super) fn merge(
                 preempt: instance.preempt,
                 name: director.name.clone(),
             };
-            gather(instance, holder, &mut groups, places, fates);
+            gather(instance, holder, &mut groups, places, outcomes);
         }
         for virtual_server in &director.virtuals {
-            for entry in translate::entries(virtual_server, fates) {
-                entries.add(entry, places, fates);
+            for entry in translate::entries(virtual_server, outcomes) {
+                entries.add(entry, places, outcomes);
             }
         }
     }
     if several {
         missing(directors, &groups, report);
     }
-    let mut fleet = translate::fleet(directors, places, fates);
-    fleet.failback = failback(&groups, fates);
+    let mut fleet = translate::fleet(directors, places, outcomes);
+    fleet.failback = failback(&groups, outcomes);
     let mut groups: Vec<Group> = groups.into_iter().flat_map(Gathered::finish).collect();
     if several {
         // As under keepalived, each goes on without the others.
@@ -63,7 +63,7 @@ pub(super) fn merge(
 }
 
 /// What preemption becomes. It matters on directors that have others below them.
-fn failback(groups: &[Gathered], fates: &mut Fates) -> Failback {
+fn failback(groups: &[Gathered], outcomes: &mut Outcomes) -> Failback {
     let mut all = groups.iter().flat_map(|group| {
         let lowest = group.directors.iter().map(|holder| holder.priority).min();
         let above = group
@@ -74,7 +74,7 @@ fn failback(groups: &[Gathered], fates: &mut Fates) -> Failback {
     });
     let Some((first, group)) = all.next() else { return Failback::Never };
     if let Some((_, other)) = all.find(|(other, _)| other.preempt != first.preempt) {
-        fates.differs(
+        outcomes.differs(
             other.instance.origin,
             "instances differ in preemption; `fleet.failback` follows the first",
         );
@@ -83,7 +83,7 @@ fn failback(groups: &[Gathered], fates: &mut Fates) -> Failback {
         && group.directors.len() > 1
         && group.directors.iter().any(|it| it.name.is_none())
     {
-        fates.differs(group.instance.origin, "the VIPs return to the director with the lowest id, not the highest priority: name the directors with --node NAME=FILE");
+        outcomes.differs(group.instance.origin, "the VIPs return to the director with the lowest id, not the highest priority: name the directors with --node NAME=FILE");
     }
     match first.preempt {
         None => Failback::Never,
@@ -94,7 +94,7 @@ fn failback(groups: &[Gathered], fates: &mut Fates) -> Failback {
 
 /// Gives several directors the names that their `router_id`s make, if those are different. One alone is not told from others by it: there it is
 /// any text.
-fn name_directors(directors: &mut [Director], fates: &mut Fates, report: &mut Report) {
+fn name_directors(directors: &mut [Director], outcomes: &mut Outcomes, report: &mut Report) {
     let ids: Vec<Option<String>> = directors
         .iter()
         .map(|director| director.router_id.as_ref().map(|(id, _)| names::of(id)))
@@ -106,14 +106,14 @@ fn name_directors(directors: &mut [Director], fates: &mut Fates, report: &mut Re
         let director = &mut directors[index];
         let Some((_, node)) = director.router_id else { continue };
         match &director.name {
-            Some(name) => fates.changed(node, format!("the director is `{name}`")),
-            None if alone => fates.changed(node, "names no director: say --node NAME=FILE"),
+            Some(name) => outcomes.changed(node, format!("the director is `{name}`")),
+            None if alone => outcomes.changed(node, "names no director: say --node NAME=FILE"),
             None if unique && text::is_name(&id) => {
-                fates.changed(node, format!("the director is taken to be `{id}`"));
+                outcomes.changed(node, format!("the director is taken to be `{id}`"));
                 director.name = Some(id);
                 director.guessed = true;
             }
-            None => fates.changed(node, "names no director: another file has the same"),
+            None => outcomes.changed(node, "names no director: another file has the same"),
         }
     }
     if directors.iter().any(|director| director.name.is_none()) && directors.len() > 1 {
@@ -146,7 +146,7 @@ fn gather(
     holder: Holder,
     groups: &mut Vec<Gathered>,
     places: &Places,
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
 ) {
     // An IPv4 and an IPv6 instance may share a VRID.
     let ipv6 = |of: &Instance| of.addresses.first().is_some_and(|it| it.address.is_ipv6());
@@ -193,7 +193,7 @@ fn gather(
         (routes.collect::<BTreeSet<_>>(), of.rules.clone(), of.vrrp.virtual_mac)
     };
     if routing(instance) != routing(known) {
-        fates.differs(
+        outcomes.differs(
             instance.origin,
             format!("routes, rules or use_vmac differ from those at {first}, which are taken"),
         );
@@ -209,7 +209,8 @@ fn gather(
     for address in &instance.addresses {
         let at = known.addresses.iter().any(|other| other.address == address.address);
         if !at {
-            fates.changed(address.origin, format!("not in the instance at {first}: added to it"));
+            outcomes
+                .changed(address.origin, format!("not in the instance at {first}: added to it"));
             known.addresses.push(address.clone());
         }
     }
@@ -220,7 +221,7 @@ fn gather(
         }
     }
     if !differences.is_empty() {
-        fates.changed(instance.origin, differences.join("; "));
+        outcomes.changed(instance.origin, differences.join("; "));
     }
 }
 
@@ -294,7 +295,7 @@ struct Entries {
 
 impl Entries {
     /// Adds a service unless it is there; if it is there otherwise, says how.
-    fn add(&mut self, entry: Entry, places: &Places, fates: &mut Fates) {
+    fn add(&mut self, entry: Entry, places: &Places, outcomes: &mut Outcomes) {
         let packets = (entry.address, entry.ipv6, entry.service.listen.clone());
         let at = *self.places.entry(packets).or_insert(self.all.len());
         let Some(known) = self.all.get(at) else {
@@ -306,7 +307,7 @@ impl Entries {
             let first = places.name(known.origin);
             let text = differences.join("; ");
             let why = format!("{first} is taken instead; here it differs: {text}");
-            fates.differs(entry.origin, why);
+            outcomes.differs(entry.origin, why);
         }
     }
 }

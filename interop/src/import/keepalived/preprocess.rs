@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::lex;
 use super::syntax_tree::{Builder, Misfit, Node};
-use crate::import::report::{Fate, Place, Report};
+use crate::import::report::{Outcome, Place, Report};
 
 /// Files inside files, this deep at most.
 const DEEPEST_INCLUDE: usize = 16;
@@ -124,7 +124,7 @@ impl<'a> Reader<'a> {
 
     fn misfits(&mut self, misfits: Vec<Misfit>) {
         for Misfit { place, brace, why } in misfits {
-            self.report.add(place, brace, Fate::Wrong, why);
+            self.report.add(place, brace, Outcome::Wrong, why);
         }
     }
 
@@ -145,7 +145,7 @@ impl<'a> Reader<'a> {
     fn stop(&mut self, place: &Place, line: &str, why: &str) {
         if !std::mem::replace(&mut self.stopped, true) {
             let why = format!("{why}; the rest is left out");
-            self.report.add(place.clone(), line, Fate::Wrong, why);
+            self.report.add(place.clone(), line, Outcome::Wrong, why);
         }
     }
 
@@ -175,7 +175,7 @@ impl<'a> Reader<'a> {
                     true => "not UTF-8: bytes that cannot be read are replaced",
                     false => "not UTF-8, and left out: save the file as UTF-8",
                 };
-                self.report.add(place.clone(), line, Fate::Wrong, why);
+                self.report.add(place.clone(), line, Outcome::Wrong, why);
                 if !block && collecting.is_none() {
                     continue;
                 }
@@ -198,7 +198,7 @@ impl<'a> Reader<'a> {
                 Some((name, rest))
                     if rest.trim_end_matches('\\').trim().is_empty() && rest.ends_with('\\') =>
                 {
-                    self.report.add(place.clone(), line, Fate::Taken, "");
+                    self.report.add(place.clone(), line, Outcome::Taken, "");
                     let name = name.to_owned();
                     collecting = Some(Collecting { place, name, lines: Vec::new() });
                 }
@@ -206,7 +206,12 @@ impl<'a> Reader<'a> {
             }
         }
         if let Some(Collecting { place, name, .. }) = collecting {
-            self.report.add(place, format!("${name}="), Fate::Wrong, "the definition has no end");
+            self.report.add(
+                place,
+                format!("${name}="),
+                Outcome::Wrong,
+                "the definition has no end",
+            );
         }
     }
 
@@ -223,17 +228,17 @@ impl<'a> Reader<'a> {
         };
         if file.chain.len() >= DEEPEST_INCLUDE {
             let why = format!("more than {DEEPEST_INCLUDE} files inside each other");
-            self.report.add(place, line, Fate::Wrong, why);
+            self.report.add(place, line, Outcome::Wrong, why);
             return;
         }
         match self.files.matching(file.directory, pattern) {
-            Err(why) => self.report.add(place, line, Fate::Wrong, why),
+            Err(why) => self.report.add(place, line, Outcome::Wrong, why),
             Ok(texts) if texts.is_empty() => {
-                self.report.add(place, line, Fate::Wrong, "no file has such a name");
+                self.report.add(place, line, Outcome::Wrong, "no file has such a name");
             }
             Ok(texts) => {
                 let names: Vec<_> = texts.iter().map(|text| text.name.as_str()).collect();
-                self.report.add(place.clone(), line, Fate::Taken, names.join(", "));
+                self.report.add(place.clone(), line, Outcome::Taken, names.join(", "));
                 for text in &texts {
                     if !self.matched.insert(text.identity.clone()) {
                         self.repeats += 1;
@@ -244,7 +249,7 @@ impl<'a> Reader<'a> {
                     }
                     if file.chain.contains(&text.identity) {
                         let why = format!("{} includes itself", text.name);
-                        self.report.add(place.clone(), line, Fate::Wrong, why);
+                        self.report.add(place.clone(), line, Outcome::Wrong, why);
                     } else {
                         self.file(text, file.chain.clone());
                     }
@@ -269,7 +274,7 @@ impl<'a> Reader<'a> {
                 Condition::Fails => return,
             }
             if let Some((name, value)) = definition(&line) {
-                self.report.add(place, &line, Fate::Taken, "");
+                self.report.add(place, &line, Outcome::Taken, "");
                 self.definitions.insert(name.to_owned(), Definition::Text(value.to_owned()));
                 return;
             }
@@ -307,13 +312,18 @@ impl<'a> Reader<'a> {
                 break;
             }
         }
-        self.report.add(place, &line, Fate::Wrong, "a parameter stands for itself, over and over");
+        self.report.add(
+            place,
+            &line,
+            Outcome::Wrong,
+            "a parameter stands for itself, over and over",
+        );
     }
 
     fn statement(&mut self, place: &Place, line: &str) {
         if line.starts_with('~') {
             let why = "sequences and lists of keepalived's own are not unrolled here: write the lines out";
-            self.report.add(place.clone(), line, Fate::Unsupported, why);
+            self.report.add(place.clone(), line, Outcome::Unsupported, why);
             return;
         }
         let (tokens, closed) = lex::tokens(line);
@@ -323,7 +333,7 @@ impl<'a> Reader<'a> {
         }
         if !closed {
             let why = "a quote is not closed; the rest of the line counts as one word";
-            self.report.add(place.clone(), line, Fate::Wrong, why);
+            self.report.add(place.clone(), line, Outcome::Wrong, why);
         }
         let misfits = self.builder.line(place, tokens);
         self.misfits(misfits);
@@ -337,11 +347,16 @@ impl<'a> Reader<'a> {
         let (negative, word) = word.strip_prefix('^').map_or((false, word), |word| (true, word));
         let Some(id) = self.id else {
             let why = "depends on the director: name it with --node NAME=FILE or --id";
-            self.report.add(place.clone(), line, Fate::Wrong, why);
+            self.report.add(place.clone(), line, Outcome::Wrong, why);
             return Condition::Fails;
         };
         if (id == word) == negative {
-            self.report.add(place.clone(), line, Fate::Idle, format!("not for the director {id}"));
+            self.report.add(
+                place.clone(),
+                line,
+                Outcome::Idle,
+                format!("not for the director {id}"),
+            );
             return Condition::Fails;
         }
         Condition::Holds(rest.trim().to_owned())

@@ -10,11 +10,11 @@ use lvsmesh_core::model::{
     Persistence, Pool, Protocol, RealServer, Scheduler, SchedulerFlag, Service, Sorry, text,
 };
 
-use super::interpret::{Check, Director, Listen, Netmask, Real, Virtual, Wish};
+use super::interpret::{Check, Director, InheritedFlag, Listen, Netmask, Real, Virtual};
 use super::positions::Places;
 use crate::import::draft::Entry;
-use crate::import::outcomes::Fates;
-use crate::import::report::Fate;
+use crate::import::outcomes::Outcomes;
+use crate::import::report::Outcome;
 
 /// keepalived's default for a persistent service, keepalived.conf(5).
 const PERSISTENCE: Duration = Duration::from_secs(360);
@@ -22,19 +22,19 @@ const PERSISTENCE: Duration = Duration::from_secs(360);
 const MOST_CHECKS: usize = *limits::CHECKS.end();
 
 /// One service for each address and mark of a virtual server.
-pub(super) fn entries(server: &Virtual, fates: &mut Fates) -> Vec<Entry> {
-    let settings = settings(server, fates);
+pub(super) fn entries(server: &Virtual, outcomes: &mut Outcomes) -> Vec<Entry> {
+    let settings = settings(server, outcomes);
     let listens = server.listens.iter();
-    listens.map(|&(listen, at)| entry(server, listen, at, &settings, fates)).collect()
+    listens.map(|&(listen, at)| entry(server, listen, at, &settings, outcomes)).collect()
 }
 
 /// What the services of a virtual server share.
-fn settings(server: &Virtual, fates: &mut Fates) -> Service {
+fn settings(server: &Virtual, outcomes: &mut Outcomes) -> Service {
     let scheduler = server.scheduler.unwrap_or(Scheduler::Wlc);
     let forwarding = match server.forwarding {
         Some((forwarding, _)) => forwarding,
         None => {
-            fates.changed(server.origin, "no forwarding method: NAT, as keepalived takes it");
+            outcomes.changed(server.origin, "no forwarding method: NAT, as keepalived takes it");
             Forwarding::Nat
         }
     };
@@ -46,7 +46,7 @@ fn settings(server: &Virtual, fates: &mut Fates) -> Service {
             }
             None => {
                 let why = format!("no flag of scheduler {}: left out", scheduler.name());
-                fates.changed(*origin, why);
+                outcomes.changed(*origin, why);
             }
         }
     }
@@ -67,13 +67,13 @@ fn entry(
     listen: Listen,
     at: usize,
     settings: &Service,
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
 ) -> Entry {
     let mut service = settings.clone();
     let (address, port, ipv6) = match listen {
         Listen::Address(address, port) => {
             let protocol = server.protocol.unwrap_or_else(|| {
-                fates.changed(server.origin, "no protocol: UDP, as keepalived 2 takes it");
+                outcomes.changed(server.origin, "no protocol: UDP, as keepalived 2 takes it");
                 Protocol::Udp
             });
             service.listen = model::Listen::Port { protocol, port };
@@ -91,19 +91,19 @@ fn entry(
         && server.protocol.is_some_and(|protocol| protocol != Protocol::Udp)
     {
         service.one_packet = false;
-        fates.changed(origin, "only datagrams can be scheduled one by one: left out");
+        outcomes.changed(origin, "only datagrams can be scheduled one by one: left out");
     }
-    service.persistence = persistence(server, port, fates);
+    service.persistence = persistence(server, port, outcomes);
     let real_servers: Vec<RealServer> =
-        server.reals.iter().map(|real| real_server(real, port, &service, fates)).collect();
-    let checks = checks(server, &real_servers, fates);
-    let sorry = sorry_server(server, port, ipv6, &service, fates);
-    let sorry_pool = quorum(server, sorry.as_ref(), &real_servers, fates);
+        server.reals.iter().map(|real| real_server(real, port, &service, outcomes)).collect();
+    let checks = checks(server, &real_servers, outcomes);
+    let sorry = sorry_server(server, port, ipv6, &service, outcomes);
+    let sorry_pool = quorum(server, sorry.as_ref(), &real_servers, outcomes);
     let mut pool = Pool { checks, sorry: sorry_pool, ..Pool::new("", real_servers) };
-    if wanted(&server.inhibit, &pool, fates) {
+    if wanted(&server.inhibit, &pool, outcomes) {
         pool.on_failure = OnFailure::Drain;
     }
-    if wanted(&server.alpha, &pool, fates) {
+    if wanted(&server.alpha, &pool, outcomes) {
         pool.new_servers = NewServers::Down;
     }
     Entry {
@@ -124,19 +124,19 @@ fn sorry_server(
     port: Option<u16>,
     ipv6: bool,
     service: &Service,
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
 ) -> Option<RealServer> {
     let real = server.sorry.as_ref()?;
     if real.address.is_ipv6() != ipv6 {
-        fates.unsupported(real.origin, "it is of another IP version than the virtual server");
+        outcomes.unsupported(real.origin, "it is of another IP version than the virtual server");
         return None;
     }
     if real.address.is_loopback() {
         let why = "each director has another machine there: make a pool of machines with addresses of their own, and name it in `pools[].sorry`";
-        fates.unsupported(real.origin, why);
+        outcomes.unsupported(real.origin, why);
         return None;
     }
-    Some(real_server(real, port, service, fates))
+    Some(real_server(real, port, service, outcomes))
 }
 
 /// What must be up, within the bounds that keepalived sets itself, and what serves otherwise.
@@ -144,7 +144,7 @@ fn quorum(
     server: &Virtual,
     sorry: Option<&RealServer>,
     real_servers: &[RealServer],
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
 ) -> Option<Sorry> {
     if sorry.is_none() && server.quorum.is_none() && server.hysteresis.is_none() {
         return None;
@@ -152,7 +152,7 @@ fn quorum(
     let mut at_most = |asked: Option<(u32, usize)>, most: u32, default: u32| {
         let Some((asked, origin)) = asked else { return default };
         if asked > most {
-            fates.changed(origin, format!("{asked} became {most}, as in keepalived"));
+            outcomes.changed(origin, format!("{asked} became {most}, as in keepalived"));
         }
         asked.min(most)
     };
@@ -172,12 +172,12 @@ fn service_method(server: &Virtual, sorry: &RealServer) -> &'static str {
     own.unwrap_or(Forwarding::Nat).name()
 }
 
-fn persistence(server: &Virtual, port: Option<u16>, fates: &mut Fates) -> Persistence {
+fn persistence(server: &Virtual, port: Option<u16>, outcomes: &mut Outcomes) -> Persistence {
     let mut found = Persistence::default();
     if let Some((name, origin)) = &server.engine {
         found.engine = Engine::ALL.into_iter().find(|engine| engine.name() == name);
         if found.engine.is_none() {
-            fates.unsupported(*origin, format!("no persistence engine `{name}`"));
+            outcomes.unsupported(*origin, format!("no persistence engine `{name}`"));
         }
     }
     match server.netmask {
@@ -187,7 +187,8 @@ fn persistence(server: &Virtual, port: Option<u16>, fates: &mut Fates) -> Persis
     }
     found.timeout = server.persistence.unwrap_or_default();
     if found.timeout.is_zero() && port == Some(0) {
-        fates.changed(server.origin, "every port needs persistence: 360 s, keepalived's default");
+        outcomes
+            .changed(server.origin, "every port needs persistence: 360 s, keepalived's default");
         found.timeout = PERSISTENCE;
     }
     if found.timeout.is_zero() && server.netmask.is_some() && server.persistence.is_none() {
@@ -196,22 +197,27 @@ fn persistence(server: &Virtual, port: Option<u16>, fates: &mut Fates) -> Persis
     if found.timeout.is_zero() {
         // Nothing rests on persistence that is off.
         if let Some((_, origin)) = server.netmask {
-            fates.changed(origin, "persistence is off: left out");
+            outcomes.changed(origin, "persistence is off: left out");
         }
         if let Some((_, origin)) = &server.engine {
-            fates.changed(*origin, "persistence is off: left out");
+            outcomes.changed(*origin, "persistence is off: left out");
         }
         return Persistence::default();
     }
     found
 }
 
-fn real_server(real: &Real, port: Option<u16>, service: &Service, fates: &mut Fates) -> RealServer {
+fn real_server(
+    real: &Real,
+    port: Option<u16>,
+    service: &Service,
+    outcomes: &mut Outcomes,
+) -> RealServer {
     let own = real.forwarding.map(|(forwarding, _)| forwarding);
     let forwarding = own.unwrap_or(service.forwarding);
     let mut chosen = real.port.or(port).unwrap_or_default();
     if let Some(port) = port.filter(|port| forwarding.keeps_ports() && *port != chosen) {
-        fates.changed(
+        outcomes.changed(
             real.origin,
             format!(
                 "only translation changes ports: packets reach it on {port}, so that is its port"
@@ -230,12 +236,12 @@ fn real_server(real: &Real, port: Option<u16>, service: &Service, fates: &mut Fa
 }
 
 /// What a pool does for all its real servers if one of them wants it.
-fn wanted(wish: &Wish, pool: &Pool, fates: &mut Fates) -> bool {
+fn wanted(wish: &InheritedFlag, pool: &Pool, outcomes: &mut Outcomes) -> bool {
     for origin in &wish.origins {
         if pool.checks.is_empty() {
-            fates.set(*origin, Fate::Idle, "no real server has a check that it is for");
+            outcomes.set(*origin, Outcome::Idle, "no real server has a check that it is for");
         } else if !wish.everywhere {
-            fates.differs(
+            outcomes.differs(
                 *origin,
                 "`alpha` and `inhibit_on_failure` apply to every real server of a pool",
             );
@@ -245,21 +251,25 @@ fn wanted(wish: &Wish, pool: &Pool, fates: &mut Fates) -> bool {
 }
 
 /// The checks of a pool. One that not all its real servers have names those that do.
-fn checks(server: &Virtual, real_servers: &[RealServer], fates: &mut Fates) -> Vec<model::Check> {
+fn checks(
+    server: &Virtual,
+    real_servers: &[RealServer],
+    outcomes: &mut Outcomes,
+) -> Vec<model::Check> {
     let mut chosen: Vec<model::Check> = Vec::new();
     let mut places: BTreeMap<model::Check, usize> = BTreeMap::new();
     for (real, made) in server.reals.iter().zip(real_servers) {
         let portless = made.port == 0;
         let mut own: Vec<model::Check> = Vec::new();
         for check in &real.checks {
-            let Some(made) = translate_check(check, real, made, fates) else { continue };
+            let Some(made) = translate_check(check, real, made, outcomes) else { continue };
             if made.kind.has_port() && made.port.is_none() && portless {
-                fates.unsupported(check.origin, "a check needs a port (connect_port): left out");
+                outcomes.unsupported(check.origin, "a check needs a port (connect_port): left out");
             } else if own.contains(&made) {
-                fates.set(check.origin, Fate::Idle, "another check asks the same");
+                outcomes.set(check.origin, Outcome::Idle, "another check asks the same");
             } else if own.len() == MOST_CHECKS {
                 let why = format!("a real server has {MOST_CHECKS} checks at most: left out");
-                fates.unsupported(check.origin, why);
+                outcomes.unsupported(check.origin, why);
             } else {
                 own.push(made);
             }
@@ -283,7 +293,7 @@ fn translate_check(
     check: &Check,
     real: &Real,
     made: &RealServer,
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
 ) -> Option<model::Check> {
     let mut settings = check.settings.clone();
     for (what, span, range) in [
@@ -294,13 +304,13 @@ fn translate_check(
         let fits = (*span).clamp(*range.start(), *range.end());
         if fits != *span {
             let [had, fits] = [*span, fits].map(text::duration);
-            fates.changed(check.origin, format!("{what} {had} became {fits}"));
+            outcomes.changed(check.origin, format!("{what} {had} became {fits}"));
         }
         *span = fits;
     }
     let most = u32::try_from(*limits::RETRIES.end()).unwrap_or(u32::MAX);
     if settings.retries > most {
-        fates.changed(check.origin, format!("retry {} became {most}", settings.retries));
+        outcomes.changed(check.origin, format!("retry {} became {most}", settings.retries));
         settings.retries = most;
     }
     // A port that is not said is the real server's as keepalived knows it, which need not be where packets reach it.
@@ -318,14 +328,14 @@ fn translate_check(
     let faults = faults(&Document { pools: vec![pool], ..Document::default() });
     let own = faults.iter().find_map(|it| Some((it.path.strip_prefix("pools[0].check.")?, it)));
     if let Some((key, fault)) = own {
-        fates.wrong(check.origin, format!("left out: `{key}`: {}", fault.message));
+        outcomes.wrong(check.origin, format!("left out: `{key}`: {}", fault.message));
         return None;
     }
     Some(settings)
 }
 
 /// What the directors say about IPVS as a whole.
-pub(super) fn fleet(directors: &[Director], places: &Places, fates: &mut Fates) -> Fleet {
+pub(super) fn fleet(directors: &[Director], places: &Places, outcomes: &mut Outcomes) -> Fleet {
     let mut fleet = Fleet::default();
     let mut timeouts = directors.iter().filter_map(|director| director.timeouts);
     if let Some(first) = timeouts.next() {
@@ -345,21 +355,21 @@ pub(super) fn fleet(directors: &[Director], places: &Places, fates: &mut Fates) 
         ] {
             if let Some(long) = span.filter(|span| !limit.contains(span)) {
                 let (long, most) = (text::duration(long), text::duration(*limit.end()));
-                fates.changed(first.origin, format!("{long} became {most}"));
+                outcomes.changed(first.origin, format!("{long} became {most}"));
                 *span = Some(*limit.end());
             }
         }
         for other in timeouts {
             if (other.tcp, other.tcp_fin, other.udp) != (first.tcp, first.tcp_fin, first.udp) {
                 let first = places.name(first.origin);
-                fates.changed(other.origin, format!("differs from {first}, which is taken"));
+                outcomes.changed(other.origin, format!("differs from {first}, which is taken"));
             }
         }
     }
     // What the first one says of mail, and where.
     let mut mailed: Option<(Option<model::Mail>, usize)> = None;
     for director in directors {
-        let mut mail = director.letters.mail(fates);
+        let mut mail = director.letters.mail(outcomes);
         let Some(origin) = director.letters.origin() else { continue };
         let Some((first, there)) = &mailed else {
             mailed = Some((mail, origin));
@@ -372,7 +382,7 @@ pub(super) fn fleet(directors: &[Director], places: &Places, fates: &mut Fates) 
         }
         if mail != *first {
             let first = places.name(*there);
-            fates.changed(origin, format!("mail is another thing at {first}, which is taken"));
+            outcomes.changed(origin, format!("mail is another thing at {first}, which is taken"));
         }
     }
     fleet.notifications.mail = mailed.and_then(|(mail, _)| mail);
@@ -385,7 +395,7 @@ pub(super) fn fleet(directors: &[Director], places: &Places, fates: &mut Fates) 
         let made = model::Sync {
             interface: first.interface.clone(),
             id: u8::try_from(id).unwrap_or_else(|_| {
-                fates.changed(first.origin, format!("id {id} became 0: 0 to 255 are possible"));
+                outcomes.changed(first.origin, format!("id {id} became 0: 0 to 255 are possible"));
                 0
             }),
             group: first.group.filter(IpAddr::is_multicast).unwrap_or(model::Sync::GROUP),
@@ -400,7 +410,7 @@ pub(super) fn fleet(directors: &[Director], places: &Places, fates: &mut Fates) 
         for (other, _) in syncs {
             if (&other.interface, other.id) != (&first.interface, first.id) {
                 let first = places.name(first.origin);
-                fates.changed(other.origin, format!("differs from {first}, which is taken"));
+                outcomes.changed(other.origin, format!("differs from {first}, which is taken"));
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Steps and state of the replacement of authorities and lease keys.
 
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::pki::ca_rotation::{Authorities, Authority, Rotation, Turn};
+use lvsmesh_core::pki::ca_rotation::{Authorities, Authority, Rotation, RotationStep};
 use lvsmesh_core::pki::lease_keys::{KeyName, KeyStep, LeaseKeys, NextKey};
 
 use super::error::DecodeError;
@@ -31,10 +31,10 @@ fn authority(
     wire.ok_or(DecodeError::Missing { field })?.try_into()
 }
 
-impl From<&Turn> for internal::AuthorityTurn {
-    fn from(turn: &Turn) -> Self {
+impl From<&RotationStep> for internal::AuthorityTurn {
+    fn from(turn: &RotationStep) -> Self {
         let turn = match turn {
-            Turn::Begin { current, next, author, unix_ms } => {
+            RotationStep::Begin { current, next, author, unix_ms } => {
                 WireTurn::Begin(internal::BeginRotation {
                     current: Some(current.into()),
                     next: Some(next.into()),
@@ -42,17 +42,17 @@ impl From<&Turn> for internal::AuthorityTurn {
                     unix_ms: *unix_ms,
                 })
             }
-            Turn::Without(ids) => {
+            RotationStep::Without(ids) => {
                 WireTurn::Without(internal::NodeIds { ids: ids.iter().map(|id| id.0).collect() })
             }
-            Turn::Sign(pin) => WireTurn::Sign(pin.to_vec()),
-            Turn::Finish(pin) => WireTurn::Finish(pin.to_vec()),
+            RotationStep::Sign(pin) => WireTurn::Sign(pin.to_vec()),
+            RotationStep::Finish(pin) => WireTurn::Finish(pin.to_vec()),
         };
         Self { turn: Some(turn) }
     }
 }
 
-impl TryFrom<internal::AuthorityTurn> for Turn {
+impl TryFrom<internal::AuthorityTurn> for RotationStep {
     type Error = DecodeError;
 
     fn try_from(wire: internal::AuthorityTurn) -> Result<Self, DecodeError> {

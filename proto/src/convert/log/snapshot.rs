@@ -5,7 +5,7 @@ use std::sync::Arc;
 use lvsmesh_core::command::RevisionSummary;
 use lvsmesh_core::document::level::level;
 use lvsmesh_core::model::Document;
-use lvsmesh_core::pki::join_tokens::{Doors, Token};
+use lvsmesh_core::pki::join_tokens::{JoinTokens, Token};
 use lvsmesh_core::pki::operators::Operator;
 use lvsmesh_core::state::{Earlier, History, Inconsistent, Parts, Revision, State};
 use lvsmesh_core::version::{Feature, OLDEST};
@@ -168,7 +168,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
         shares: collect(snapshot.shares, TryInto::try_into)?,
         ratings: collect(snapshot.ratings, TryInto::try_into)?,
         left: collect(snapshot.left, |text: String| parse("snapshot.left", &text, ADDRESS))?,
-        doors: Doors::restored(
+        doors: JoinTokens::restored(
             collect(snapshot.tokens, Token::try_from)?,
             collect(snapshot.keys, tokens::read_key)?,
         ),

@@ -12,7 +12,7 @@ use lvsmesh_core::health::Unhealthy;
 use lvsmesh_core::model::{
     Amendment, Document, NodeId, Pool, PoolSource, RealServer, Role, Service,
 };
-use lvsmesh_core::pki::ca_rotation::{Authority, Turn};
+use lvsmesh_core::pki::ca_rotation::{Authority, RotationStep};
 use lvsmesh_core::pki::join_tokens::Token;
 use lvsmesh_core::pki::lease_keys::{KeyName, KeyStep};
 use lvsmesh_core::pki::operators::{Operator, OperatorRole};
@@ -78,15 +78,20 @@ fn authority() -> impl Strategy<Value = Authority> {
     (any::<[u8; 20]>(), text()).prop_map(|(pin, certificate)| Authority { pin, certificate })
 }
 
-fn turn() -> impl Strategy<Value = Turn> {
+fn turn() -> impl Strategy<Value = RotationStep> {
     prop_oneof![
         (authority(), authority(), text(), any::<u64>()).prop_map(
-            |(current, next, author, unix_ms)| Turn::Begin { current, next, author, unix_ms }
+            |(current, next, author, unix_ms)| RotationStep::Begin {
+                current,
+                next,
+                author,
+                unix_ms
+            }
         ),
         proptest::collection::btree_set(any::<u64>().prop_map(NodeId), 0..3)
-            .prop_map(Turn::Without),
-        any::<[u8; 20]>().prop_map(Turn::Sign),
-        any::<[u8; 20]>().prop_map(Turn::Finish),
+            .prop_map(RotationStep::Without),
+        any::<[u8; 20]>().prop_map(RotationStep::Sign),
+        any::<[u8; 20]>().prop_map(RotationStep::Finish),
     ]
 }
 
@@ -348,7 +353,10 @@ fn state() -> impl Strategy<Value = State> {
         let named = |number| Authority { pin: [number; 20], certificate: fault.clone() };
         let (current, next, author) = (named(1), named(2), fault.clone());
         let key = KeyName { id: 2, digest: [2; 32] };
-        let turns = [Turn::Begin { current, next, author, unix_ms: 7 }, Turn::Sign([2; 20])];
+        let turns = [
+            RotationStep::Begin { current, next, author, unix_ms: 7 },
+            RotationStep::Sign([2; 20]),
+        ];
         let steps = [KeyStep::Offer(key), KeyStep::Use(2), KeyStep::Retire(2), KeyStep::Offer(key)];
         for turn in turns.into_iter().take(found.len()) {
             run(&mut state, Command::Authority(turn));

@@ -10,8 +10,8 @@ use super::track::{self, Blocks};
 use super::{script, value};
 use crate::agent_config::Entry;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Fates;
-use crate::import::report::Fate;
+use crate::import::outcomes::Outcomes;
+use crate::import::report::Outcome;
 
 /// Checks that a document can have.
 const CHECKS: [&str; 9] = [
@@ -59,17 +59,17 @@ impl Timing {
         "delay_before_retry",
     ];
 
-    pub(super) fn take(&mut self, node: &Node, fates: &mut Fates) {
+    pub(super) fn take(&mut self, node: &Node, outcomes: &mut Outcomes) {
         match node.keyword() {
-            "delay_loop" => self.interval = value::timer(node, fates).or(self.interval),
+            "delay_loop" => self.interval = value::timer(node, outcomes).or(self.interval),
             "connect_timeout" | "misc_timeout" => {
-                self.timeout = value::timer(node, fates).or(self.timeout);
+                self.timeout = value::timer(node, outcomes).or(self.timeout);
             }
             "retry" | "nb_get_retry" => {
-                self.retries = value::number(node, 0, u32::MAX, fates).or(self.retries);
+                self.retries = value::number(node, 0, u32::MAX, outcomes).or(self.retries);
             }
             "delay_before_retry" => {
-                self.delay_before_retry = value::timer(node, fates).or(self.delay_before_retry);
+                self.delay_before_retry = value::timer(node, outcomes).or(self.delay_before_retry);
             }
             _ => {}
         }
@@ -115,12 +115,12 @@ pub(super) fn checks(
     real_server: &Node,
     above: Timing,
     host: Option<&str>,
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
 ) -> Vec<Check> {
     let mut found = Vec::new();
     for block in real_server.children.iter().filter(|node| CHECKS.contains(&node.keyword())) {
         if block.keyword() == "FILE_CHECK" {
-            found.push(file(block, fates));
+            found.push(file(block, outcomes));
             continue;
         }
         let mut timing = Timing::default();
@@ -128,19 +128,23 @@ pub(super) fn checks(
         for node in &block.children {
             match node.keyword() {
                 "connect_port" if block.keyword() == "PING_CHECK" => {
-                    fates.set(node.id, Fate::Idle, "an echo comes from no port");
+                    outcomes.set(node.id, Outcome::Idle, "an echo comes from no port");
                 }
                 "fwmark" if block.keyword() == "PING_CHECK" => {
-                    fates.set(node.id, Fate::Unsupported, "an echo is asked for without a mark");
+                    outcomes.set(
+                        node.id,
+                        Outcome::Unsupported,
+                        "an echo is asked for without a mark",
+                    );
                 }
-                "fwmark" => fwmark = value::number(node, 1, u32::MAX, fates),
-                "connect_port" => port = value::number(node, 1, u16::MAX, fates),
-                _ => timing.take(node, fates),
+                "fwmark" => fwmark = value::number(node, 1, u32::MAX, outcomes),
+                "connect_port" => port = value::number(node, 1, u16::MAX, outcomes),
+                _ => timing.take(node, outcomes),
             }
         }
         let timing = timing.over(above);
         let script = (block.keyword() == "MISC_CHECK")
-            .then(|| script::of_block(block, "misc_path", fates))
+            .then(|| script::of_block(block, "misc_path", outcomes))
             .flatten();
         let settled = |(settings, origin): (model::Check, usize)| Check {
             script: script.clone(),
@@ -149,8 +153,8 @@ pub(super) fn checks(
             origin,
         };
         let asked = match block.keyword() {
-            "MISC_CHECK" => script.iter().map(|_| command(block, &found, fates)).collect(),
-            _ => asked(block, host, fates),
+            "MISC_CHECK" => script.iter().map(|_| command(block, &found, outcomes)).collect(),
+            _ => asked(block, host, outcomes),
         };
         found.extend(asked.into_iter().map(settled));
     }
@@ -158,20 +162,21 @@ pub(super) fn checks(
 }
 
 /// What a block asks for, each with the statement that says so.
-fn asked(block: &Node, host: Option<&str>, fates: &mut Fates) -> Vec<(model::Check, usize)> {
+fn asked(block: &Node, host: Option<&str>, outcomes: &mut Outcomes) -> Vec<(model::Check, usize)> {
     let settings = match block.keyword() {
-        "HTTP_GET" => return page_checks(CheckKind::Http, block, host, fates),
-        "SSL_GET" => return page_checks(CheckKind::Https, block, host, fates),
+        "HTTP_GET" => return page_checks(CheckKind::Http, block, host, outcomes),
+        "SSL_GET" => return page_checks(CheckKind::Https, block, host, outcomes),
         "SMTP_CHECK" => {
             let named = block.children.iter().find(|node| node.keyword() == "helo_name");
             let helo = named.and_then(|node| node.value(1)).map(str::to_owned);
             model::Check { helo, ..model::Check::new(CheckKind::Smtp) }
         }
-        "DNS_CHECK" => {
-            model::Check { lookup: Some(lookup(block, fates)), ..model::Check::new(CheckKind::Dns) }
-        }
+        "DNS_CHECK" => model::Check {
+            lookup: Some(lookup(block, outcomes)),
+            ..model::Check::new(CheckKind::Dns)
+        },
         "UDP_CHECK" => model::Check {
-            exchange: Some(exchange(block, fates)),
+            exchange: Some(exchange(block, outcomes)),
             ..model::Check::new(CheckKind::Udp)
         },
         "PING_CHECK" => model::Check::new(CheckKind::Ping),
@@ -181,9 +186,9 @@ fn asked(block: &Node, host: Option<&str>, fates: &mut Fates) -> Vec<(model::Che
 }
 
 /// keepalived gets an event when the file changes.
-fn file(block: &Node, fates: &mut Fates) -> Check {
+fn file(block: &Node, outcomes: &mut Outcomes) -> Check {
     let name = block.child("track_file").and_then(|node| node.value(1)).unwrap_or_default();
-    let weight = block.child("weight").and_then(|node| track::weight(node, fates));
+    let weight = block.child("weight").and_then(|node| track::weight(node, outcomes));
     let settings = model::Check {
         interval: Duration::from_secs(1),
         retries: 0,
@@ -194,23 +199,23 @@ fn file(block: &Node, fates: &mut Fates) -> Check {
 
 impl Check {
     /// Fills in what other blocks say. Returns whether the check can be had.
-    pub(super) fn complete(&mut self, blocks: &Blocks<'_>, fates: &mut Fates) -> bool {
+    pub(super) fn complete(&mut self, blocks: &Blocks<'_>, outcomes: &mut Outcomes) -> bool {
         self.script =
             self.script.take().map(|it| script::with_default_user(it, blocks.script_user));
         let Some((name, weight)) = &self.file else { return true };
-        match blocks.file(name, *weight, fates) {
+        match blocks.file(name, *weight, outcomes) {
             Some((path, 0)) => self.settings.file = Some(path),
-            Some(_) => fates.unsupported(self.origin, "only with `weight 0`: a file cannot change a weight, but a `command` check with `dynamic` can"),
-            None => fates.wrong(self.origin, format!("no valid track_file `{name}`")),
+            Some(_) => outcomes.unsupported(self.origin, "only with `weight 0`: a file cannot change a weight, but a `command` check with `dynamic` can"),
+            None => outcomes.wrong(self.origin, format!("no valid track_file `{name}`")),
         }
         self.settings.file.is_some()
     }
 }
 
-fn command(block: &Node, earlier: &[Check], fates: &mut Fates) -> (model::Check, usize) {
+fn command(block: &Node, earlier: &[Check], outcomes: &mut Outcomes) -> (model::Check, usize) {
     let mut dynamic = block.children.iter().find(|node| node.keyword() == "misc_dynamic");
     if let Some(second) = dynamic.take_if(|_| earlier.iter().any(|check| check.settings.dynamic)) {
-        fates.unsupported(
+        outcomes.unsupported(
             second.id,
             "only one check gives the weight: this one fails with any exit status but 0",
         );
@@ -220,7 +225,7 @@ fn command(block: &Node, earlier: &[Check], fates: &mut Fates) -> (model::Check,
     (check, block.id)
 }
 
-fn lookup(block: &Node, fates: &mut Fates) -> Lookup {
+fn lookup(block: &Node, outcomes: &mut Outcomes) -> Lookup {
     let mut found = Lookup::default();
     for node in &block.children {
         let value = node.value(1).unwrap_or_default();
@@ -230,7 +235,9 @@ fn lookup(block: &Node, fates: &mut Fates) -> Lookup {
                 let named = |record: &RecordType| record.name().eq_ignore_ascii_case(value);
                 match RecordType::ALL.into_iter().find(named) {
                     Some(record) => found.record = record,
-                    None => fates.wrong(node.id, format!("no record type `{value}`: SOA is taken")),
+                    None => {
+                        outcomes.wrong(node.id, format!("no record type `{value}`: SOA is taken"))
+                    }
                 }
             }
             _ => {}
@@ -239,14 +246,14 @@ fn lookup(block: &Node, fates: &mut Fates) -> Lookup {
     found
 }
 
-fn exchange(block: &Node, fates: &mut Fates) -> Exchange {
+fn exchange(block: &Node, outcomes: &mut Outcomes) -> Exchange {
     let mut found = Exchange::default();
     let mut least: usize = 0;
     for node in &block.children {
         match node.keyword() {
             "payload" => found.payload = digits(&node.words[1..]),
             "require_reply" => found.reply = Some(digits(&node.words[1..])),
-            "min_reply_length" => least = value::number(node, 0, 255, fates).unwrap_or(0),
+            "min_reply_length" => least = value::number(node, 0, 255, outcomes).unwrap_or(0),
             _ => {}
         }
     }

@@ -4,23 +4,23 @@ use lvsmesh_core::model::{Encapsulation, Forwarding, TunnelChecksum};
 
 use super::value;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Fates;
+use crate::import::outcomes::Outcomes;
 
-pub(super) fn forwarding(node: &Node, fates: &mut Fates) -> Option<Forwarding> {
+pub(super) fn forwarding(node: &Node, outcomes: &mut Outcomes) -> Option<Forwarding> {
     match node.value(1) {
         Some("NAT") => Some(Forwarding::Nat),
         Some("DR") => Some(Forwarding::Dr),
-        Some("TUN") => tunnel(node, fates).map(Forwarding::Tunnel),
+        Some("TUN") => tunnel(node, outcomes).map(Forwarding::Tunnel),
         other => {
             let other = other.unwrap_or_default();
-            fates.wrong(node.id, format!("no forwarding method `{other}`: NAT, DR or TUN"));
+            outcomes.wrong(node.id, format!("no forwarding method `{other}`: NAT, DR or TUN"));
             None
         }
     }
 }
 
 /// `type {ipip|gue port NUM|gre} [nocsum|csum|remcsum]`
-fn tunnel(node: &Node, fates: &mut Fates) -> Option<Encapsulation> {
+fn tunnel(node: &Node, outcomes: &mut Outcomes) -> Option<Encapsulation> {
     let mut kind = Encapsulation::Ipip;
     let mut checksum = TunnelChecksum::None;
     let mut words = node.words.iter().skip(2);
@@ -45,7 +45,7 @@ fn tunnel(node: &Node, fates: &mut Fates) -> Option<Encapsulation> {
             .map(|read| checksum = read),
         };
         if read.is_none() {
-            fates.wrong(node.id, format!("the kind of tunnel cannot be read at `{word}`"));
+            outcomes.wrong(node.id, format!("the kind of tunnel cannot be read at `{word}`"));
             return None;
         }
     }
@@ -57,7 +57,7 @@ fn tunnel(node: &Node, fates: &mut Fates) -> Option<Encapsulation> {
         }
         (Encapsulation::Ipip | Encapsulation::Gre { .. }, _) => {
             let (kind, checksum) = (kind.name(), checksum.name());
-            fates.wrong(node.id, format!("{kind} tunnels have no {checksum}"));
+            outcomes.wrong(node.id, format!("{kind} tunnels have no {checksum}"));
             None
         }
     }

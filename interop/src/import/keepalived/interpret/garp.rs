@@ -7,7 +7,7 @@ use lvsmesh_core::model::{Garp, text};
 
 use super::value;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Fates;
+use crate::import::outcomes::Outcomes;
 
 /// What `global_defs` or an instance says.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -20,23 +20,23 @@ pub(super) struct Words {
 
 impl Words {
     /// Takes a statement, if it is one of these; its word with or without `vrrp_` before it.
-    pub(super) fn take(&mut self, node: &Node, fates: &mut Fates) {
+    pub(super) fn take(&mut self, node: &Node, outcomes: &mut Outcomes) {
         let word = node.keyword();
         match word.strip_prefix("vrrp_").unwrap_or(word) {
-            "garp_master_repeat" => self.repeat = value::number(node, 1, u32::MAX, fates),
-            "garp_master_delay" => self.delay = value::timer(node, fates),
+            "garp_master_repeat" => self.repeat = value::number(node, 1, u32::MAX, outcomes),
+            "garp_master_delay" => self.delay = value::timer(node, outcomes),
             "garp_master_refresh" => {
-                let span = value::timer(node, fates);
+                let span = value::timer(node, outcomes);
                 let fits = span.map(|span| {
                     if span.is_zero() { span } else { clamp(span, &limits::GARP_REFRESH) }
                 });
-                note(node, span, fits, fates);
+                note(node, span, fits, outcomes);
                 self.refresh = fits;
             }
             "garp_interval" | "gna_interval" => {
-                let span = value::timer(node, fates);
+                let span = value::timer(node, outcomes);
                 let fits = span.map(|span| clamp(span, &limits::GARP_INTERVAL));
-                note(node, span, fits, fates);
+                note(node, span, fits, outcomes);
                 self.interval = self.interval.max(fits);
             }
             _ => {}
@@ -62,11 +62,11 @@ fn clamp(span: Duration, range: &std::ops::RangeInclusive<Duration>) -> Duration
     span.clamp(*range.start(), *range.end())
 }
 
-fn note(node: &Node, had: Option<Duration>, fits: Option<Duration>, fates: &mut Fates) {
+fn note(node: &Node, had: Option<Duration>, fits: Option<Duration>, outcomes: &mut Outcomes) {
     if let (Some(had), Some(fits)) = (had, fits)
         && had != fits
     {
         let [had, fits] = [had, fits].map(text::duration);
-        fates.changed(node.id, format!("{had} became {fits}"));
+        outcomes.changed(node.id, format!("{had} became {fits}"));
     }
 }

@@ -4,14 +4,14 @@ use lvsmesh_core::model::{Check, CheckKind, Page, Statuses};
 use regex_lite::Regex;
 
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Fates;
+use crate::import::outcomes::Outcomes;
 
 /// A check for each page, with the statement that names it. `above`: the name that the real or virtual server says.
 pub(super) fn page_checks(
     kind: CheckKind,
     block: &Node,
     above: Option<&str>,
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
 ) -> Vec<(Check, usize)> {
     let named = |block: &Node, word: &str| {
         let node = block.children.iter().find(|node| node.keyword() == word);
@@ -26,7 +26,7 @@ pub(super) fn page_checks(
     let mut found: Vec<(Check, usize)> = urls
         .map(|url| {
             let host = named(url, "virtualhost").or_else(|| usual.host.clone());
-            (Check { host, page: Some(page(url, fates)), ..usual.clone() }, url.id)
+            (Check { host, page: Some(page(url, outcomes)), ..usual.clone() }, url.id)
         })
         .collect();
     if found.is_empty() {
@@ -35,25 +35,25 @@ pub(super) fn page_checks(
     found
 }
 
-fn page(url: &Node, fates: &mut Fates) -> Page {
+fn page(url: &Node, outcomes: &mut Outcomes) -> Page {
     let mut found = Page::default();
     let inverted = url.children.iter().any(|node| node.keyword() == "regex_no_match");
     for node in &url.children {
         let value = node.value(1).unwrap_or_default();
         match node.keyword() {
             "path" if value.starts_with('/') => value.clone_into(&mut found.path),
-            "path" => fates.wrong(node.id, format!("`{value}` is no path: it begins with `/`")),
+            "path" => outcomes.wrong(node.id, format!("`{value}` is no path: it begins with `/`")),
             "status_code" => match statuses(&node.words[1..]) {
                 Some(statuses) => found.status = statuses,
-                None => fates.wrong(node.id, "no statuses, such as `200` or `200-299`"),
+                None => outcomes.wrong(node.id, "no statuses, such as `200` or `200-299`"),
             },
             "digest" => found.digest = Some(value.to_ascii_lowercase()),
             "regex" if inverted => {
-                fates.unsupported(node.id, "a page must have a text, and cannot be without it");
+                outcomes.unsupported(node.id, "a page must have a text, and cannot be without it");
             }
             "regex" => match Regex::new(value) {
                 Ok(_) => found.body = Some(value.to_owned()),
-                Err(error) => fates.unsupported(node.id, format!("`check.body`: {error}")),
+                Err(error) => outcomes.unsupported(node.id, format!("`check.body`: {error}")),
             },
             _ => {}
         }

@@ -4,7 +4,7 @@ use crate::import::keepalived::syntax_tree::Node;
 
 /// Who wants it so.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Wish {
+pub(crate) struct InheritedFlag {
     /// The statements that say so; none: nobody does.
     pub origins: Vec<usize>,
     /// Every real server does.
@@ -12,8 +12,8 @@ pub(crate) struct Wish {
 }
 
 /// What a virtual server and its real servers say about that switch.
-pub(super) fn wish(server: &Node, word: &str) -> Wish {
-    let mut found = Wish { origins: Vec::new(), everywhere: true };
+pub(super) fn wish(server: &Node, word: &str) -> InheritedFlag {
+    let mut found = InheritedFlag { origins: Vec::new(), everywhere: true };
     let above = server.children.iter().rfind(|node| node.keyword() == word);
     found.origins.extend(above.filter(|node| is_on(node)).map(|node| node.id));
     for real in server.children.iter().filter(|node| node.keyword() == "real_server") {

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use super::value::{self, port};
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Fates;
+use crate::import::outcomes::Outcomes;
 
 /// An address or a mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,51 +58,55 @@ impl<'a> Groups<'a> {
 pub(super) fn listens(
     block: &Node,
     groups: &mut Groups<'_>,
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
 ) -> Option<Vec<(Listen, usize)>> {
     match block.value(1) {
-        Some("group") => group(block, groups, fates),
+        Some("group") => group(block, groups, outcomes),
         Some("fwmark") => match block.value(2).map(str::parse::<u32>) {
             Some(Ok(mark)) if mark > 0 => Some(vec![(Listen::Mark(mark, None), block.id)]),
             _ => {
                 let mark = block.value(2).unwrap_or_default();
-                fates.wrong(block.id, format!("`{mark}` is no firewall mark"));
+                outcomes.wrong(block.id, format!("`{mark}` is no firewall mark"));
                 None
             }
         },
         Some(text) => {
             let Ok(address) = text.parse() else {
-                fates.wrong(block.id, format!("`{text}` is no address"));
+                outcomes.wrong(block.id, format!("`{text}` is no address"));
                 return None;
             };
-            let port = port(block.value(2), block.id, fates)?;
+            let port = port(block.value(2), block.id, outcomes)?;
             Some(vec![(Listen::Address(address, port), block.id)])
         }
         None => {
-            fates.wrong(block.id, "a virtual server has an address, a mark or a group");
+            outcomes.wrong(block.id, "a virtual server has an address, a mark or a group");
             None
         }
     }
 }
 
-fn group(block: &Node, groups: &mut Groups<'_>, fates: &mut Fates) -> Option<Vec<(Listen, usize)>> {
+fn group(
+    block: &Node,
+    groups: &mut Groups<'_>,
+    outcomes: &mut Outcomes,
+) -> Option<Vec<(Listen, usize)>> {
     let name = block.value(2).unwrap_or_default();
     let Some(&group) = groups.by_name.get(name) else {
-        fates.wrong(block.id, format!("no virtual_server_group is named `{name}`"));
+        outcomes.wrong(block.id, format!("no virtual_server_group is named `{name}`"));
         return None;
     };
     let mut found = Vec::new();
     let real_servers = block.children.iter().filter(|it| it.keyword() == "real_server").count();
     for line in &group.children {
-        let members = members(line, fates);
+        let members = members(line, outcomes);
         if let Err(why) = groups.count(members.len(), real_servers) {
-            fates.unsupported(block.id, why);
+            outcomes.unsupported(block.id, why);
             return None;
         }
         found.extend(members.into_iter().map(|listen| (listen, line.id)));
     }
     if found.is_empty() {
-        fates.wrong(
+        outcomes.wrong(
             block.id,
             format!("virtual_server_group `{name}` names nothing that can be taken"),
         );
@@ -112,16 +116,16 @@ fn group(block: &Node, groups: &mut Groups<'_>, fates: &mut Fates) -> Option<Vec
 }
 
 /// What one line of a group names. A line that cannot be read is reported and names nothing.
-fn members(line: &Node, fates: &mut Fates) -> Vec<Listen> {
+fn members(line: &Node, outcomes: &mut Outcomes) -> Vec<Listen> {
     let members = if line.keyword() == "fwmark" {
         mark(line).map(|mark| vec![mark])
     } else {
-        let Some(port) = port(line.value(1), line.id, fates) else { return Vec::new() };
+        let Some(port) = port(line.value(1), line.id, outcomes) else { return Vec::new() };
         let listen = |address| Listen::Address(address, port);
         value::range(line.keyword()).map(|addresses| addresses.into_iter().map(listen).collect())
     };
     members.unwrap_or_else(|why| {
-        fates.wrong(line.id, why);
+        outcomes.wrong(line.id, why);
         Vec::new()
     })
 }

@@ -8,12 +8,12 @@ use lvsmesh_core::model::{Document, Mail, MailTls};
 
 use super::value;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Fates;
-use crate::import::report::Fate;
+use crate::import::outcomes::Outcomes;
+use crate::import::report::Outcome;
 
 /// What `global_defs` say about mail, each with its statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Letters {
+pub(crate) struct MailSettings {
     /// `notification_email` itself.
     block: Option<usize>,
     to: Vec<(String, usize)>,
@@ -23,13 +23,13 @@ pub(crate) struct Letters {
     timeout: Option<(std::time::Duration, usize)>,
 }
 
-impl Letters {
+impl MailSettings {
     /// Takes one statement of `global_defs`, if it is about mail.
-    pub(super) fn take(&mut self, node: &Node, fates: &mut Fates) {
+    pub(super) fn take(&mut self, node: &Node, outcomes: &mut Outcomes) {
         let mut text = || {
             let text = node.value(1).map(|text| (text.to_owned(), node.id));
             if text.is_none() {
-                fates.wrong(node.id, "no value");
+                outcomes.wrong(node.id, "no value");
             }
             text
         };
@@ -43,18 +43,18 @@ impl Letters {
             "smtp_server" => {
                 let port = node.value(2).map(str::parse::<NonZeroU16>);
                 if let Some(Err(_)) = port {
-                    fates.wrong(node.id, "the second value is no port");
+                    outcomes.wrong(node.id, "the second value is no port");
                 } else if let Some((server, id)) = text() {
                     let port = port.and_then(Result::ok).map(NonZeroU16::get);
                     match mail_server(&server) {
                         Some((host, attached)) => self.server = Some((host, port.or(attached), id)),
-                        None => fates.wrong(id, format!("`{server}` is not a mail server")),
+                        None => outcomes.wrong(id, format!("`{server}` is not a mail server")),
                     }
                 }
             }
             "smtp_helo_name" => self.helo = text(),
             "smtp_connect_timeout" => {
-                self.timeout = value::timer(node, fates).map(|span| (span, node.id));
+                self.timeout = value::timer(node, outcomes).map(|span| (span, node.id));
             }
             _ => {}
         }
@@ -66,15 +66,15 @@ impl Letters {
     }
 
     /// The same in the document's words; what its rules refuse is left out, and said.
-    pub(crate) fn mail(&self, fates: &mut Fates) -> Option<Mail> {
+    pub(crate) fn mail(&self, outcomes: &mut Outcomes) -> Option<Mail> {
         let idle = "without notification_email and smtp_server nobody gets mail";
         let others = [&self.from, &self.helo].into_iter().flatten().map(|(_, id)| *id);
         let others = others.chain(self.timeout.map(|(_, id)| id));
         let (Some(block), Some((server, port, at))) = (self.block, &self.server) else {
             let server = self.server.as_ref().map(|(_, _, id)| *id);
-            others.chain(server).for_each(|id| fates.set(id, Fate::Idle, idle));
+            others.chain(server).for_each(|id| outcomes.set(id, Outcome::Idle, idle));
             if let Some(block) = self.block {
-                fates.unsupported(
+                outcomes.unsupported(
                     block,
                     "no smtp_server says how: name one in `fleet.notifications.mail.server`",
                 );
@@ -99,38 +99,38 @@ impl Letters {
             }
             mail.to.push(to.clone());
             if let Some(why) = fault(&mail, &format!("to[{}]", mail.to.len() - 1)) {
-                fates.unsupported(*id, why);
+                outcomes.unsupported(*id, why);
                 mail.to.pop();
             }
         }
         let Some(first) = mail.to.first().cloned() else {
-            fates.unsupported(block, "nobody is left to get mail");
-            others.chain([*at]).for_each(|id| fates.set(id, Fate::Idle, idle));
+            outcomes.unsupported(block, "nobody is left to get mail");
+            others.chain([*at]).for_each(|id| outcomes.set(id, Outcome::Idle, idle));
             return None;
         };
         mail.from = self.from.as_ref().map_or_else(|| first.clone(), |(from, _)| from.clone());
         match (&self.from, fault(&mail, "from")) {
-            (None, _) => fates.changed(
+            (None, _) => outcomes.changed(
                 block,
                 format!("no notification_email_from: {first} is the sender as well"),
             ),
             (Some(_), None) => {}
             (Some((_, id)), Some(why)) => {
-                fates.changed(*id, format!("{first} is the sender instead: {why}"));
+                outcomes.changed(*id, format!("{first} is the sender instead: {why}"));
                 mail.from = first;
             }
         }
         if let Some((helo, id)) = &self.helo {
             mail.helo = Some(helo.clone());
             if let Some(why) = fault(&mail, "helo") {
-                fates.unsupported(*id, why);
+                outcomes.unsupported(*id, why);
                 mail.helo = None;
             }
         }
         if let Some((timeout, id)) = self.timeout {
             let before = std::mem::replace(&mut mail.timeout, timeout);
             if let Some(why) = fault(&mail, "timeout") {
-                fates.changed(id, format!("left out: {why}"));
+                outcomes.changed(id, format!("left out: {why}"));
                 mail.timeout = before;
             }
         }

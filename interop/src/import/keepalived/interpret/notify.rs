@@ -11,7 +11,7 @@ use super::virtual_server::Virtual;
 use super::vrrp::Instance;
 use crate::agent_config::Entry;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Fates;
+use crate::import::outcomes::Outcomes;
 
 /// One script, before VIP groups have names.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(crate) struct Notify {
 pub(super) fn of_instances(
     blocks: &Blocks<'_>,
     instances: &[(&Instance, &Node)],
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
 ) -> Vec<Notify> {
     let (mut found, mut seen) = (Vec::new(), Vec::new());
     for &(instance, block) in instances {
@@ -43,9 +43,9 @@ pub(super) fn of_instances(
             };
             for node in &owner.children {
                 let entry = match node.keyword().strip_prefix("notify") {
-                    Some("") => script::of_notify(node, &appended, fates),
+                    Some("") => script::of_notify(node, &appended, outcomes),
                     Some(state @ ("_master" | "_backup" | "_fault" | "_stop" | "_deleted")) => {
-                        script::of_notify(node, &[], fates)
+                        script::of_notify(node, &[], outcomes)
                             .map(|entry| Entry { on: Some(vec![state[1..].to_owned()]), ..entry })
                     }
                     Some(_) | None => None,
@@ -67,7 +67,7 @@ pub(super) fn of_virtual(
     blocks: &Blocks<'_>,
     server: &Virtual,
     block: &Node,
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
 ) -> Vec<Notify> {
     let protocol = server.protocol.unwrap_or(Protocol::Udp).name();
     let (service, protocol, port) = match server.listens.first() {
@@ -88,7 +88,7 @@ pub(super) fn of_virtual(
     for (owner, prefix, real_server) in [(block, "quorum_", None)].into_iter().chain(reals) {
         for state in ["up", "down"] {
             let node = owner.child(&format!("{prefix}{state}"));
-            let Some(entry) = node.and_then(|node| script::of_notify(node, &[], fates)) else {
+            let Some(entry) = node.and_then(|node| script::of_notify(node, &[], outcomes)) else {
                 continue;
             };
             let entry = Entry {

@@ -8,8 +8,8 @@ use super::check::{Check, Timing, checks};
 use super::forwarding::forwarding;
 use super::value::{self, port};
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Fates;
-use crate::import::report::Fate;
+use crate::import::outcomes::Outcomes;
+use crate::import::report::Outcome;
 
 /// One real server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,16 +32,16 @@ pub(super) fn real_server(
     weight: u32,
     above: Timing,
     host: Option<&str>,
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
 ) -> Option<Real> {
     let text = block.value(1).unwrap_or_default();
     let Ok(address) = text.parse() else {
-        fates.wrong(block.id, format!("`{text}` is no address"));
+        outcomes.wrong(block.id, format!("`{text}` is no address"));
         return None;
     };
     let port = match block.value(2) {
         None | Some("0") => None,
-        Some(_) => Some(port(block.value(2), block.id, fates)?),
+        Some(_) => Some(port(block.value(2), block.id, outcomes)?),
     };
     let mut found = Real {
         address,
@@ -55,23 +55,24 @@ pub(super) fn real_server(
     };
     let mut timing = Timing::default();
     for node in &block.children {
-        let number = |fates: &mut Fates| value::number(node, 0, i32::MAX.unsigned_abs(), fates);
+        let number =
+            |outcomes: &mut Outcomes| value::number(node, 0, i32::MAX.unsigned_abs(), outcomes);
         match node.keyword() {
-            "weight" => found.weight = number(fates).unwrap_or(weight),
+            "weight" => found.weight = number(outcomes).unwrap_or(weight),
             "lvs_method" | "lb_kind" => {
-                found.forwarding = forwarding(node, fates).map(|method| (method, node.id));
+                found.forwarding = forwarding(node, outcomes).map(|method| (method, node.id));
             }
-            "uthreshold" => found.upper = value::number(node, 0, u32::MAX, fates),
-            "lthreshold" => found.lower = value::number(node, 0, u32::MAX, fates),
-            _ => timing.take(node, fates),
+            "uthreshold" => found.upper = value::number(node, 0, u32::MAX, outcomes),
+            "lthreshold" => found.lower = value::number(node, 0, u32::MAX, outcomes),
+            _ => timing.take(node, outcomes),
         }
     }
     let timing = timing.over(above);
     let own = block.children.iter().find(|node| node.keyword() == "virtualhost");
     let host = own.and_then(|node| node.value(1)).or(host);
-    found.checks = checks(block, timing, host, fates);
+    found.checks = checks(block, timing, host, outcomes);
     if let Some(own) = own.filter(|_| found.asks_for_no_page()) {
-        fates.set(own.id, Fate::Idle, NO_PAGE);
+        outcomes.set(own.id, Outcome::Idle, NO_PAGE);
     }
     Some(found)
 }

@@ -7,13 +7,13 @@ use lvsmesh_core::document::faults;
 use lvsmesh_core::model::{Document, MAIN_TABLE, Vip, VipRoute, VipRule};
 
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Fates;
+use crate::import::outcomes::Outcomes;
 
 /// keepalived gives this to the first rule without a priority, and one less to each further one.
 const FIRST_PRIORITY: u32 = 16384;
 
 /// The routes and rules of an instance. A line that cannot be had whole is left out.
-pub(super) fn routing(instance: &Node, fates: &mut Fates) -> (Vec<VipRoute>, Vec<VipRule>) {
+pub(super) fn routing(instance: &Node, outcomes: &mut Outcomes) -> (Vec<VipRoute>, Vec<VipRule>) {
     let lines = |keyword: &'static str| {
         instance
             .children
@@ -28,7 +28,7 @@ pub(super) fn routing(instance: &Node, fates: &mut Fates) -> (Vec<VipRoute>, Vec
             let own = faults.iter().find(|fault| fault.path.starts_with("vips"));
             own.map_or(Ok(vip), |fault| Err(fault.message.clone()))
         });
-        valid.map_err(|why| fates.unsupported(line.id, why)).ok()
+        valid.map_err(|why| outcomes.unsupported(line.id, why)).ok()
     };
     let (mut routes, mut rules, mut priority) = (Vec::new(), Vec::new(), FIRST_PRIORITY + 1);
     for line in lines("virtual_routes") {
@@ -41,7 +41,7 @@ pub(super) fn routing(instance: &Node, fates: &mut Fates) -> (Vec<VipRoute>, Vec
     }
     let has = |line: &Node, word: &str| line.words.iter().any(|it| it == word);
     for line in lines("virtual_routes").filter(|line| has(line, "no_track") && has(line, "dev")) {
-        fates.differs(line.id, "a route's interface is tracked in spite of `no_track`");
+        outcomes.differs(line.id, "a route's interface is tracked in spite of `no_track`");
     }
     (routes, rules)
 }

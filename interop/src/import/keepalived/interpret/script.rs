@@ -2,7 +2,7 @@
 
 use crate::agent_config::{Entry, User};
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Fates;
+use crate::import::outcomes::Outcomes;
 
 const SHELL: &str = "/bin/bash";
 
@@ -11,18 +11,18 @@ pub(super) fn script(
     node: &Node,
     line: &str,
     appended: &[&str],
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
 ) -> Option<Entry> {
     let (mut words, needs_shell) = split(line);
     let Some(program) = words.first() else {
-        fates.wrong(node.id, "no value");
+        outcomes.wrong(node.id, "no value");
         return None;
     };
     if ["{address}", "{port}", "{instance}", "{state}", "{priority}"]
         .iter()
         .any(|it| line.contains(it))
     {
-        fates.unsupported(
+        outcomes.unsupported(
             node.id,
             "it has text that `agent.toml` takes for a placeholder: move it into a script file",
         );
@@ -30,16 +30,16 @@ pub(super) fn script(
     }
     if needs_shell {
         let why = "the command has shell syntax, so bash runs it; keepalived 2 passes such words as arguments";
-        fates.differs(node.id, why);
+        outcomes.differs(node.id, why);
         let text = if appended.is_empty() { line.to_owned() } else { format!("{line} \"$@\"") };
         words = [SHELL, "-c", &text].map(str::to_owned).into();
         words.extend((!appended.is_empty()).then(|| SHELL.to_owned()));
     } else if program.is_empty() || (program.contains('/') && !program.starts_with('/')) {
-        fates.unsupported(node.id, "a relative path: write the program's absolute path");
+        outcomes.unsupported(node.id, "a relative path: write the program's absolute path");
         return None;
     }
     if words.iter().any(|word| word == "keepalived" || word.ends_with(" keepalived")) {
-        fates.differs(
+        outcomes.differs(
             node.id,
             "the command acts on keepalived, which will not run: let a tracked script fail instead",
         );
@@ -49,18 +49,18 @@ pub(super) fn script(
 }
 
 /// The script of a block, which has its command line in `keyword`, and may have `user`.
-pub(super) fn of_block(block: &Node, keyword: &str, fates: &mut Fates) -> Option<Entry> {
+pub(super) fn of_block(block: &Node, keyword: &str, outcomes: &mut Outcomes) -> Option<Entry> {
     let Some(node) = block.child(keyword) else {
-        fates.wrong(block.id, format!("no {keyword}"));
+        outcomes.wrong(block.id, format!("no {keyword}"));
         return None;
     };
-    let entry = script(node, &node.words[1..].join(" "), &[], fates)?;
+    let entry = script(node, &node.words[1..].join(" "), &[], outcomes)?;
     Some(with_user(entry, block.child("user").map_or(&[], |user| &user.words[1..])))
 }
 
 /// `SCRIPT [USER [GROUP]]` after a `notify` keyword.
-pub(super) fn of_notify(node: &Node, appended: &[&str], fates: &mut Fates) -> Option<Entry> {
-    let entry = script(node, node.value(1).unwrap_or_default(), appended, fates)?;
+pub(super) fn of_notify(node: &Node, appended: &[&str], outcomes: &mut Outcomes) -> Option<Entry> {
+    let entry = script(node, node.value(1).unwrap_or_default(), appended, outcomes)?;
     Some(with_user(entry, node.words.get(2..).unwrap_or_default()))
 }
 

@@ -10,8 +10,8 @@ use super::{script, value};
 use crate::agent_config::{Entry, Section};
 use crate::import::keepalived::syntax_tree::Node;
 use crate::import::names;
-use crate::import::outcomes::Fates;
-use crate::import::report::Fate;
+use crate::import::outcomes::Outcomes;
+use crate::import::report::Outcome;
 
 /// How often processes, files and links are looked at. keepalived gets events for them.
 const POLL: Duration = Duration::from_millis(250);
@@ -43,12 +43,12 @@ impl<'a> Blocks<'a> {
         &self,
         name: &str,
         weight: Option<i32>,
-        fates: &mut Fates,
+        outcomes: &mut Outcomes,
     ) -> Option<(String, i32)> {
         let block = self.defined(KINDS[2].1, name)?;
         let path = block.child("file")?.value(1).filter(|path| path.starts_with('/'))?;
         if ["/tmp/", "/var/tmp/", "/home/", "/root/"].iter().any(|it| path.starts_with(it)) {
-            fates.differs(
+            outcomes.differs(
                 block.id,
                 format!("the agent's unit hides {path} from it: move the file to /run or /etc"),
             );
@@ -58,12 +58,12 @@ impl<'a> Blocks<'a> {
             .and_then(|it| it.value(1))
             .is_some_and(|it| !["0", "overwrite"].contains(&it))
         {
-            fates.differs(
+            outcomes.differs(
                 block.id,
                 format!("{path} is not initialised: while it is absent, its value is 0"),
             );
         }
-        let own = || block.child("weight").and_then(|node| self::weight(node, fates));
+        let own = || block.child("weight").and_then(|node| self::weight(node, outcomes));
         Some((path.to_owned(), weight.or_else(own).unwrap_or(1)))
     }
 
@@ -82,7 +82,7 @@ impl<'a> Blocks<'a> {
 pub(super) fn section(
     blocks: &Blocks<'_>,
     instances: &[(&Instance, &Node)],
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
 ) -> Section {
     let mut all: BTreeMap<(&str, &str), Entry> = BTreeMap::new();
     // By sync group, or by instance where there is none: what moves it.
@@ -99,13 +99,19 @@ pub(super) fn section(
             };
             for line in &list.children {
                 if kind == "track_interface" && line.keyword() == instance.interface {
-                    fates.set(line.id, Fate::Idle, "a VIP group's own interface is always tracked");
+                    outcomes.set(
+                        line.id,
+                        Outcome::Idle,
+                        "a VIP group's own interface is always tracked",
+                    );
                     continue;
                 }
-                let Some(entry) = entry(blocks, (kind, definitions), line, fates) else { continue };
+                let Some(entry) = entry(blocks, (kind, definitions), line, outcomes) else {
+                    continue;
+                };
                 if entry.weight.is_some() {
                     priority = priority.or(Some(instance.vrrp.priority));
-                    weighted(line, instance, group, fates);
+                    weighted(line, instance, group, outcomes);
                 }
                 unit.insert((kind, line.keyword()));
                 all.entry((kind, line.keyword())).or_insert(entry);
@@ -127,14 +133,14 @@ pub(super) fn section(
         }
     }
     if let Some((id, _)) = units.iter().find(|(_, unit)| Some(*unit) != units.values().next()) {
-        fates.differs(*id, "instances have different interfaces or track different things, and keepalived moved them one by one; all VIP groups move together");
+        outcomes.differs(*id, "instances have different interfaces or track different things, and keepalived moved them one by one; all VIP groups move together");
     }
     for node in blocks.nodes {
         let kind = KINDS[..2].iter().find(|(_, definitions)| definitions.contains(&node.keyword()));
         if kind
             .is_some_and(|(kind, _)| !all.contains_key(&(*kind, node.value(1).unwrap_or_default())))
         {
-            fates.set(node.id, Fate::Idle, "no instance tracks it");
+            outcomes.set(node.id, Outcome::Idle, "no instance tracks it");
         }
     }
     let first = instances.first().map(|(instance, _)| instance.vrrp.priority);
@@ -152,14 +158,15 @@ pub(super) fn section(
     section
 }
 
-fn weighted(line: &Node, instance: &Instance, group: Option<&Node>, fates: &mut Fates) {
+fn weighted(line: &Node, instance: &Instance, group: Option<&Node>, outcomes: &mut Outcomes) {
     let counts = |group: &Node| {
         group.child("sync_group_tracking_weight").or(group.child("global_tracking")).is_some()
     };
     if group.is_some_and(|group| !counts(group)) {
-        fates.differs(line.id, "a weight can move the VIPs; keepalived ignores it in a sync group");
+        outcomes
+            .differs(line.id, "a weight can move the VIPs; keepalived ignores it in a sync group");
     } else if instance.preempt.is_none() && instance.vrrp.priority < u8::MAX {
-        fates.differs(
+        outcomes.differs(
             line.id,
             "a weight can move the VIPs to this director; keepalived with `nopreempt` leaves them",
         );
@@ -171,32 +178,32 @@ fn entry(
     blocks: &Blocks<'_>,
     (kind, definitions): (&str, &[&str]),
     line: &Node,
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
 ) -> Option<Entry> {
-    let (name, own) = (line.keyword(), weight(line, fates));
+    let (name, own) = (line.keyword(), weight(line, outcomes));
     let block = blocks.defined(definitions, name);
     let usual = block.and_then(|block| block.child("weight"));
     let reversed = |node: &Node| node.words.last().is_some_and(|word| word == "reverse");
     if reversed(line) || (own.is_none() && usual.is_some_and(reversed)) {
-        fates.unsupported(
+        outcomes.unsupported(
             line.id,
             "`reverse` is not supported: track a script with the opposite result",
         );
         return None;
     }
-    let mut weight = own.or_else(|| weight(usual?, fates)).unwrap_or_default();
+    let mut weight = own.or_else(|| weight(usual?, outcomes)).unwrap_or_default();
     let entry = match (kind, block) {
         ("track_interface", _) => Entry { interface: Some(name.to_owned()), ..polled(0, 0) },
         ("track_script", Some(block)) => {
-            script::with_default_user(of_script(block, fates)?, blocks.script_user)
+            script::with_default_user(of_script(block, outcomes)?, blocks.script_user)
         }
-        ("track_process", Some(block)) => of_process(block, fates)?,
-        ("track_file", _) if let Some((path, factor)) = blocks.file(name, own, fates) => {
+        ("track_process", Some(block)) => of_process(block, outcomes)?,
+        ("track_file", _) if let Some((path, factor)) = blocks.file(name, own, outcomes) => {
             weight = factor;
             Entry { path: Some(path), ..polled(0, 0) }
         }
         _ => {
-            fates.wrong(line.id, format!("no valid definition of `{name}`"));
+            outcomes.wrong(line.id, format!("no valid definition of `{name}`"));
             return None;
         }
     };
@@ -204,12 +211,12 @@ fn entry(
 }
 
 /// The number after the word `weight`.
-pub(super) fn weight(node: &Node, fates: &mut Fates) -> Option<i32> {
+pub(super) fn weight(node: &Node, outcomes: &mut Outcomes) -> Option<i32> {
     let mut words = node.words.iter().skip_while(|word| *word != "weight");
     words.next()?;
     let number = value::next::<i32>(&mut words).map(|weight| weight.clamp(-254, 254));
     if number.is_none() {
-        fates.wrong(node.id, "invalid weight: expected a whole number");
+        outcomes.wrong(node.id, "invalid weight: expected a whole number");
     }
     number
 }
@@ -234,16 +241,16 @@ pub(crate) fn span(span: Duration) -> String {
     text::duration(Duration::from_millis(u64::try_from(millis).unwrap_or_default()))
 }
 
-fn of_script(block: &Node, fates: &mut Fates) -> Option<Entry> {
-    let entry = script::of_block(block, "script", fates)?;
-    let mut timer = |word| value::timer(block.child(word)?, fates).filter(|it| !it.is_zero());
+fn of_script(block: &Node, outcomes: &mut Outcomes) -> Option<Entry> {
+    let entry = script::of_block(block, "script", outcomes)?;
+    let mut timer = |word| value::timer(block.child(word)?, outcomes).filter(|it| !it.is_zero());
     let interval = timer("interval").unwrap_or(Duration::from_secs(1));
     let timeout = timer("timeout").unwrap_or(interval);
     let mut count = |word| {
         Some(
             block
                 .child(word)
-                .and_then(|node| value::number(node, 1, u32::MAX, fates))
+                .and_then(|node| value::number(node, 1, u32::MAX, outcomes))
                 .unwrap_or(1)
                 .min(100),
         )
@@ -257,22 +264,22 @@ fn of_script(block: &Node, fates: &mut Fates) -> Option<Entry> {
     })
 }
 
-fn of_process(block: &Node, fates: &mut Fates) -> Option<Entry> {
+fn of_process(block: &Node, outcomes: &mut Outcomes) -> Option<Entry> {
     let Some([_, process, arguments @ ..]) =
         block.child("process").map(|node| node.words.as_slice())
     else {
-        fates.wrong(block.id, "no process");
+        outcomes.wrong(block.id, "no process");
         return None;
     };
     let mut delay = |word| {
         block
             .child(word)
             .or(block.child("delay"))
-            .and_then(|node| value::timer(node, fates))
+            .and_then(|node| value::timer(node, outcomes))
             .map_or(0, |it| it.as_millis())
     };
     let timing = polled(delay("terminate_delay"), delay("fork_delay"));
-    let mut count = |word| value::number(block.child(word)?, 0, u32::MAX, fates);
+    let mut count = |word| value::number(block.child(word)?, 0, u32::MAX, outcomes);
     let quorum_max = count("quorum_max");
     let quorum = count("quorum").unwrap_or(1).min(quorum_max.unwrap_or(u32::MAX));
     let matching = block.child("param_match").and_then(|node| node.value(1));

@@ -7,21 +7,21 @@ use std::time::Duration;
 use lvsmesh_core::model::VrrpVersion;
 
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Fates;
+use crate::import::outcomes::Outcomes;
 
 /// The statement's first value as a number, or a word with the range.
-pub(super) fn number<T>(node: &Node, least: T, most: T, fates: &mut Fates) -> Option<T>
+pub(super) fn number<T>(node: &Node, least: T, most: T, outcomes: &mut Outcomes) -> Option<T>
 where
     T: FromStr + PartialOrd + std::fmt::Display,
 {
     let Some(text) = node.value(1) else {
-        fates.wrong(node.id, "no value");
+        outcomes.wrong(node.id, "no value");
         return None;
     };
     match text.parse::<T>() {
         Ok(value) if value >= least && value <= most => Some(value),
         Ok(_) | Err(_) => {
-            fates.wrong(node.id, format!("`{text}` is no whole number from {least} to {most}"));
+            outcomes.wrong(node.id, format!("`{text}` is no whole number from {least} to {most}"));
             None
         }
     }
@@ -33,18 +33,18 @@ pub(super) fn next<'a, T: FromStr>(words: &mut impl Iterator<Item = &'a String>)
 }
 
 /// Seconds with decimals. The document's durations are whole milliseconds; what is finer is rounded, and said.
-pub(super) fn timer(node: &Node, fates: &mut Fates) -> Option<Duration> {
+pub(super) fn timer(node: &Node, outcomes: &mut Outcomes) -> Option<Duration> {
     let Some(text) = node.value(1) else {
-        fates.wrong(node.id, "no value");
+        outcomes.wrong(node.id, "no value");
         return None;
     };
     let Some((span, exact)) = seconds(text) else {
-        fates.wrong(node.id, format!("`{text}` is no number of seconds"));
+        outcomes.wrong(node.id, format!("`{text}` is no number of seconds"));
         return None;
     };
     if !exact {
         let span = lvsmesh_core::model::text::duration(span);
-        fates.changed(node.id, format!("rounded to {span}"));
+        outcomes.changed(node.id, format!("rounded to {span}"));
     }
     Some(span)
 }
@@ -73,35 +73,36 @@ pub(super) fn seconds(text: &str) -> Option<(Duration, bool)> {
 }
 
 /// The statement's first value as the name of an interface. The kernel takes nearly any; what nobody calls one is a slip: `=`, or a word processor's quotes.
-pub(super) fn interface(node: &Node, fates: &mut Fates) -> Option<String> {
+pub(super) fn interface(node: &Node, outcomes: &mut Outcomes) -> Option<String> {
     let Some(name) = node.value(1) else {
-        fates.wrong(node.id, "no value");
+        outcomes.wrong(node.id, "no value");
         return None;
     };
     let usual = |c: char| c.is_ascii_alphanumeric() || "._-@+".contains(c);
     if name.chars().all(usual) {
         return Some(name.to_owned());
     }
-    fates.wrong(node.id, format!("`{name}` is no interface"));
+    outcomes.wrong(node.id, format!("`{name}` is no interface"));
     None
 }
 
 /// The statement's first value as an address.
-pub(super) fn address(node: &Node, fates: &mut Fates) -> Option<IpAddr> {
+pub(super) fn address(node: &Node, outcomes: &mut Outcomes) -> Option<IpAddr> {
     let text = node.value(1).unwrap_or_default();
     let address = text.parse().ok();
     if address.is_none() {
-        fates.wrong(node.id, format!("`{text}` is no address"));
+        outcomes.wrong(node.id, format!("`{text}` is no address"));
     }
     address
 }
 
-pub(super) fn version(node: &Node, fates: &mut Fates) -> Option<VrrpVersion> {
+pub(super) fn version(node: &Node, outcomes: &mut Outcomes) -> Option<VrrpVersion> {
     match node.value(1) {
         Some("2") => Some(VrrpVersion::V2),
         Some("3") => Some(VrrpVersion::V3),
         other => {
-            fates.wrong(node.id, format!("`{}` is no version: 2 or 3", other.unwrap_or_default()));
+            outcomes
+                .wrong(node.id, format!("`{}` is no version: 2 or 3", other.unwrap_or_default()));
             None
         }
     }
@@ -169,12 +170,12 @@ fn as_address(number: u128, like: IpAddr) -> Option<IpAddr> {
 }
 
 /// The port that is said, or 0. `None`: it cannot be read, which is then said.
-pub(super) fn port(text: Option<&str>, id: usize, fates: &mut Fates) -> Option<u16> {
+pub(super) fn port(text: Option<&str>, id: usize, outcomes: &mut Outcomes) -> Option<u16> {
     let Some(text) = text else { return Some(0) };
     match text.parse() {
         Ok(port) => Some(port),
         Err(_) => {
-            fates.wrong(id, format!("`{text}` is no port"));
+            outcomes.wrong(id, format!("`{text}` is no port"));
             None
         }
     }

@@ -6,13 +6,13 @@ use lvsmesh_core::model::{Forwarding, Protocol, Scheduler};
 
 use super::check::Timing;
 use super::forwarding::forwarding;
-use super::inherited_flags::{Wish, wish};
+use super::inherited_flags::{InheritedFlag, wish};
 use super::listen::{Groups, Listen, listens};
 use super::real_server::{NO_PAGE, Real, real_server};
 use super::value;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Fates;
-use crate::import::report::Fate;
+use crate::import::outcomes::Outcomes;
+use crate::import::report::Outcome;
 
 /// One virtual server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,9 +41,9 @@ pub(crate) struct Virtual {
     pub quorum: Option<(u32, usize)>,
     pub hysteresis: Option<(u32, usize)>,
     /// Real servers that fail their check keep their connections.
-    pub inhibit: Wish,
+    pub inhibit: InheritedFlag,
     /// Real servers count as down at first.
-    pub alpha: Wish,
+    pub alpha: InheritedFlag,
     /// The statement that it comes from.
     pub origin: usize,
 }
@@ -61,9 +61,9 @@ pub(crate) enum Netmask {
 pub(super) fn virtual_server(
     block: &Node,
     groups: &mut Groups<'_>,
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
 ) -> Option<Virtual> {
-    let listens = listens(block, groups, fates)?;
+    let listens = listens(block, groups, outcomes)?;
     let mut found = Virtual {
         label: block.text(),
         listens,
@@ -89,12 +89,12 @@ pub(super) fn virtual_server(
     for node in &block.children {
         match node.keyword() {
             "weight" => {
-                weight = value::number(node, 0, i32::MAX.unsigned_abs(), fates).unwrap_or(1);
+                weight = value::number(node, 0, i32::MAX.unsigned_abs(), outcomes).unwrap_or(1);
             }
             "real_server" => {}
             _ => {
-                timing.take(node, fates);
-                setting(node, &mut found, fates);
+                timing.take(node, outcomes);
+                setting(node, &mut found, outcomes);
             }
         }
     }
@@ -102,42 +102,42 @@ pub(super) fn virtual_server(
     let host = named.and_then(|node| node.value(1));
     // After the defaults, wherever those stand.
     for node in block.children.iter().filter(|node| node.keyword() == "real_server") {
-        found.reals.extend(real_server(node, weight, timing, host, fates));
+        found.reals.extend(real_server(node, weight, timing, host, outcomes));
     }
     if let Some(named) = named.filter(|_| found.reals.iter().all(Real::asks_for_no_page)) {
-        fates.set(named.id, Fate::Idle, NO_PAGE);
+        outcomes.set(named.id, Outcome::Idle, NO_PAGE);
     }
     if found.reals.iter().all(|real| real.checks.is_empty()) {
         for node in block.children.iter().filter(|node| Timing::KEYWORDS.contains(&node.keyword()))
         {
-            fates.set(node.id, Fate::Idle, "no real server has a check that it is for");
+            outcomes.set(node.id, Outcome::Idle, "no real server has a check that it is for");
         }
     }
     if found.reals.is_empty() {
-        fates.wrong(block.id, "no real server that can be taken: a service has one at least");
+        outcomes.wrong(block.id, "no real server that can be taken: a service has one at least");
         return None;
     }
     Some(found)
 }
 
-fn setting(node: &Node, found: &mut Virtual, fates: &mut Fates) {
+fn setting(node: &Node, found: &mut Virtual, outcomes: &mut Outcomes) {
     match node.keyword() {
-        "lb_algo" | "lvs_sched" => found.scheduler = scheduler(node, fates),
+        "lb_algo" | "lvs_sched" => found.scheduler = scheduler(node, outcomes),
         "lb_kind" | "lvs_method" => {
-            found.forwarding = forwarding(node, fates).map(|method| (method, node.id));
+            found.forwarding = forwarding(node, outcomes).map(|method| (method, node.id));
         }
         "protocol" => {
             let word = node.value(1).unwrap_or_default().to_lowercase();
             found.protocol = Protocol::ALL.into_iter().find(|protocol| protocol.name() == word);
             if found.protocol.is_none() {
-                fates.wrong(node.id, format!("`{word}` is no protocol: TCP, UDP or SCTP"));
+                outcomes.wrong(node.id, format!("`{word}` is no protocol: TCP, UDP or SCTP"));
             }
         }
         "persistence_timeout" => {
             // keepalived's default, six minutes.
             let seconds = match node.value(1) {
                 None => Some(360),
-                Some(_) => value::number(node, 0, i32::MAX.unsigned_abs(), fates),
+                Some(_) => value::number(node, 0, i32::MAX.unsigned_abs(), outcomes),
             };
             found.persistence = seconds.map(|seconds| Duration::from_secs(seconds.into()));
         }
@@ -147,29 +147,29 @@ fn setting(node: &Node, found: &mut Virtual, fates: &mut Fates) {
                 (Ok(mask), _) => Some((Netmask::V4(mask.to_bits()), node.id)),
                 (_, Ok(bits @ 1..=128)) => Some((Netmask::V6(bits), node.id)),
                 _ => {
-                    fates.wrong(node.id, format!("`{text}` is no netmask and no prefix length"));
+                    outcomes.wrong(node.id, format!("`{text}` is no netmask and no prefix length"));
                     None
                 }
             };
         }
         "persistence_engine" => match node.value(1) {
             Some(name) => found.engine = Some((name.to_owned(), node.id)),
-            None => fates.wrong(node.id, "no value"),
+            None => outcomes.wrong(node.id, "no value"),
         },
         "ops" => found.one_packet = Some(node.id),
-        "sorry_server" => found.sorry = real_server(node, 1, Timing::default(), None, fates),
+        "sorry_server" => found.sorry = real_server(node, 1, Timing::default(), None, outcomes),
         "sorry_server_lvs_method" => match &mut found.sorry {
             Some(sorry) => {
-                sorry.forwarding = forwarding(node, fates).map(|method| (method, node.id));
+                sorry.forwarding = forwarding(node, outcomes).map(|method| (method, node.id));
             }
-            None => fates.wrong(node.id, "no sorry_server stands before it"),
+            None => outcomes.wrong(node.id, "no sorry_server stands before it"),
         },
         "quorum" => {
-            let number = value::number(node, 1, i32::MAX.unsigned_abs(), fates);
+            let number = value::number(node, 1, i32::MAX.unsigned_abs(), outcomes);
             found.quorum = number.map(|number| (number, node.id));
         }
         "hysteresis" => {
-            let number = value::number(node, 0, i32::MAX.unsigned_abs(), fates);
+            let number = value::number(node, 0, i32::MAX.unsigned_abs(), outcomes);
             found.hysteresis = number.map(|number| (number, node.id));
         }
         flag @ ("flag-1" | "flag-2" | "flag-3" | "sh-port" | "sh-fallback" | "mh-port"
@@ -179,18 +179,18 @@ fn setting(node: &Node, found: &mut Virtual, fates: &mut Fates) {
             Some("inet6") => found.ipv6 = Some(true),
             other => {
                 let other = other.unwrap_or_default();
-                fates.wrong(node.id, format!("`{other}` is no family: inet or inet6"));
+                outcomes.wrong(node.id, format!("`{other}` is no family: inet or inet6"));
             }
         },
         _ => {}
     }
 }
 
-fn scheduler(node: &Node, fates: &mut Fates) -> Option<Scheduler> {
+fn scheduler(node: &Node, outcomes: &mut Outcomes) -> Option<Scheduler> {
     let name = node.value(1).unwrap_or_default();
     let found = Scheduler::ALL.into_iter().find(|scheduler| scheduler.name() == name);
     if found.is_none() {
-        fates.wrong(node.id, format!("no scheduler `{name}`: wlc is taken"));
+        outcomes.wrong(node.id, format!("no scheduler `{name}`: wlc is taken"));
     }
     found
 }

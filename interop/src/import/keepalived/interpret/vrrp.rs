@@ -10,8 +10,8 @@ use lvsmesh_core::model::{
 
 use super::{garp, routing, value};
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Fates;
-use crate::import::report::Fate;
+use crate::import::outcomes::Outcomes;
+use crate::import::report::Outcome;
 
 /// What `global_defs` says for instances that say nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,15 +62,19 @@ pub(crate) struct Address {
 }
 
 /// Reads an instance; `None` if it makes no VIP group, which is then said.
-pub(super) fn instance(block: &Node, defaults: &Defaults, fates: &mut Fates) -> Option<Instance> {
+pub(super) fn instance(
+    block: &Node,
+    defaults: &Defaults,
+    outcomes: &mut Outcomes,
+) -> Option<Instance> {
     let Some(name) = block.value(1) else {
-        fates.wrong(block.id, "an instance has a name");
+        outcomes.wrong(block.id, "an instance has a name");
         return None;
     };
     // It may stand after the addresses that are compared with it.
     let named = block.children.iter().rfind(|node| node.keyword() == "interface");
     let interface = match named {
-        Some(node) => value::interface(node, fates),
+        Some(node) => value::interface(node, outcomes),
         None => defaults.interface.clone(),
     };
     let mut version = defaults.version;
@@ -81,21 +85,21 @@ pub(super) fn instance(block: &Node, defaults: &Defaults, fates: &mut Fates) -> 
     let (mut source, mut peers) = (None, Peers::Multicast);
     for node in &block.children {
         match node.keyword() {
-            "virtual_router_id" => vrid = value::number(node, 1u8, 255, fates),
-            "priority" => priority = value::number(node, 1u8, 255, fates).map(|p| (p, node.id)),
-            "advert_int" => interval = value::timer(node, fates).map(|span| (span, node.id)),
-            "version" => version = value::version(node, fates),
+            "virtual_router_id" => vrid = value::number(node, 1u8, 255, outcomes),
+            "priority" => priority = value::number(node, 1u8, 255, outcomes).map(|p| (p, node.id)),
+            "advert_int" => interval = value::timer(node, outcomes).map(|span| (span, node.id)),
+            "version" => version = value::version(node, outcomes),
             "v3_checksum_as_v2" => checksum = Checksum::Plain,
-            word if word.starts_with("garp_") => garp.take(node, fates),
-            "unicast_src_ip" => source = value::address(node, fates),
-            "unicast_peer" => peers = unicast(node, fates),
-            "authentication" => auth = authentication(node, fates),
+            word if word.starts_with("garp_") => garp.take(node, outcomes),
+            "unicast_src_ip" => source = value::address(node, outcomes),
+            "unicast_peer" => peers = unicast(node, outcomes),
+            "authentication" => auth = authentication(node, outcomes),
             "virtual_ipaddress" | "virtual_ipaddress_excluded" => {
                 let excluded = node.keyword() == "virtual_ipaddress_excluded";
                 addresses.extend(
                     node.children
                         .iter()
-                        .filter_map(|line| address(line, interface.as_deref(), excluded, fates)),
+                        .filter_map(|line| address(line, interface.as_deref(), excluded, outcomes)),
                 );
             }
             _ => {}
@@ -104,22 +108,23 @@ pub(super) fn instance(block: &Node, defaults: &Defaults, fates: &mut Fates) -> 
     // keepalived's own default, which is no question of order.
     let priority = match priority {
         Some((255, id)) => {
-            fates.changed(id, "255 is for the owner of the address; lvsmesh announces 254");
+            outcomes.changed(id, "255 is for the owner of the address; lvsmesh announces 254");
             254
         }
         Some((priority, _)) => priority,
         None => 100,
     };
     if addresses.is_empty() {
-        fates.unsupported(block.id, "no address that can be taken: a VIP group has one at least");
+        outcomes
+            .unsupported(block.id, "no address that can be taken: a VIP group has one at least");
         return None;
     }
     let Some(vrid) = vrid else {
-        fates.wrong(block.id, "no virtual_router_id");
+        outcomes.wrong(block.id, "no virtual_router_id");
         return None;
     };
     let Some(interface) = interface else {
-        fates.wrong(block.id, "no interface, and no default_interface");
+        outcomes.wrong(block.id, "no interface, and no default_interface");
         return None;
     };
     // The first address decides, as in keepalived.
@@ -130,20 +135,22 @@ pub(super) fn instance(block: &Node, defaults: &Defaults, fates: &mut Fates) -> 
         if fits != span {
             let [had, fits] = [span, fits].map(lvsmesh_core::model::text::duration);
             let version = version.number();
-            fates.changed(id, format!("{had} cannot be sent in version {version}: {fits}"));
+            outcomes.changed(id, format!("{had} cannot be sent in version {version}: {fits}"));
         }
         fits
     });
     // keepalived ignores both words in an instance that starts as master.
     let backup = block.child("state").and_then(|node| node.value(1)) != Some("MASTER");
-    let delay =
-        block.child("preempt_delay").filter(|_| backup).and_then(|node| value::timer(node, fates));
+    let delay = block
+        .child("preempt_delay")
+        .filter(|_| backup)
+        .and_then(|node| value::timer(node, outcomes));
     let preempt =
         (!backup || block.child("nopreempt").is_none()).then(|| delay.unwrap_or_default());
-    let (routes, rules) = routing::routing(block, fates);
+    let (routes, rules) = routing::routing(block, outcomes);
     if version == VrrpVersion::V3 && auth.is_some() {
         auth = None;
-        fates.set(block.id, Fate::Changed, "version 3 has no authentication: it is left out");
+        outcomes.set(block.id, Outcome::Changed, "version 3 has no authentication: it is left out");
     }
     let mut vrrp = Vrrp {
         vrid,
@@ -159,7 +166,7 @@ pub(super) fn instance(block: &Node, defaults: &Defaults, fates: &mut Fates) -> 
     if let Some(node) =
         block.child("use_vmac").filter(|node| node.words.iter().any(|word| word.contains(':')))
     {
-        fates.differs(node.id, "the virtual MAC is always that of RFC 9568");
+        outcomes.differs(node.id, "the virtual MAC is always that of RFC 9568");
     }
     // Peers of the other family are none that adverts could reach.
     if let Peers::Unicast(listed) = &mut vrrp.peers {
@@ -180,21 +187,21 @@ pub(super) fn instance(block: &Node, defaults: &Defaults, fates: &mut Fates) -> 
 }
 
 /// `unicast_peer { ADDRESS [min_ttl N] [max_ttl N] ... }`
-fn unicast(block: &Node, fates: &mut Fates) -> Peers {
+fn unicast(block: &Node, outcomes: &mut Outcomes) -> Peers {
     let mut listed = Vec::new();
     for line in &block.children {
         match line.keyword().parse::<IpAddr>() {
             Ok(peer) if peer.is_multicast() || peer.is_unspecified() || peer.is_loopback() => {
-                fates.wrong(line.id, format!("{peer} is not the address of one other machine"));
+                outcomes.wrong(line.id, format!("{peer} is not the address of one other machine"));
             }
             Ok(peer) if listed.contains(&peer) => {}
             Ok(peer) => {
                 listed.push(peer);
                 if line.words.len() > 1 {
-                    fates.changed(line.id, "without its limits of the TTL");
+                    outcomes.changed(line.id, "without its limits of the TTL");
                 }
             }
-            Err(_) => fates.wrong(line.id, format!("`{}` is no address", line.keyword())),
+            Err(_) => outcomes.wrong(line.id, format!("`{}` is no address", line.keyword())),
         }
     }
     Peers::Unicast(listed)
@@ -211,21 +218,21 @@ fn fit(span: Duration, version: VrrpVersion) -> Duration {
     step * u32::try_from(steps).unwrap_or(1).max(1)
 }
 
-fn authentication(block: &Node, fates: &mut Fates) -> Option<Auth> {
+fn authentication(block: &Node, outcomes: &mut Outcomes) -> Option<Auth> {
     let find = |word| block.children.iter().find(|node| node.keyword() == word);
     let (kind, pass) = (find("auth_type"), find("auth_pass"));
     if let Some(kind) = kind
         && kind.value(1) != Some("PASS")
     {
-        fates.unsupported(kind.id, "only PASS: adverts go out without authentication");
+        outcomes.unsupported(kind.id, "only PASS: adverts go out without authentication");
         if let Some(pass) = pass {
-            fates.unsupported(pass.id, "belongs to an authentication that is not supported");
+            outcomes.unsupported(pass.id, "belongs to an authentication that is not supported");
         }
         return None;
     }
     let pass = pass?;
     let Some(text) = pass.value(1).filter(|text| !text.is_empty()) else {
-        fates.wrong(pass.id, "no value");
+        outcomes.wrong(pass.id, "no value");
         return None;
     };
     // keepalived sends the first eight bytes.
@@ -234,7 +241,7 @@ fn authentication(block: &Node, fates: &mut Fates) -> Option<Auth> {
         end -= 1;
     }
     if end < text.len() {
-        fates.changed(pass.id, "its first 8 bytes, as keepalived sends them");
+        outcomes.changed(pass.id, "its first 8 bytes, as keepalived sends them");
     }
     Some(Auth::Pass(text[..end].to_owned()))
 }
@@ -244,14 +251,14 @@ fn address(
     line: &Node,
     interface: Option<&str>,
     excluded: bool,
-    fates: &mut Fates,
+    outcomes: &mut Outcomes,
 ) -> Option<Address> {
     let (text, prefix) = match line.keyword().split_once('/') {
         Some((text, prefix)) => (text, Some(prefix)),
         None => (line.keyword(), None),
     };
     let Ok(address) = text.parse::<IpAddr>() else {
-        fates.wrong(line.id, format!("`{text}` is no address"));
+        outcomes.wrong(line.id, format!("`{text}` is no address"));
         return None;
     };
     let mut notes = Vec::new();
@@ -259,7 +266,7 @@ fn address(
     let Some(prefix) =
         prefix.map_or(Some(whole), |it| it.parse::<u8>().ok()).filter(|it| *it <= whole)
     else {
-        fates.wrong(line.id, format!("invalid prefix length: expected 0 to {whole}"));
+        outcomes.wrong(line.id, format!("invalid prefix length: expected 0 to {whole}"));
         return None;
     };
     let prefix = Some(prefix).filter(|prefix| (1..whole).contains(prefix));
@@ -289,7 +296,7 @@ fn address(
         notes.push(format!("in a VIP group on {name}"));
     }
     if !notes.is_empty() {
-        fates.changed(line.id, notes.join("; "));
+        outcomes.changed(line.id, notes.join("; "));
     }
     Some(Address { address, prefix, interface: elsewhere, excluded, origin: line.id })
 }

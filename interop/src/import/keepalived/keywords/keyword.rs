@@ -1,6 +1,6 @@
 //! One word of keepalived's configuration, and where it may stand.
 
-use crate::import::report::Fate;
+use crate::import::report::Outcome;
 
 /// Where a word may stand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -126,7 +126,7 @@ pub(crate) enum Inner {
 pub(crate) struct Word {
     pub name: &'static str,
     /// What becomes of it if its value allows.
-    pub fate: Fate,
+    pub fate: Outcome,
     /// For a word that is taken: its name in the document. For others: why, or what instead.
     pub note: &'static str,
     pub inner: Inner,
@@ -134,7 +134,7 @@ pub(crate) struct Word {
 }
 
 impl Word {
-    pub(super) const fn new(name: &'static str, fate: Fate, note: &'static str) -> Self {
+    pub(super) const fn new(name: &'static str, fate: Outcome, note: &'static str) -> Self {
         Self { name, fate, note, inner: Inner::Nothing, age: Age::Current }
     }
 
@@ -156,17 +156,17 @@ impl Word {
 }
 
 pub(super) const fn taken(name: &'static str, note: &'static str) -> Word {
-    Word::new(name, Fate::Taken, note)
+    Word::new(name, Outcome::Taken, note)
 }
 
 pub(super) const fn changed(name: &'static str, note: &'static str) -> Word {
-    Word::new(name, Fate::Changed, note)
+    Word::new(name, Outcome::Changed, note)
 }
 
 pub(super) const fn idle(name: &'static str, note: &'static str) -> Word {
-    Word::new(name, Fate::Idle, note)
+    Word::new(name, Outcome::Idle, note)
 }
 
 pub(super) const fn not(name: &'static str, note: &'static str) -> Word {
-    Word::new(name, Fate::Unsupported, note)
+    Word::new(name, Outcome::Unsupported, note)
 }

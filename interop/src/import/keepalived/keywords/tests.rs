@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 
 use super::keyword::Age;
 use super::*;
-use crate::import::report::Fate;
+use crate::import::report::Outcome;
 
 /// The page of the documentation that lists every word.
 fn page() -> String {
@@ -46,9 +46,9 @@ fn no_place_has_a_word_twice_and_every_loss_says_why() {
         let mut seen = BTreeSet::new();
         for word in context.words().iter().copied().flatten() {
             assert!(seen.insert(word.name), "{} has {} twice", context.title(), word.name);
-            let silent = word.note.is_empty() && word.fate != Fate::Taken;
+            let silent = word.note.is_empty() && word.fate != Outcome::Taken;
             assert!(!silent, "{}: {} says nothing", context.title(), word.name);
-            assert!(!matches!(word.fate, Fate::Unknown | Fate::Wrong), "{}", word.name);
+            assert!(!matches!(word.fate, Outcome::Unknown | Outcome::Wrong), "{}", word.name);
         }
     }
 }

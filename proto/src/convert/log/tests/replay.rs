@@ -211,10 +211,10 @@ fn about_the_fleet() -> Vec<BoxedStrategy<Command>> {
     ];
     let ca = |pin| Authority { pin: [pin; 20], certificate: "pem".into() };
     let turns = vec![
-        Turn::Begin { current: ca(1), next: ca(2), author: "ada".into(), unix_ms: 1 },
-        Turn::Without([NodeId(2)].into()),
-        Turn::Sign([2; 20]),
-        Turn::Finish([2; 20]),
+        RotationStep::Begin { current: ca(1), next: ca(2), author: "ada".into(), unix_ms: 1 },
+        RotationStep::Without([NodeId(2)].into()),
+        RotationStep::Sign([2; 20]),
+        RotationStep::Finish([2; 20]),
     ];
     let steps = vec![
         KeyStep::Offer(KeyName { id: 2, digest: [2; 32] }),
