@@ -30,7 +30,7 @@ mod warnings;
 
 pub use discovery::is_url;
 use grammar::{At, Difference, Faults, Findings, Map, object, values};
-pub use grammar::{Change, Detail, Effect, Fault, Object, Value};
+pub use grammar::{Change, Detail, Effect, Enumeration, Fault, Key, Kind, Object, Value};
 pub use warnings::{STRICT_PAIR, advice, advice_on_voters, refused_by_dh};
 
 use crate::model::{Connections, Document};
@@ -53,28 +53,28 @@ pub mod limits {
     };
 }
 
-const DOCUMENT: Object =
-    Object { name: "Document", keys: &["fleet", "vips", "pools", "services"], planned: &[] };
+#[rustfmt::skip]
+/// The top-level map.
+pub const DOCUMENT: Object = Object { name: "Document", planned: &[], keys: &[
+    Key::new("fleet", Kind::Map(&fleet::FLEET), "Fleet-wide settings").required(),
+    Key::new("vips", Kind::List(&Kind::Map(&vip::VIP)), "VIP groups"),
+    Key::new("pools", Kind::List(&Kind::Map(&pool::POOL)), "Pools of real servers"),
+    Key::new("services", Kind::List(&Kind::Map(&service::SERVICE)), "Virtual services"),
+] };
 
-/// Every kind of map that a document is made of.
+/// Every kind of map that a document is made of, each once; the document itself first.
 pub fn objects() -> impl Iterator<Item = &'static Object> {
-    let kinds: [&[&Object]; 14] = [
-        &[&DOCUMENT],
-        fleet::OBJECTS,
-        ipvs::OBJECTS,
-        notifications::OBJECTS,
-        publishing::OBJECTS,
-        vip::OBJECTS,
-        vrrp::OBJECTS,
-        routing::OBJECTS,
-        pool::OBJECTS,
-        real_server::OBJECTS,
-        forwarding::OBJECTS,
-        discovery::OBJECTS,
-        check::OBJECTS,
-        service::OBJECTS,
-    ];
-    kinds.into_iter().flatten().copied()
+    let mut all = vec![&DOCUMENT];
+    let mut next = 0;
+    while let Some(object) = all.get(next) {
+        for nested in object.keys.iter().filter_map(|key| key.kind.object()) {
+            if all.iter().all(|known| known.name != nested.name) {
+                all.push(nested);
+            }
+        }
+        next += 1;
+    }
+    all.into_iter()
 }
 
 /// Reads a document and checks every rule that can be checked without knowing the fleet.

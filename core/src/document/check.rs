@@ -15,54 +15,51 @@ use super::grammar::{
     At, Difference, Faults, Findings, Map, Object, Value, Words, boolean, duration, names, network,
     number, object, span, string, values, word,
 };
+use crate::document::grammar::{Key, Kind};
 use crate::model::{By, Check, CheckKind, Through, text};
 
-pub(super) const OBJECTS: &[&Object] = &[&CHECK, &headers::HEADER];
+#[rustfmt::skip]
+pub(crate) const CHECK: Object = Object { name: "Check", planned: &[], keys: &[
+    Key::new("kind", Kind::Word(&CHECK_KIND), "Type of health check").required(),
+    Key::new("port", Kind::Number(&PORT), "Port to probe; not for `ping` and `file`").default("the real server's"),
+    Key::new("only", Kind::List(&Kind::Text("`ADDRESS:PORT`")), "The real servers that this check applies to").default("all"),
+    Key::new("through", Kind::Word(&THROUGH), "`vip` sends the probe the way client traffic goes. For connection-based checks; not with `forwarding: nat`").default("`address`"),
+    Key::new("by", Kind::Word(&BY), "Where the check runs; not for `ping`").default("`director`"),
+    Key::new("source", Kind::Text("network or address"), "Probe from the director's address in this network, one of `addresses` in `agent.toml`; not for `command`, `file` and `ping`").default("as routed"),
+    Key::new("fwmark", Kind::Number(&MARK), "Firewall mark of the probes; not for `command`, `file` and `ping`"),
+    Key::new("interval", Kind::Duration(&INTERVAL), "Time between probes; keepalived's `delay_loop`").default("`6s`"),
+    Key::new("timeout", Kind::Duration(&TIMEOUT), "Timeout of a probe").default("`3s`"),
+    Key::new("retries", Kind::Number(&RETRIES), "Failed retries before a real server is down. `fall: N` means `retries: N-1`").default("`3`"),
+    Key::new("delay_before_retry", Kind::Duration(&RETRY_DELAY), "Time between a failed probe and its retry").default("`3s`"),
+    Key::new("rise", Kind::Number(&RISE), "Consecutive successes before a real server is up again").default("`1`"),
+    Key::new("host", Kind::Text("host name or address"), "`tls`, `http`, `https`, `grpc`, `grpcs`: Host header and SNI").default("the real server's address"),
+    Key::new("verify", Kind::Boolean, "`tls`, `https`, `grpcs`: verify the certificate for `host` against the system's CAs").default("`true`"),
+    Key::new("path", Kind::Text("path"), "`http`, `https`: path and query").default("`/`"),
+    Key::new("method", Kind::Word(&http_get::METHOD), "`http`, `https`: request method").default("`get`"),
+    Key::new("http2", Kind::Boolean, "`http`, `https`: require HTTP/2").default("`false`"),
+    Key::new("headers", Kind::List(&Kind::Map(&headers::HEADER)), "`http`, `https`: up to 16 request headers"),
+    Key::new("status", Kind::List(&Kind::Range), "`http`, `https`: healthy status codes. Redirects are not followed").default("200-299"),
+    Key::new("body", Kind::Text("regular expression"), "`http`, `https`: must match in the first 1 MiB of the body"),
+    Key::new("digest", Kind::Text("32 hexadecimal digits"), "`http`, `https`: MD5 sum of the body, as from keepalived's `genhash`"),
+    Key::new("command", Kind::Text("name"), "Name of a script in each director's `agent.toml`").default("required with `command`"),
+    Key::new("dynamic", Kind::Boolean, "`command`: the exit status sets the weight. For one check of a pool; not with `by: both`").default("`false`"),
+    Key::new("file", Kind::Text("absolute path"), "Healthy if the file is missing or contains 0").default("required with `file`"),
+    Key::new("name", Kind::Text("DNS name"), "`dns`: name to query. An authoritative server refuses `.`; use one of its zones").default("`.`"),
+    Key::new("record", Kind::Word(&dns::RECORD), "`dns`: record type").default("`soa`"),
+    Key::new("helo", Kind::Text("host name"), "`smtp`: name in `HELO`").default("the director's address"),
+    Key::new("payload", Kind::Text("text, or hex such as `'0x0a1b'`"), "`udp`: datagram to send").default("a line feed"),
+    Key::new("reply", Kind::Text("as `payload`"), "`udp`: expected start of the reply. `X` matches any hex digit, and an empty string any reply"),
+    Key::new("service", Kind::Text("name"), "`grpc`, `grpcs`: service to check").default("the whole server"),
+] };
 
-const CHECK: Object = Object {
-    name: "Check",
-    keys: &[
-        "kind",
-        "port",
-        "only",
-        "through",
-        "by",
-        "source",
-        "fwmark",
-        "interval",
-        "timeout",
-        "retries",
-        "delay_before_retry",
-        "rise",
-        "host",
-        "verify",
-        "path",
-        "method",
-        "http2",
-        "headers",
-        "status",
-        "body",
-        "digest",
-        "command",
-        "dynamic",
-        "file",
-        "name",
-        "record",
-        "helo",
-        "payload",
-        "reply",
-        "service",
-    ],
-    planned: &[],
-};
-
-static CHECK_KIND: Words<CheckKind> =
+pub(crate) const CHECK_KIND: Words<CheckKind> =
     Words { noun: "check", all: &CheckKind::ALL, name: CheckKind::name, planned: &[] };
 
-static THROUGH: Words<Through> =
+pub(crate) const THROUGH: Words<Through> =
     Words { noun: "way of a probe", all: &Through::ALL, name: Through::name, planned: &[] };
 
-static BY: Words<By> = Words { noun: "prober", all: &By::ALL, name: By::name, planned: &[] };
+pub(crate) const BY: Words<By> =
+    Words { noun: "prober", all: &By::ALL, name: By::name, planned: &[] };
 
 /// Whether that kind makes use of a key.
 type Uses = fn(CheckKind) -> bool;

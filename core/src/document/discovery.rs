@@ -15,6 +15,8 @@ use super::grammar::limits::INTERVAL;
 use super::grammar::{
     At, Faults, Findings, Map, Object, Value, boolean, duration, object, span as span_of, string,
 };
+use crate::document::grammar::keys;
+use crate::document::grammar::{Key, Kind};
 use crate::document::tls;
 use crate::model::{Discovery, DnsSource, FileSource, Guard, HttpSource, text};
 use common::DEFAULT_INTERVAL;
@@ -22,48 +24,43 @@ pub use common::is_url;
 pub(super) use common::{asked_for, file_path, page};
 pub(super) use dns::{dns_name, read_server, server_rule, shown_server};
 
-pub(super) const OBJECTS: &[&Object] = &[
-    &DISCOVERY,
-    &FILE_SOURCE,
-    &dns::DNS_SOURCE,
-    &HTTP_SOURCE,
-    &consul::CONSUL_SOURCE,
-    &etcd::ETCD_SOURCE,
-    &kubernetes::KUBERNETES_SOURCE,
-    &nacos::NACOS_SOURCE,
-    &PUSH_SOURCE,
-];
-
-const DISCOVERY: Object = Object {
-    name: "Discovery",
-    keys: &[
-        "file",
-        "dns",
-        "http",
-        "consul",
-        "etcd",
-        "push",
-        "kubernetes",
-        "nacos",
-        "hold_back",
-        "drain",
-    ],
-    planned: &[],
-};
+#[rustfmt::skip]
+pub(crate) const DISCOVERY: Object = Object { name: "Discovery", planned: &[], keys: &[
+    Key::new("file", Kind::Map(&FILE_SOURCE), "A file in Prometheus' `file_sd` format, with up to 500,000 real servers"),
+    Key::new("dns", Kind::Map(&dns::DNS_SOURCE), "DNS records"),
+    Key::new("http", Kind::Map(&HTTP_SOURCE), "An endpoint in Prometheus' `http_sd` format"),
+    Key::new("consul", Kind::Map(&consul::CONSUL_SOURCE), "Instances of a Consul service"),
+    Key::new("etcd", Kind::Map(&etcd::ETCD_SOURCE), "Keys in etcd"),
+    Key::new("push", Kind::Map(&PUSH_SOURCE), "`{}`: a gRPC client fills the pool with `SyncPool`"),
+    Key::new("kubernetes", Kind::Map(&kubernetes::KUBERNETES_SOURCE), "EndpointSlices of a Kubernetes service"),
+    Key::new("nacos", Kind::Map(&nacos::NACOS_SOURCE), "Enabled instances of a Nacos service"),
+    Key::new("hold_back", Kind::Duration(&HOLD_BACK), "Delay before accepting a result that shrinks the pool by more than half").default("`30s`"),
+    Key::new("drain", Kind::Duration(&DRAIN), "How long a removed real server keeps its established connections").default("`5m`"),
+] };
 
 /// `discovery.file`.
-const FILE_SOURCE: Object =
-    Object { name: "FileSource", keys: &["path", "interval"], planned: &[] };
+#[rustfmt::skip]
+pub(crate) const FILE_SOURCE: Object = Object { name: "FileSource", planned: &[], keys: &[
+    Key::new("path", Kind::Text("absolute path"), "File on the directors. The leader watches it").required(),
+    Key::new("interval", Kind::Duration(&INTERVAL), "It is read again at least this often").default("`5s`"),
+] };
 
 /// `discovery.http`.
-const HTTP_SOURCE: Object = Object {
-    name: "HttpSource",
-    keys: &["url", "token_file", "verify", "interval", "ca_file", "cert_file", "key_file"],
-    planned: &[],
-};
+#[rustfmt::skip]
+pub(crate) const HTTP_SOURCE: Object = Object { name: "HttpSource", planned: &[], keys: &[
+    Key::new("url", Kind::Text("URL"), "The endpoint").required(),
+    keys::TOKEN_FILE,
+    keys::VERIFY,
+    keys::POLL,
+    keys::CA_FILE,
+    keys::CERT_FILE,
+    keys::KEY_FILE,
+] };
 
 /// `discovery.push`, which has nothing to say.
-const PUSH_SOURCE: Object = Object { name: "PushSource", keys: &[], planned: &[] };
+#[rustfmt::skip]
+pub(crate) const PUSH_SOURCE: Object = Object { name: "PushSource", planned: &[], keys: &[
+] };
 
 /// How long a thin answer is held back.
 const HOLD_BACK: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3600);
@@ -136,7 +133,7 @@ pub(super) fn write(discovery: &Discovery, guard: Guard) -> Value {
     let other = |span: Duration, known| (span != known).then(|| span_of(span));
     let known = Guard::default();
     let values: [_; DISCOVERY.keys.len()] =
-        std::array::from_fn(|index| match DISCOVERY.keys[index] {
+        std::array::from_fn(|index| match DISCOVERY.keys[index].name {
             "hold_back" => other(guard.hold_back, known.hold_back),
             "drain" => other(guard.drain, known.drain),
             key => (key == discovery.name()).then(|| source.clone()),

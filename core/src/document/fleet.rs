@@ -8,20 +8,24 @@ use super::grammar::{
     values,
 };
 use super::{ipvs, notifications, publishing};
+use crate::document::grammar::{Key, Kind};
 use crate::model::{Failback, Fleet, Ipvs, NoQuorum, Notifications, text};
 
-pub(super) const OBJECTS: &[&Object] = &[&FLEET];
+#[rustfmt::skip]
+pub(crate) const FLEET: Object = Object { name: "Fleet", planned: &[], keys: &[
+    Key::new("name", Kind::Name, "The name given to `lvs-agent init`").required(),
+    Key::new("no_quorum", Kind::Word(&NO_QUORUM), "What happens to the VIPs when quorum is lost").default("`strict`"),
+    Key::new("failback", Kind::Word(&FAILBACK), "Whether the VIPs move back to a preferred director").default("`never`"),
+    Key::new("ipvs", Kind::Map(&ipvs::IPVS), "IPVS settings for all directors"),
+    Key::new("failback_delay", Kind::Duration(&FAILBACK_DELAY), "With `delayed`: how long the preferred director must be eligible").default("`60s`"),
+    Key::new("notifications", Kind::Map(&notifications::NOTIFICATIONS), "Where events are sent"),
+    Key::new("publish", Kind::List(&Kind::Map(&publishing::PUBLICATION)), "Up to 16 registries in which services are published"),
+] };
 
-const FLEET: Object = Object {
-    name: "Fleet",
-    keys: &["name", "no_quorum", "failback", "ipvs", "failback_delay", "notifications", "publish"],
-    planned: &[],
-};
-
-static NO_QUORUM: Words<NoQuorum> =
+pub(crate) const NO_QUORUM: Words<NoQuorum> =
     Words { noun: "no-quorum policy", all: &NoQuorum::ALL, name: NoQuorum::name, planned: &[] };
 
-static FAILBACK: Words<&'static str> = Words {
+pub(crate) const FAILBACK: Words<&'static str> = Words {
     noun: "failback policy",
     all: &Failback::WORDS,
     name: std::convert::identity,

@@ -2,20 +2,24 @@
 
 use super::grammar::limits::PORT;
 use super::grammar::{At, Faults, Map, Object, Value, Words, number, object};
+use crate::document::grammar::{Key, Kind};
 use crate::model::{Encapsulation, Forwarding, TunnelChecksum};
 
-pub(super) const OBJECTS: &[&Object] = &[&TUNNEL];
+#[rustfmt::skip]
+pub(crate) const TUNNEL: Object = Object { name: "Tunnel", planned: &[], keys: &[
+    Key::new("kind", Kind::Word(&TUNNEL_KIND), "Encapsulation").default("`ipip`"),
+    Key::new("port", Kind::Number(&PORT), "UDP port on the real servers").default("required with `gue`"),
+    Key::new("checksum", Kind::Word(&TUNNEL_CHECKSUM), "For `gue` and `gre`; `remcsum` only for `gue`. GUE to IPv6 real servers needs `csum`").default("`none`"),
+] };
 
-const TUNNEL: Object = Object { name: "Tunnel", keys: &["kind", "port", "checksum"], planned: &[] };
-
-static FORWARDING: Words<Forwarding> = Words {
+pub(crate) const FORWARDING: Words<Forwarding> = Words {
     noun: "forwarding method",
     all: &[Forwarding::Dr, Forwarding::Nat, Forwarding::Tunnel(Encapsulation::Ipip)],
     name: Forwarding::name,
     planned: &[],
 };
 
-static TUNNEL_KIND: Words<Encapsulation> = Words {
+pub(crate) const TUNNEL_KIND: Words<Encapsulation> = Words {
     noun: "kind of tunnel",
     all: &[
         Encapsulation::Ipip,
@@ -26,7 +30,7 @@ static TUNNEL_KIND: Words<Encapsulation> = Words {
     planned: &[],
 };
 
-static TUNNEL_CHECKSUM: Words<TunnelChecksum> = Words {
+pub(crate) const TUNNEL_CHECKSUM: Words<TunnelChecksum> = Words {
     noun: "tunnel checksum",
     all: &TunnelChecksum::ALL,
     name: TunnelChecksum::name,

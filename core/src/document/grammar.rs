@@ -3,10 +3,12 @@
 mod change;
 mod compare;
 mod fault;
+pub(super) mod keys;
 pub(super) mod limits;
 mod object;
 mod read;
 mod rules;
+pub(super) mod settings;
 mod value;
 mod write;
 
@@ -14,7 +16,7 @@ pub(super) use change::OF_REAL_SERVER;
 pub use change::{Change, Detail, Effect};
 pub(super) use compare::{Difference, by_name, names};
 pub use fault::{Fault, Faults, nearest};
-pub use object::Object;
+pub use object::{Enumeration, Key, Kind, Object};
 pub use read::{At, Map, boolean, list, string};
 pub(super) use read::{
     NO_ADDRESS, Words, address, duration, integer, network, number, range, secret, suggest, word,

@@ -9,39 +9,59 @@ use super::grammar::{
     At, Difference, Faults, Findings, Map, Object, Value, Words, address, duration, integer,
     interface, number, object, outside, span, string, suggest, values, whole,
 };
+use crate::document::grammar::{Key, Kind};
 use crate::model::ipvs::{SETTINGS, setting_named};
 use crate::model::{Connections, Ipvs, Sync, SysctlProfile, Sysctls, Timeouts, text};
 
-pub(super) const OBJECTS: &[&Object] = &[&IPVS, &TIMEOUTS, &SYNC, &SYSCTLS, &SYSCTL];
-
-const IPVS: Object =
-    Object { name: "Ipvs", keys: &["timeouts", "sync", "sysctls", "connections"], planned: &[] };
+#[rustfmt::skip]
+pub(crate) const IPVS: Object = Object { name: "Ipvs", planned: &[], keys: &[
+    Key::new("timeouts", Kind::Map(&TIMEOUTS), "Connection timeouts, in whole seconds"),
+    Key::new("sync", Kind::Map(&SYNC), "Connection synchronization from the holder to the standbys"),
+    Key::new("sysctls", Kind::Map(&SYSCTLS), "Settings in `net.ipv4.vs`"),
+    Key::new("connections", Kind::Word(&CONNECTIONS), "Whether established connections survive a failover").default("`drop`"),
+] };
 
 /// `fleet.ipvs.timeouts`.
-const TIMEOUTS: Object =
-    Object { name: "IpvsTimeouts", keys: &["tcp", "tcp_fin", "udp"], planned: &[] };
+#[rustfmt::skip]
+pub(crate) const TIMEOUTS: Object = Object { name: "IpvsTimeouts", planned: &[], keys: &[
+    Key::new("tcp", Kind::Duration(&IPVS_TIMEOUT), "Idle TCP connections").default("the kernel's, 900s"),
+    Key::new("tcp_fin", Kind::Duration(&IPVS_TIMEOUT), "TCP connections after a FIN").default("the kernel's, 120s"),
+    Key::new("udp", Kind::Duration(&IPVS_TIMEOUT), "UDP flows").default("the kernel's, 300s"),
+] };
 
 /// `fleet.ipvs.sync`.
-const SYNC: Object = Object {
-    name: "IpvsSync",
-    keys: &["interface", "id", "group", "port", "ttl", "maxlen"],
-    planned: &[],
-};
+#[rustfmt::skip]
+pub(crate) const SYNC: Object = Object { name: "IpvsSync", planned: &[], keys: &[
+    Key::new("interface", Kind::Text("1 to 15 bytes"), "Interface of the sync daemon").required(),
+    Key::new("id", Kind::Number(&SYNC_ID), "Separates fleets on one segment. A receiver with 0 accepts every sender").default("`0`"),
+    Key::new("group", Kind::Text("multicast address"), "Destination address").default("`224.0.0.81`"),
+    Key::new("port", Kind::Number(&PORT), "UDP port").default("`8848`"),
+    Key::new("ttl", Kind::Number(&SYNC_TTL), "Multicast TTL").default("`1`"),
+    Key::new("maxlen", Kind::Number(&SYNC_MAXLEN), "Maximum message size in bytes").default("as the MTU allows"),
+] };
 
 /// `fleet.ipvs.sysctls`.
-const SYSCTLS: Object = Object { name: "IpvsSysctls", keys: &["profile", "values"], planned: &[] };
+#[rustfmt::skip]
+pub(crate) const SYSCTLS: Object = Object { name: "IpvsSysctls", planned: &[], keys: &[
+    Key::new("profile", Kind::Word(&PROFILE), "`recommended` sets four sysctls").default("`kernel`"),
+    Key::new("values", Kind::List(&Kind::Map(&SYSCTL)), "Sysctls that override the profile"),
+] };
 
 /// One of `fleet.ipvs.sysctls.values`.
-const SYSCTL: Object = Object { name: "IpvsSysctl", keys: &["name", "value"], planned: &[] };
+#[rustfmt::skip]
+pub(crate) const SYSCTL: Object = Object { name: "IpvsSysctl", planned: &[], keys: &[
+    Key::new("name", Kind::Text("IPVS sysctl"), "Name without `net.ipv4.vs.`").required(),
+    Key::new("value", Kind::Integer, "Its value").required(),
+] };
 
-static CONNECTIONS: Words<Connections> = Words {
+pub(crate) const CONNECTIONS: Words<Connections> = Words {
     noun: "policy for connections",
     all: &Connections::ALL,
     name: Connections::name,
     planned: &[],
 };
 
-static PROFILE: Words<SysctlProfile> = Words {
+pub(crate) const PROFILE: Words<SysctlProfile> = Words {
     noun: "sysctl profile",
     all: &SysctlProfile::ALL,
     name: SysctlProfile::name,

@@ -9,41 +9,48 @@ use super::grammar::{
     At, Difference, Faults, Findings, Map, Object, Value, Words, boolean, duration, list, names,
     object, span, string, values,
 };
+use crate::document::grammar::keys;
+use crate::document::grammar::{Key, Kind};
 use crate::document::tls;
 use crate::model::{Mail, MailTls, Notifications, Webhook, WebhookFormat, WebhookUrl, text};
 
-pub(super) const OBJECTS: &[&Object] = &[&NOTIFICATIONS, &MAIL, &WEBHOOK];
-
-const NOTIFICATIONS: Object =
-    Object { name: "Notifications", keys: &["mail", "webhooks"], planned: &[] };
+#[rustfmt::skip]
+pub(crate) const NOTIFICATIONS: Object = Object { name: "Notifications", planned: &[], keys: &[
+    Key::new("mail", Kind::Map(&MAIL), "SMTP delivery"),
+    Key::new("webhooks", Kind::List(&Kind::Map(&WEBHOOK)), "Up to 16 webhooks"),
+] };
 
 /// `fleet.notifications.mail`.
-const MAIL: Object = Object {
-    name: "Mail",
-    keys: &["to", "from", "server", "tls", "verify", "user", "password_file", "helo", "timeout"],
-    planned: &[],
-};
+#[rustfmt::skip]
+pub(crate) const MAIL: Object = Object { name: "Mail", planned: &[], keys: &[
+    Key::new("to", Kind::List(&Kind::Text("mail address")), "1 to 50 recipients").required(),
+    Key::new("from", Kind::Text("mail address"), "Sender").required(),
+    Key::new("server", Kind::Text("`HOST` or `HOST:PORT`"), "SMTP server. The default port is 25, 587 with `starttls`, and 465 with `tls`").required(),
+    Key::new("tls", Kind::Word(&TLS), "Encryption. `starttls` never falls back to plain text").default("`none`"),
+    keys::VERIFY,
+    Key::new("user", Kind::Text("1 to 255 bytes"), "SMTP user name. Requires TLS"),
+    keys::PASSWORD_FILE,
+    Key::new("helo", Kind::Text("host name"), "Name in the EHLO command").default("the machine's"),
+    Key::new("timeout", Kind::Duration(&TIMEOUT), "Timeout of one delivery").default("`30s`"),
+] };
 
 /// One of `fleet.notifications.webhooks`.
-const WEBHOOK: Object = Object {
-    name: "Webhook",
-    keys: &[
-        "url",
-        "token_file",
-        "verify",
-        "url_file",
-        "format",
-        "ca_file",
-        "cert_file",
-        "key_file",
-    ],
-    planned: &[],
-};
+#[rustfmt::skip]
+pub(crate) const WEBHOOK: Object = Object { name: "Webhook", planned: &[], keys: &[
+    Key::new("url", Kind::Text("URL"), "Where events are posted").default("required, or `url_file`"),
+    keys::TOKEN_FILE,
+    keys::VERIFY,
+    Key::new("url_file", Kind::SecretFile, "Replaces `url` if the URL contains a secret. Read for each post"),
+    Key::new("format", Kind::Word(&FORMATS), "Payload format").default("`json`"),
+    keys::CA_FILE,
+    keys::CERT_FILE,
+    keys::KEY_FILE,
+] };
 
-static TLS: Words<MailTls> =
+pub(crate) const TLS: Words<MailTls> =
     Words { noun: "encryption for mail", all: &MailTls::ALL, name: MailTls::name, planned: &[] };
 
-static FORMATS: Words<WebhookFormat> = Words {
+pub(crate) const FORMATS: Words<WebhookFormat> = Words {
     noun: "webhook format",
     all: &WebhookFormat::ALL,
     name: WebhookFormat::name,

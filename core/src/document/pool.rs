@@ -7,44 +7,41 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use super::grammar::settings::{Field, Setting, Settings, enum_fields, settings};
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, Object, Value, Words, duration, list, number, object,
-    span, string, unique_names, values,
+    At, Difference, Faults, Findings, Map, Object, Value, Words, list, string, unique_names, values,
 };
+use super::{check, grammar::word};
+use crate::document::grammar::{Key, Kind};
 pub use checks::CHECKS;
 pub(super) use checks::name as check_name;
 
 use super::{discovery, real_server, sorry_pool};
 use crate::model::{Document, Guard, NewServers, OnFailure, Pool, PoolSource, text};
 
-pub(super) const OBJECTS: &[&Object] = &[&POOL];
+settings! {
+    POOL, SETTINGS: Pool { name, source, guard, checks, sorry }
+    Key::new("name", Kind::Name, "Name of the pool").required();
+    Key::new("real_servers", Kind::List(&Kind::Map(&real_server::REAL_SERVER)), "Static real servers. `[]` is an empty pool").default("required, or `discovery`");
+    Key::new("discovery", Kind::Map(&discovery::DISCOVERY), "One discovery source");
+    Key::new("check", Kind::OneOrList(&Kind::Map(&check::CHECK)), "Health checks, all of which must pass: up to 16 for a real server and 1024 for a pool. A real server without one counts as up");
+    Key::new("min_healthy", Kind::Number(&MIN_HEALTHY), "Health checks never reduce the pool below this many real servers").default("`0`") => min_healthy since 2;
+    Key::new("sorry", Kind::Name, "Fallback pool, used while this pool is below `quorum`");
+    Key::new("quorum", Kind::Number(&sorry_pool::QUORUM), "Total weight that must be up").default("`1`");
+    Key::new("hysteresis", Kind::Integer, "The pool goes down this far below `quorum`, and recovers this far above it. Less than `quorum`").default("`0`");
+    Key::new("on_failure", Kind::Word(&ON_FAILURE), "`remove` ends a failed server's connections. `drain` keeps them, with weight 0").default("`remove`") => on_failure since 3;
+    Key::new("new_servers", Kind::Word(&NEW_SERVERS), "State of a new real server until its first check result. One that is up in another pool starts as up").default("`up`") => new_servers since 3;
+    Key::new("slow_start", Kind::Duration(&SLOW_START), "A recovered or undrained server reaches its weight in ten steps over this time") => slow_start since 3;
+}
 
-const POOL: Object = Object {
-    name: "Pool",
-    keys: &[
-        "name",
-        "real_servers",
-        "discovery",
-        "check",
-        "min_healthy",
-        "sorry",
-        "quorum",
-        "hysteresis",
-        "on_failure",
-        "new_servers",
-        "slow_start",
-    ],
-    planned: &[],
-};
-
-static ON_FAILURE: Words<OnFailure> = Words {
+pub(crate) const ON_FAILURE: Words<OnFailure> = Words {
     noun: "way to treat failures",
     all: &OnFailure::ALL,
     name: OnFailure::name,
     planned: &[],
 };
 
-static NEW_SERVERS: Words<NewServers> =
+pub(crate) const NEW_SERVERS: Words<NewServers> =
     Words { noun: "state", all: &NewServers::ALL, name: NewServers::name, planned: &[] };
 
 /// A tenth of it is long enough for the log to follow.
@@ -52,6 +49,8 @@ const SLOW_START: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::
 
 /// Real servers that checks never remove.
 const MIN_HEALTHY: RangeInclusive<u64> = 0..=65_535;
+
+enum_fields!(OnFailure: ON_FAILURE, NewServers: NEW_SERVERS);
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Pool {
     let mut map = Map::open(at, &POOL, faults);
@@ -83,17 +82,10 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Pool {
             map.refuse(key, why, "add a `check`, or leave it out");
         }
     }
-    Pool {
-        name,
-        source,
-        guard,
-        checks: checks.unwrap_or_default(),
-        on_failure: map.word("on_failure", &ON_FAILURE).unwrap_or_default(),
-        new_servers: map.word("new_servers", &NEW_SERVERS).unwrap_or_default(),
-        slow_start: map.optional("slow_start", duration),
-        min_healthy: map.optional("min_healthy", number(&MIN_HEALTHY)).unwrap_or_default(),
-        sorry: sorry_pool::read(&mut map),
-    }
+    let (checks, sorry) = (checks.unwrap_or_default(), sorry_pool::read(&mut map));
+    let mut pool = Pool { source, guard, checks, sorry, ..Pool::new(&name, Vec::new()) };
+    SETTINGS.read(&mut map, &mut pool);
+    pool
 }
 
 pub(super) fn write(pool: &Pool) -> Value {
@@ -102,23 +94,8 @@ pub(super) fn write(pool: &Pool) -> Value {
         PoolSource::Discovery(found) => (None, Some(discovery::write(found, pool.guard))),
     };
     let [stand_in, quorum, hysteresis] = sorry_pool::write(pool.sorry.as_ref());
-    object(
-        &POOL,
-        [
-            Some(pool.name.as_str().into()),
-            listed,
-            found,
-            checks::write(&pool.checks),
-            Some(pool.min_healthy.into()),
-            stand_in,
-            quorum,
-            hysteresis,
-            // Earlier versions know no such keys, and the defaults are what they do.
-            (pool.on_failure != OnFailure::default()).then(|| pool.on_failure.name().into()),
-            (pool.new_servers != NewServers::default()).then(|| pool.new_servers.name().into()),
-            pool.slow_start.map(span),
-        ],
-    )
+    let (name, checks) = (Some(pool.name.as_str().into()), checks::write(&pool.checks));
+    SETTINGS.write(&POOL, pool, [name, listed, found, checks, stand_in, quorum, hysteresis])
 }
 
 pub(super) fn rules(document: &Document, found: &mut Findings) {
@@ -138,11 +115,7 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
             }
         }
         checks::rules(&path, pool, found);
-        if let Some(slow_start) = pool.slow_start {
-            found.span(&format!("{path}.slow_start"), slow_start, &SLOW_START);
-        }
-        let path = format!("{path}.min_healthy");
-        found.within(&path, pool.min_healthy.into(), &MIN_HEALTHY);
+        SETTINGS.validate(&path, pool, found);
     }
     sorry_pool::rules(document, found);
 }
@@ -161,11 +134,7 @@ pub(super) fn differences(old: &Pool, new: &Pool, difference: &mut Difference) {
     difference.field("discovery.hold_back", held, holds);
     difference.field("discovery.drain", drained, drains);
     checks::differences(&old.checks, &new.checks, difference);
-    difference.field("on_failure", old.on_failure.name(), new.on_failure.name());
-    difference.field("new_servers", old.new_servers.name(), new.new_servers.name());
-    let slow_start = |pool: &Pool| pool.slow_start.map(text::duration).unwrap_or_default();
-    difference.field("slow_start", slow_start(old), slow_start(new));
-    difference.field("min_healthy", old.min_healthy, new.min_healthy);
+    SETTINGS.differences(old, new, difference);
     sorry_pool::differences(old, new, difference);
 }
 

@@ -11,29 +11,41 @@ use super::grammar::{
     At, Difference, Faults, Findings, Map, NO_ADDRESS, Object, Value, boolean, duration, names,
     object, span, string, values,
 };
+use crate::document::grammar::keys;
+use crate::document::grammar::{Key, Kind};
 use crate::document::tls;
 use crate::model::{
     ConsulAgent, ConsulSource, DnsZone, Document, EtcdSource, Publication, Registry, text,
 };
 
-pub(super) const OBJECTS: &[&Object] = &[&PUBLICATION, &CONSUL_AGENT, &DNS_ZONE];
-
-const PUBLICATION: Object = Object {
-    name: "Publication",
-    keys: &["consul", "dns", "etcd", "services", "ttl"],
-    planned: &[],
-};
+#[rustfmt::skip]
+pub(crate) const PUBLICATION: Object = Object { name: "Publication", planned: &[], keys: &[
+    Key::new("consul", Kind::Map(&CONSUL_AGENT), "Publish through a Consul agent"),
+    Key::new("dns", Kind::Map(&DNS_ZONE), "Publish with dynamic DNS updates"),
+    Key::new("etcd", Kind::Map(&etcd::ETCD_SOURCE), "Publish as etcd keys below `prefix`"),
+    Key::new("services", Kind::List(&Kind::Name), "Services to publish").default("all"),
+    Key::new("ttl", Kind::Duration(&TTL), "When entries expire if the fleet stops renewing them. In DNS, the record TTL").default("`30s`"),
+] };
 
 /// `fleet.publish[].consul`.
-const CONSUL_AGENT: Object = Object {
-    name: "ConsulAgent",
-    keys: &["url", "tags", "token_file", "verify", "ca_file", "cert_file", "key_file"],
-    planned: &[],
-};
+#[rustfmt::skip]
+pub(crate) const CONSUL_AGENT: Object = Object { name: "ConsulAgent", planned: &[], keys: &[
+    Key::new("url", Kind::Text("URL"), "Consul's HTTP API, as the leader reaches it").default("`http://127.0.0.1:8500`"),
+    Key::new("tags", Kind::List(&Kind::Text("tag")), "Tags for each service"),
+    Key::new("token_file", Kind::SecretFile, "ACL token with `service:write`"),
+    keys::VERIFY,
+    keys::CA_FILE,
+    keys::CERT_FILE,
+    keys::KEY_FILE,
+] };
 
 /// `fleet.publish[].dns`.
-const DNS_ZONE: Object =
-    Object { name: "DnsZone", keys: &["zone", "server", "key_file"], planned: &[] };
+#[rustfmt::skip]
+pub(crate) const DNS_ZONE: Object = Object { name: "DnsZone", planned: &[], keys: &[
+    Key::new("zone", Kind::Text("DNS name"), "A zone that accepts updates").required(),
+    Key::new("server", Kind::Text("`ADDRESS` or `ADDRESS:PORT`"), "The zone's primary server").required(),
+    Key::new("key_file", Kind::SecretFile, "TSIG key, in the format of `dig -y`"),
+] };
 
 /// Registries: each has a task of its own.
 const REGISTRIES: RangeInclusive<usize> = 0..=16;

@@ -10,23 +10,19 @@ use super::grammar::{
     At, Difference, Faults, Findings, Map, NO_ADDRESS, OF_REAL_SERVER, Object, Value, address,
     is_link_local, number, object,
 };
+use crate::document::grammar::{Key, Kind};
 use crate::model::RealServer;
 
-pub(super) const OBJECTS: &[&Object] = &[&REAL_SERVER];
-
-const REAL_SERVER: Object = Object {
-    name: "RealServer",
-    keys: &[
-        "address",
-        "port",
-        "weight",
-        "upper_threshold",
-        "lower_threshold",
-        "forwarding",
-        "tunnel",
-    ],
-    planned: &[],
-};
+#[rustfmt::skip]
+pub(crate) const REAL_SERVER: Object = Object { name: "RealServer", planned: &[], keys: &[
+    Key::new("address", Kind::Text("address"), "If a node has this address, it gets traffic once its agent has configured the VIP").required(),
+    Key::new("port", Kind::Number(&PORT_OR_ALL), "The service's port, except with `nat`. 0 for a service on all ports").required(),
+    Key::new("weight", Kind::Number(&WEIGHT), "0 gets no new connections").default("`1`"),
+    Key::new("upper_threshold", Kind::Number(&THRESHOLD), "Maximum number of connections. 0 is unlimited").default("`0`"),
+    Key::new("lower_threshold", Kind::Number(&THRESHOLD), "New connections resume below this number. 0 is three quarters of `upper_threshold`").default("`0`"),
+    Key::new("forwarding", Kind::Word(&forwarding::FORWARDING), "Forwarding method for this real server").default("the service's"),
+    Key::new("tunnel", Kind::Map(&forwarding::TUNNEL), "Requires `forwarding: tunnel` on this real server"),
+] };
 
 /// Connection thresholds of real servers.
 const THRESHOLD: RangeInclusive<u64> = 0..=u32::MAX as u64;

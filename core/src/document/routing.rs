@@ -9,21 +9,29 @@ use super::grammar::{
     At, Faults, Findings, Map, Object, Value, address, boolean, interface, network, number, object,
     string,
 };
+use crate::document::grammar::{Key, Kind};
 use crate::model::{MAIN_TABLE, Vip, VipRoute, VipRule};
 
-pub(super) const OBJECTS: &[&Object] = &[&ROUTE, &RULE];
+#[rustfmt::skip]
+pub(crate) const ROUTE: Object = Object { name: "VipRoute", planned: &[], keys: &[
+    Key::new("to", Kind::Text("network"), "Destination. `0.0.0.0/0` or `::/0` is the default route").required(),
+    Key::new("via", Kind::Text("address"), "Gateway"),
+    Key::new("interface", Kind::Text("1 to 15 bytes"), "Outgoing interface").default("the gateway's"),
+    Key::new("source", Kind::Text("address"), "Preferred source address, such as a VIP"),
+    Key::new("metric", Kind::Number(&METRIC), "Route metric").default("the kernel's"),
+    Key::new("table", Kind::Number(&TABLE), "Routing table; 254 is `main`. 7400 to 8399 are reserved").default("`254`"),
+    Key::new("blackhole", Kind::Boolean, "Drop the packets. Excludes `via` and `interface`").default("`false`"),
+] };
 
-const ROUTE: Object = Object {
-    name: "VipRoute",
-    keys: &["to", "via", "interface", "source", "metric", "table", "blackhole"],
-    planned: &[],
-};
-
-const RULE: Object = Object {
-    name: "VipRule",
-    keys: &["priority", "from", "to", "fwmark", "interface", "table"],
-    planned: &[],
-};
+#[rustfmt::skip]
+pub(crate) const RULE: Object = Object { name: "VipRule", planned: &[], keys: &[
+    Key::new("priority", Kind::Number(&PRIORITY), "Rule priority. 7400 is reserved").required(),
+    Key::new("from", Kind::Text("network"), "Source. A rule with neither `from` nor `to` is for IPv4").default("any"),
+    Key::new("to", Kind::Text("network"), "Destination").default("any"),
+    Key::new("fwmark", Kind::Number(&MARK), "Firewall mark").default("any"),
+    Key::new("interface", Kind::Text("1 to 15 bytes"), "Incoming interface").default("any"),
+    Key::new("table", Kind::Number(&TABLE), "Table to look up. 7400 to 8399 are reserved").required(),
+] };
 
 /// Routes, and rules, of one group.
 const COUNT: RangeInclusive<usize> = 0..=1000;

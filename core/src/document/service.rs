@@ -6,48 +6,45 @@ mod persistence;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::grammar::limits::{MARK, PORT_OR_ALL};
 use super::grammar::{
     At, Difference, Faults, Findings, Map, Object, Value, Words, address, boolean, object, span,
     string, unique_names, values, word,
 };
 use super::pool::check_name;
 use super::{discovery, forwarding, grammar};
+use crate::document::grammar::{Key, Kind};
 use crate::model::{
     Document, Encapsulation, Forwarding, Listen, Persistence, Pool, PoolSource, Protocol,
     Scheduler, SchedulerFlag, Service, Through, TunnelChecksum, tiers,
 };
 
-pub(super) const OBJECTS: &[&Object] = &[&SERVICE];
+#[rustfmt::skip]
+pub(crate) const SERVICE: Object = Object { name: "Service", planned: &[], keys: &[
+    Key::new("name", Kind::Name, "Name of the service").required(),
+    Key::new("vip", Kind::Name, "Its VIP group").required(),
+    Key::new("addresses", Kind::List(&Kind::Text("address")), "Addresses of the group to listen on. Other services can use the same port on the others").default("all"),
+    Key::new("port", Kind::Number(&PORT_OR_ALL), "0 matches all ports and requires `persistence`").default("required, or `fwmark`"),
+    Key::new("protocol", Kind::Word(&listen::PROTOCOL), "Protocol").default("`tcp`"),
+    Key::new("fwmark", Kind::Number(&MARK), "Match packets with this firewall mark instead of a port"),
+    Key::new("ports", Kind::List(&Kind::Range), "With `fwmark`: up to 64 ports or ranges that the directors mark. Without it, your own firewall rules set the mark"),
+    Key::new("scheduler", Kind::Word(&SCHEDULER), "IPVS scheduler. The default is `mh` under `connections: keep` without `sync`").default("`wlc`"),
+    Key::new("flags", Kind::List(&Kind::Word(&FLAG)), "Scheduler flags"),
+    Key::new("one_packet", Kind::Boolean, "One-packet scheduling, for UDP and `fwmark`").default("`false`"),
+    Key::new("forwarding", Kind::Word(&forwarding::FORWARDING), "Direct routing, NAT or tunnelling").default("`dr`"),
+    Key::new("tunnel", Kind::Map(&forwarding::TUNNEL), "With `forwarding: tunnel`"),
+    Key::new("gateway", Kind::Name, "With `nat`: the VIP group that real servers route their replies through"),
+    Key::new("persistence", Kind::Duration(&persistence::PERSISTENCE), "How long a client stays on its real server, in whole seconds").default("`0s`"),
+    Key::new("persistence_netmask", Kind::Text("IPv4 netmask"), "IPv4 clients in one such network share a real server").default("`255.255.255.255`"),
+    Key::new("persistence_prefix", Kind::Number(&persistence::PERSISTENCE_PREFIX), "The same for IPv6").default("`128`"),
+    Key::new("persistence_engine", Kind::Word(&persistence::ENGINE), "Persist by SIP Call-ID; UDP only"),
+    Key::new("pool", Kind::Name, "Its pool").required(),
+] };
 
-const SERVICE: Object = Object {
-    name: "Service",
-    keys: &[
-        "name",
-        "vip",
-        "addresses",
-        "port",
-        "protocol",
-        "fwmark",
-        "ports",
-        "scheduler",
-        "flags",
-        "one_packet",
-        "forwarding",
-        "tunnel",
-        "gateway",
-        "persistence",
-        "persistence_netmask",
-        "persistence_prefix",
-        "persistence_engine",
-        "pool",
-    ],
-    planned: &[],
-};
-
-static SCHEDULER: Words<Scheduler> =
+pub(crate) const SCHEDULER: Words<Scheduler> =
     Words { noun: "scheduler", all: &Scheduler::ALL, name: Scheduler::name, planned: &[] };
 
-static FLAG: Words<SchedulerFlag> = Words {
+pub(crate) const FLAG: Words<SchedulerFlag> = Words {
     noun: "scheduler flag",
     all: &SchedulerFlag::ALL,
     name: SchedulerFlag::name,

@@ -7,7 +7,7 @@ use super::grammar::{Difference, Findings, Map, Value, number, string};
 use crate::model::{Document, Pool, Sorry, TIERS, tiers};
 
 /// Weights add up to more; so much is enough for any pool.
-const QUORUM: RangeInclusive<u64> = 1..=i32::MAX as u64;
+pub(crate) const QUORUM: RangeInclusive<u64> = 1..=i32::MAX as u64;
 
 pub(super) fn read(map: &mut Map<'_, '_>) -> Option<Sorry> {
     let pool = map.optional("sorry", string);

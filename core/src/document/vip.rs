@@ -13,34 +13,34 @@ use super::grammar::{
     values,
 };
 use super::{routing, vrrp};
+use crate::document::grammar::{Key, Kind};
 use crate::model::{Attach, Document, Garp, Vip, Vrrp, text};
 
-pub(super) const OBJECTS: &[&Object] = &[&VIP, &GARP];
-
-const VIP: Object = Object {
-    name: "Vip",
-    keys: &[
-        "name",
-        "addresses",
-        "excluded",
-        "interface",
-        "attach",
-        "preference",
-        "garp",
-        "vrrp",
-        "arbiters",
-        "unnumbered",
-        "routes",
-        "rules",
-    ],
-    planned: &[],
-};
+#[rustfmt::skip]
+pub(crate) const VIP: Object = Object { name: "Vip", planned: &[], keys: &[
+    Key::new("name", Kind::Name, "Name of the VIP group").required(),
+    Key::new("addresses", Kind::List(&Kind::Text("address")), "1 to 20 IPv4 and IPv6 addresses; keepalived reads at most 20 from an advert. A prefix length gives the holder a route to that network. If all are IPv6, the first may be link-local, and is only advertised").required(),
+    Key::new("excluded", Kind::List(&Kind::Text("address")), "Up to 200 more addresses, which adverts do not list"),
+    Key::new("interface", Kind::Text("1 to 15 bytes"), "The interface on each director").required(),
+    Key::new("attach", Kind::Word(&ATTACH), "Whether the agent answers ARP and NDP for the addresses, or adds them to the interface").default("`responder`"),
+    Key::new("preference", Kind::List(&Kind::Name), "Preferred directors, best first. Others follow by node ID"),
+    Key::new("garp", Kind::Map(&GARP), "Gratuitous ARP and unsolicited neighbour advertisements"),
+    Key::new("vrrp", Kind::Map(&vrrp::VRRP), "VRRP adverts").required(),
+    Key::new("arbiters", Kind::List(&Kind::Text("address")), "Up to 8 hosts, such as routers. A director that reaches one of them counts as connected").default("default gateways"),
+    Key::new("unnumbered", Kind::Boolean, "Allows an interface without an IPv4 address; adverts use another address of the machine. Use it with `attach: address` and a prefix length").default("`false`"),
+    Key::new("routes", Kind::List(&Kind::Map(&routing::ROUTE)), "Up to 1000 routes that the holder adds"),
+    Key::new("rules", Kind::List(&Kind::Map(&routing::RULE)), "Up to 1000 policy rules that the holder adds"),
+] };
 
 /// `garp` of a VIP group.
-const GARP: Object =
-    Object { name: "Garp", keys: &["repeat", "refresh", "interval"], planned: &[] };
+#[rustfmt::skip]
+pub(crate) const GARP: Object = Object { name: "Garp", planned: &[], keys: &[
+    Key::new("repeat", Kind::Number(&GARP_REPEAT), "Announcements for each address after a failover").default("`9`"),
+    Key::new("refresh", Kind::Duration(&GARP_REFRESH), "Interval of later announcements. `0s` disables them").default("`30s`"),
+    Key::new("interval", Kind::Duration(&GARP_INTERVAL), "Minimum time between two announcements on the interface").default("`0s`"),
+] };
 
-static ATTACH: Words<Attach> =
+pub(crate) const ATTACH: Words<Attach> =
     Words { noun: "way to attach", all: &Attach::ALL, name: Attach::name, planned: &[] };
 
 /// Addresses of a VIP group that adverts name: keepalived reads no more from one (`VRRP_MAX_VIP`).

@@ -7,39 +7,38 @@ use super::grammar::{
     At, Difference, Faults, Findings, Map, Object, Value, Words, address, addresses, boolean,
     duration, number, object, outside, secret, span, whole,
 };
+use crate::document::grammar::{Key, Kind};
 use crate::model::{
     Auth, Checksum, Coexist, Document, NoQuorum, Peers, Vip, Vrrp, VrrpVersion, text,
 };
 
-pub(super) const OBJECTS: &[&Object] = &[&VRRP, &AUTH];
-
-const VRRP: Object = Object {
-    name: "Vrrp",
-    keys: &[
-        "vrid",
-        "version",
-        "advert_interval",
-        "priority",
-        "auth",
-        "checksum",
-        "coexist",
-        "peers",
-        "unicast_peers",
-        "virtual_mac",
-    ],
-    planned: &[],
-};
+#[rustfmt::skip]
+pub(crate) const VRRP: Object = Object { name: "Vrrp", planned: &[], keys: &[
+    Key::new("vrid", Kind::Number(&VRID), "Virtual router ID, unique on the interface").required(),
+    Key::new("version", Kind::Number(&VRRP_VERSION), "An IPv6-only group needs 3. A dual-stack group is advertised over IPv4").default("`2`"),
+    Key::new("advert_interval", Kind::Text("duration"), "Version 2: 1s to 255s in whole seconds. Version 3: 10ms to 40950ms in steps of 10ms").default("`1s`"),
+    Key::new("priority", Kind::Number(&PRIORITY), "The same on every director, so that a keepalived outside the fleet sees no change at a failover. At least 2 unless `no_quorum` is `strict`").default("`200`"),
+    Key::new("auth", Kind::Map(&AUTH), "Authentication of version 2"),
+    Key::new("checksum", Kind::Word(&CHECKSUM), "Version 3 over IPv4: whether the checksum covers a pseudo-header. Cisco and Juniper send `plain`").default("`pseudo`"),
+    Key::new("coexist", Kind::Word(&COEXIST), "What the holder does if a router outside the fleet is master").default("`yield`"),
+    Key::new("peers", Kind::Word(&PEERS), "`unicast` sends adverts to the other directors and to `unicast_peers`").default("`multicast`"),
+    Key::new("unicast_peers", Kind::List(&Kind::Text("address")), "Up to 32 VRRP routers outside the fleet"),
+    Key::new("virtual_mac", Kind::Boolean, "Use the VRRP virtual MAC address. Requires `attach: responder`").default("`false`"),
+] };
 
 /// `vrrp.auth`.
-const AUTH: Object = Object { name: "Auth", keys: &["pass"], planned: &["hmac"] };
+#[rustfmt::skip]
+pub(crate) const AUTH: Object = Object { name: "Auth", planned: &["hmac"], keys: &[
+    Key::new("pass", Kind::Text("1 to 8 bytes"), "Password, sent in plain text").required(),
+] };
 
-static CHECKSUM: Words<Checksum> =
+pub(crate) const CHECKSUM: Words<Checksum> =
     Words { noun: "checksum", all: &Checksum::ALL, name: Checksum::name, planned: &[] };
 
-static COEXIST: Words<Coexist> =
+pub(crate) const COEXIST: Words<Coexist> =
     Words { noun: "coexist policy", all: &Coexist::ALL, name: Coexist::name, planned: &[] };
 
-static PEERS: Words<&'static str> = Words {
+pub(crate) const PEERS: Words<&'static str> = Words {
     noun: "kind of VRRP peers",
     all: &Peers::WORDS,
     name: std::convert::identity,

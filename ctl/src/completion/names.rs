@@ -65,8 +65,9 @@ pub(super) fn there(names: Names, line: &Line) -> Vec<CompletionCandidate> {
             } else {
                 "Service"
             };
-            let keys = document::objects().filter(|it| it.name == kind).flat_map(|it| it.keys);
-            let keys = keys.filter(|key| **key != "name");
+            let keys =
+                document::objects().filter(|it| it.name == kind).flat_map(document::Object::names);
+            let keys = keys.filter(|key| *key != "name");
             keys.map(|key| word(&format!("{key}="), "")).collect()
         }
         Names::RealServers => {

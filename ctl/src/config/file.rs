@@ -4,6 +4,7 @@ use std::path::Path;
 
 use lvsmesh_common::text::{self, Text};
 use lvsmesh_core::document::reading::{At, Faults, Map, boolean, list, string};
+use lvsmesh_core::document::{Key, Kind};
 use lvsmesh_core::document::{Object, Value};
 
 use crate::failure::{Exit, Failure};
@@ -11,7 +12,17 @@ use crate::tls::Pem;
 
 const FILE: Object = Object {
     name: "File",
-    keys: &["endpoints", "ca", "cert", "key", "insecure", "fleet", "operator", "role", "until"],
+    keys: &[
+        Key::new("endpoints", Kind::List(&Kind::Text("address")), "Agents to connect to"),
+        Key::new("ca", Kind::Text("path or PEM"), "CA certificates"),
+        Key::new("cert", Kind::Text("path or PEM"), "Client certificate"),
+        Key::new("key", Kind::Text("path or PEM"), "Its private key"),
+        Key::new("insecure", Kind::Boolean, "Connect without TLS"),
+        Key::new("fleet", Kind::Name, "Informational"),
+        Key::new("operator", Kind::Text("name"), "Informational"),
+        Key::new("role", Kind::Text("role"), "Informational"),
+        Key::new("until", Kind::Text("date"), "When the certificate expires"),
+    ],
     planned: &[],
 };
 

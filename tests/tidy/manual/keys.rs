@@ -179,7 +179,7 @@ fn every_key_of_the_document_is_in_the_reference() {
     let mut keys = BTreeSet::new();
     for (path, object) in places {
         let dot = if path.is_empty() { "" } else { "." };
-        keys.extend(object.keys.iter().map(|key| format!("{path}{dot}{key}")));
+        keys.extend(object.names().map(|key| format!("{path}{dot}{key}")));
     }
     let mut listed = names(&table());
     // A list of maps may have a row of its own beside those of its keys.

@@ -4,7 +4,7 @@ use crate::document::discovery::dns_name;
 use crate::document::grammar::{Difference, Findings, Map, Words, string};
 use crate::model::{Lookup, RecordType};
 
-static RECORD: Words<RecordType> =
+pub(crate) const RECORD: Words<RecordType> =
     Words { noun: "DNS record type", all: &RecordType::ALL, name: RecordType::name, planned: &[] };
 
 pub(super) fn read(map: &mut Map<'_, '_>, default: Lookup) -> Lookup {

@@ -6,10 +6,15 @@ use crate::document::discovery::file_path;
 use crate::document::grammar::{
     At, Difference, Faults, Findings, Map, Object, Value, object, string, values,
 };
+use crate::document::grammar::{Key, Kind};
 use crate::model::{Header, HeaderValue, Page};
 
-pub(in crate::document) const HEADER: Object =
-    Object { name: "Header", keys: &["name", "value", "value_file"], planned: &[] };
+#[rustfmt::skip]
+pub(crate) const HEADER: Object = Object { name: "Header", planned: &[], keys: &[
+    Key::new("name", Kind::Text("name"), "Header name").required(),
+    Key::new("value", Kind::Text("text"), "Visible to everyone who can read the document").default("required, or `value_file`"),
+    Key::new("value_file", Kind::SecretFile, "Replaces `value` for secrets"),
+] };
 
 /// Headers of one request.
 const HEADERS: RangeInclusive<usize> = 0..=16;

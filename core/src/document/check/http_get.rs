@@ -8,7 +8,7 @@ use crate::document::grammar::{
 };
 use crate::model::{Method, Page, Statuses};
 
-static METHOD: Words<Method> =
+pub(crate) const METHOD: Words<Method> =
     Words { noun: "method", all: &Method::ALL, name: Method::name, planned: &[] };
 
 const STATUS: RangeInclusive<u16> = 100..=599;

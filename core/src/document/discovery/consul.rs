@@ -3,27 +3,26 @@
 use std::fmt::Write as _;
 
 use super::common::{asked_for, page};
+use crate::document::grammar::keys;
 use crate::document::grammar::{
     At, Faults, Findings, Map, Object, Value, boolean, names, object, string, values,
 };
+use crate::document::grammar::{Key, Kind};
 use crate::document::tls;
 use crate::model::ConsulSource;
 
-pub(super) const CONSUL_SOURCE: Object = Object {
-    name: "ConsulSource",
-    keys: &[
-        "service",
-        "url",
-        "datacenter",
-        "tags",
-        "token_file",
-        "verify",
-        "ca_file",
-        "cert_file",
-        "key_file",
-    ],
-    planned: &[],
-};
+#[rustfmt::skip]
+pub(crate) const CONSUL_SOURCE: Object = Object { name: "ConsulSource", planned: &[], keys: &[
+    Key::new("service", Kind::Text("name"), "Service name").required(),
+    Key::new("url", Kind::Text("URL"), "Consul's HTTP API, as the leader reaches it").default("`http://127.0.0.1:8500`"),
+    Key::new("datacenter", Kind::Text("name"), "Datacenter").default("the Consul agent's"),
+    Key::new("tags", Kind::List(&Kind::Text("tag")), "An instance must have all of these tags"),
+    Key::new("token_file", Kind::SecretFile, "ACL token with `service:read` and `node:read`"),
+    keys::VERIFY,
+    keys::CA_FILE,
+    keys::CERT_FILE,
+    keys::KEY_FILE,
+] };
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> ConsulSource {
     let mut map = Map::open(at, &CONSUL_SOURCE, faults);

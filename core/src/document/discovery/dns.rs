@@ -5,21 +5,27 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 
 use super::common::DEFAULT_INTERVAL;
+use crate::document::grammar::keys;
 use crate::document::grammar::limits::{DEFAULT_WEIGHT, INTERVAL, PORT, WEIGHT};
 use crate::document::grammar::{
     At, Faults, Findings, Map, NO_ADDRESS, Object, Value, Words, duration, names, number, object,
     span, string, values, word, wrong_type,
 };
+use crate::document::grammar::{Key, Kind};
 use crate::model::{DnsRecord, DnsSource, text};
 
 /// `discovery.dns`.
-pub(super) const DNS_SOURCE: Object = Object {
-    name: "DnsSource",
-    keys: &["name", "record", "port", "weight", "servers", "interval"],
-    planned: &[],
-};
+#[rustfmt::skip]
+pub(crate) const DNS_SOURCE: Object = Object { name: "DnsSource", planned: &[], keys: &[
+    Key::new("name", Kind::Text("DNS name"), "Name to look up").required(),
+    Key::new("record", Kind::Word(&DNS_RECORD), "Record type").required(),
+    Key::new("port", Kind::Number(&PORT), "Port of the real servers").default("required, except with `srv`"),
+    Key::new("weight", Kind::Number(&FOUND_WEIGHT), "Their weight, except with `srv`").default("`1`"),
+    Key::new("servers", Kind::List(&Kind::Text("`ADDRESS` or `ADDRESS:PORT`")), "Queried over TCP to avoid truncation, and over UDP if TCP fails").default("from `/etc/resolv.conf`"),
+    keys::POLL,
+] };
 
-static DNS_RECORD: Words<DnsRecord> =
+pub(crate) const DNS_RECORD: Words<DnsRecord> =
     Words { noun: "DNS record type", all: &DnsRecord::ALL, name: DnsRecord::name, planned: &[] };
 
 /// Bytes of a DNS name in text, without the trailing dot (RFC 1035 §2.3.4).

@@ -4,26 +4,25 @@ use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 
 use super::common::{address, asked_for, login};
+use crate::document::grammar::keys;
 use crate::document::grammar::{
     At, Faults, Findings, Map, Object, Value, boolean, names, object, string, values,
 };
+use crate::document::grammar::{Key, Kind};
 use crate::document::tls;
 use crate::model::EtcdSource;
 
-pub(super) const ETCD_SOURCE: Object = Object {
-    name: "EtcdSource",
-    keys: &[
-        "prefix",
-        "endpoints",
-        "user",
-        "password_file",
-        "verify",
-        "ca_file",
-        "cert_file",
-        "key_file",
-    ],
-    planned: &[],
-};
+#[rustfmt::skip]
+pub(crate) const ETCD_SOURCE: Object = Object { name: "EtcdSource", planned: &[], keys: &[
+    Key::new("prefix", Kind::Text("1 to 255 bytes"), "Key prefix").required(),
+    Key::new("endpoints", Kind::List(&Kind::Text("URL")), "Up to 9 client URLs, tried in order").default("`[\"http://127.0.0.1:2379\"]`"),
+    keys::USER_NAME,
+    keys::PASSWORD_FILE,
+    keys::VERIFY,
+    keys::CA_FILE,
+    keys::CERT_FILE,
+    keys::KEY_FILE,
+] };
 
 /// Members of one etcd that may be asked.
 const ENDPOINTS: RangeInclusive<usize> = 1..=9;

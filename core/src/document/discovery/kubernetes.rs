@@ -4,25 +4,24 @@ use std::fmt::Write as _;
 
 use super::common::{asked_for, page};
 use super::dns::dns_name;
+use crate::document::grammar::keys;
 use crate::document::grammar::{At, Faults, Findings, Map, Object, Value, boolean, object, string};
+use crate::document::grammar::{Key, Kind};
 use crate::document::tls;
 use crate::model::KubernetesSource;
 
-pub(super) const KUBERNETES_SOURCE: Object = Object {
-    name: "KubernetesSource",
-    keys: &[
-        "service",
-        "namespace",
-        "port",
-        "url",
-        "token_file",
-        "ca_file",
-        "verify",
-        "cert_file",
-        "key_file",
-    ],
-    planned: &[],
-};
+#[rustfmt::skip]
+pub(crate) const KUBERNETES_SOURCE: Object = Object { name: "KubernetesSource", planned: &[], keys: &[
+    Key::new("service", Kind::Text("DNS name"), "Service name").required(),
+    Key::new("namespace", Kind::Text("DNS name"), "Namespace").default("the pod's, or `default`"),
+    Key::new("port", Kind::Text("name"), "Name of the service's port").default("the only one"),
+    Key::new("url", Kind::Text("URL"), "API server. Required outside a pod").default("the pod's"),
+    Key::new("token_file", Kind::SecretFile, "Token with `list` and `watch` on `endpointslices`").default("the pod's"),
+    Key::new("ca_file", Kind::SecretFile, "CA certificates, PEM").default("the pod's, or the system's"),
+    keys::VERIFY,
+    keys::CERT_FILE,
+    keys::KEY_FILE,
+] };
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> KubernetesSource {
     let mut map = Map::open(at, &KUBERNETES_SOURCE, faults);

@@ -3,32 +3,31 @@
 use std::fmt::Write as _;
 
 use super::common::{DEFAULT_INTERVAL, address, asked_for, login};
+use crate::document::grammar::keys;
 use crate::document::grammar::limits::INTERVAL;
 use crate::document::grammar::{
     At, Faults, Findings, Map, Object, Value, boolean, duration, names, object, span, string,
     values,
 };
+use crate::document::grammar::{Key, Kind};
 use crate::document::tls;
 use crate::model::{NacosSource, text};
 
-pub(super) const NACOS_SOURCE: Object = Object {
-    name: "NacosSource",
-    keys: &[
-        "service",
-        "url",
-        "group",
-        "namespace",
-        "clusters",
-        "user",
-        "password_file",
-        "verify",
-        "interval",
-        "ca_file",
-        "cert_file",
-        "key_file",
-    ],
-    planned: &[],
-};
+#[rustfmt::skip]
+pub(crate) const NACOS_SOURCE: Object = Object { name: "NacosSource", planned: &[], keys: &[
+    Key::new("service", Kind::Text("name"), "Service name").required(),
+    Key::new("url", Kind::Text("URL"), "HTTP API, with the context path").default("`http://127.0.0.1:8848/nacos`"),
+    Key::new("group", Kind::Text("name"), "Service group").default("`DEFAULT_GROUP`"),
+    Key::new("namespace", Kind::Text("ID"), "Namespace ID").default("public"),
+    Key::new("clusters", Kind::List(&Kind::Text("name")), "An instance must be in one of these clusters").default("all"),
+    keys::USER_NAME,
+    keys::PASSWORD_FILE,
+    keys::VERIFY,
+    keys::POLL,
+    keys::CA_FILE,
+    keys::CERT_FILE,
+    keys::KEY_FILE,
+] };
 
 const URL: &str = "http://127.0.0.1:8848/nacos";
 const GROUP: &str = "DEFAULT_GROUP";

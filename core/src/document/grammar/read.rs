@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::fault::{Faults, nearest};
-use super::object::Object;
+use super::object::{Enumeration, Object};
 use super::rules::outside;
 use super::value::Value;
 use crate::model::text;
@@ -47,8 +47,12 @@ impl<'a, 'f> Map<'a, 'f> {
                 map.faults.add(&path, "the key is there twice");
             } else if object.planned.contains(&key.as_str()) {
                 map.faults.hint(&path, format!("`{key}` is not supported yet"), "leave it out");
-            } else if !object.keys.contains(&key.as_str()) {
-                map.faults.hint(&path, "no such key", suggest(key, object.keys));
+            } else if !object.has(key) {
+                map.faults.hint(
+                    &path,
+                    "no such key",
+                    suggest(key, &object.names().collect::<Vec<_>>()),
+                );
             }
         }
         map
@@ -64,7 +68,7 @@ impl<'a, 'f> Map<'a, 'f> {
         key: &'static str,
         read: impl FnOnce(At<'a>, &mut Faults) -> T,
     ) -> Option<T> {
-        debug_assert!(self.object.keys.contains(&key), "{} has no key {key}", self.object.name);
+        debug_assert!(self.object.has(key), "{} has no key {key}", self.object.name);
         let (_, value) = self.entries.iter().find(|(other, _)| other == key)?;
         let at = At { path: self.path(key), value };
         Some(read(at, self.faults))
@@ -85,7 +89,7 @@ impl<'a, 'f> Map<'a, 'f> {
 
     /// Whether the key is there, with whatever value.
     pub(crate) fn has(&self, key: &'static str) -> bool {
-        debug_assert!(self.object.keys.contains(&key), "{} has no key {key}", self.object.name);
+        debug_assert!(self.object.has(key), "{} has no key {key}", self.object.name);
         self.entries.iter().any(|(other, _)| other == key)
     }
 
@@ -126,6 +130,7 @@ impl<'a, 'f> Map<'a, 'f> {
 }
 
 /// The words that a key takes.
+#[derive(Debug)]
 pub(crate) struct Words<T: 'static> {
     /// What one is called: `no NOUN "wlcc"`.
     pub(crate) noun: &'static str,
@@ -133,6 +138,12 @@ pub(crate) struct Words<T: 'static> {
     pub(crate) name: fn(T) -> &'static str,
     /// Words that are refused by name until what they ask for is built.
     pub(crate) planned: &'static [&'static str],
+}
+
+impl<T: Copy + Sync + std::fmt::Debug> Enumeration for Words<T> {
+    fn values(&self) -> Vec<&'static str> {
+        self.all.iter().copied().map(self.name).collect()
+    }
 }
 
 /// Every item of a list; none if it is no list.

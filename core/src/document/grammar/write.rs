@@ -10,8 +10,8 @@ use crate::model::text;
 /// A map of the object's keys, in their order; a key without a value is left out.
 pub(crate) fn object<const N: usize>(object: &Object, values: [Option<Value>; N]) -> Value {
     debug_assert_eq!(object.keys.len(), N, "{}", object.name);
-    let entries = object.keys.iter().zip(values);
-    Value::Map(entries.filter_map(|(key, value)| Some(((*key).to_owned(), value?))).collect())
+    let entries = object.names().zip(values);
+    Value::Map(entries.filter_map(|(key, value)| Some((key.to_owned(), value?))).collect())
 }
 
 pub(crate) fn values<T>(items: &[T], write: impl Fn(&T) -> Value) -> Value {

@@ -1,17 +1,19 @@
 //! Documents for and from clients of an older feature level.
 //!
 //! Such a client cannot show newer keys, and cannot send them back. It gets the document without them, and they are kept when it replaces the document.
-//! Clients below [`UNDECLARED`](crate::version::UNDECLARED) cannot be told from those of that level, and get no such help.
+//! Clients below [`UNDECLARED`] cannot be told from those of that level, and get no such help.
 
 use std::mem::take;
 
 use super::vip::newer_keys;
-use crate::document::pool::check_name;
+use crate::document::pool::{SETTINGS, check_name};
+use crate::model::Pool;
 use crate::model::{
     Check, ConsulAgent, ConsulSource, Discovery, Document, EtcdSource, HttpSource,
     KubernetesSource, NacosSource, PoolSource, Registry, TlsFiles, Webhook, WebhookFormat,
     WebhookUrl,
 };
+use crate::version::UNDECLARED;
 
 /// Older clients refuse a webhook without `url`, so one with `url_file` is hidden whole.
 const fn is_hidden(webhook: &Webhook, level: u32) -> bool {
@@ -30,6 +32,12 @@ pub fn for_client(document: &Document, level: u32) -> Document {
             (vip.prefixes, vip.routes, vip.rules) = Default::default();
         }
         visible.pools.iter_mut().for_each(|pool| pool.checks.retain(|check| !is_newer(check)));
+    }
+    let default = Pool::new("", Vec::new());
+    for pool in &mut visible.pools {
+        for setting in SETTINGS.beyond(level.max(UNDECLARED), pool) {
+            (setting.copy)(&default, pool);
+        }
     }
     visible
 }
@@ -53,6 +61,15 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
                 let (_, path, keys) = hidden.swap_remove(place);
                 kept.extend(keys.names().map(|key| format!("{path}.{key}")));
                 owner.put(keys);
+            }
+        }
+    }
+    for (index, pool) in current.pools.iter().enumerate() {
+        for setting in SETTINGS.beyond(level.max(UNDECLARED), pool) {
+            let own = sent.pools.iter_mut().find(|own| own.name == pool.name);
+            if let Some(own) = own.filter(|own| (setting.get)(own).is_default()) {
+                (setting.copy)(pool, own);
+                kept.push(format!("pools[{index}].{}", setting.key.name));
             }
         }
     }

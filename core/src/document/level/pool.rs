@@ -1,26 +1,18 @@
 //! Levels of the keys of pools, their health checks and their discovery sources.
 
 use super::known::{Needs, as_old_as_its_parent};
-use crate::document::pool::check_name;
+use crate::document::pool::{SETTINGS, check_name};
 use crate::model::{
     By, Check, CheckKind, ConsulSource, Discovery, DnsRecord, DnsSource, EtcdSource, Exchange,
     FileSource, Guard, Header, HeaderValue, HttpSource, KubernetesSource, Lookup, Method,
-    NacosSource, NewServers, OnFailure, Page, Pool, PoolSource, RealServer, RecordType, Sorry,
-    Statuses, Through, TlsFiles, text,
+    NacosSource, Page, Pool, PoolSource, RealServer, RecordType, Sorry, Statuses, Through,
+    TlsFiles, text,
 };
+use crate::version::OLDEST;
 
 pub(super) fn needs(index: usize, pool: &Pool, needs: &mut Needs) {
-    let Pool {
-        name: _,
-        min_healthy: _,
-        source,
-        guard,
-        checks,
-        on_failure,
-        new_servers,
-        slow_start,
-        sorry,
-    } = pool;
+    // The other fields are bound in `SETTINGS`, whose declaration is exhaustive.
+    let Pool { source, guard, checks, sorry, .. } = pool;
     let path = |key: &str| format!("pools[{index}].{key}");
     match source {
         PoolSource::Listed(_) => {}
@@ -33,16 +25,8 @@ pub(super) fn needs(index: usize, pool: &Pool, needs: &mut Needs) {
         }
         Some(Sorry { pool: None, quorum, hysteresis: _ }) => needs.add(3, path("quorum"), quorum),
     }
-    match on_failure {
-        OnFailure::Remove => {}
-        OnFailure::Drain => needs.add(3, path("on_failure"), on_failure.name()),
-    }
-    match new_servers {
-        NewServers::Up => {}
-        NewServers::Down => needs.add(3, path("new_servers"), new_servers.name()),
-    }
-    if let Some(slow_start) = slow_start {
-        needs.add(3, path("slow_start"), text::duration(*slow_start));
+    for setting in SETTINGS.beyond(OLDEST, pool) {
+        needs.add(setting.level, path(setting.key.name), (setting.get)(pool).shown());
     }
     if checks.len() > 1 {
         needs.add(3, path("check"), "a list");

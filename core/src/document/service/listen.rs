@@ -8,7 +8,7 @@ use crate::document::grammar::{
 };
 use crate::model::{Listen, Marking, PortRange, Protocol, Service};
 
-static PROTOCOL: Words<Protocol> =
+pub(crate) const PROTOCOL: Words<Protocol> =
     Words { noun: "protocol", all: &Protocol::ALL, name: Protocol::name, planned: &[] };
 
 /// Port ranges that one service marks.

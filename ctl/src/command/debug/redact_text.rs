@@ -240,10 +240,10 @@ mod tests {
                 line.map(|(_, keys)| keys.split(' ').collect()).unwrap_or_default();
             let place = places.iter().find(|(name, _)| *name == object.name);
             let place = place.map_or("", |(_, at)| *at);
-            for key in object.keys {
+            for key in object.names() {
                 let hidden = is_hidden(place, key) || has_url(place, key);
                 assert!(
-                    hidden != shown.contains(key),
+                    hidden != shown.contains(&key),
                     "{}.{key}: may it have a secret?",
                     object.name
                 );

@@ -116,8 +116,8 @@ fn the_documents_keys_are_the_messages_fields() {
             message.unwrap().field.iter().map(|field| bare(field.name())).collect();
         // The document has them in `check`, which is a list then.
         let fields: Vec<_> = fields.into_iter().filter(|name| name != "more_checks").collect();
-        assert_eq!(object.keys, fields, "{}", object.name);
-        assert!(object.planned.iter().all(|planned| !object.keys.contains(planned)));
+        assert_eq!(object.names().collect::<Vec<_>>(), fields, "{}", object.name);
+        assert!(object.planned.iter().all(|planned| object.names().all(|key| key != *planned)));
     }
 }
 
