@@ -5,6 +5,35 @@ use std::process::Command;
 
 use protox::prost::Message as _;
 
+/// The messages that `lvsctl` prints as JSON and YAML. Those with passwords or private keys are not among them.
+const SERIALIZED: &str = "\
+    Act ApplyResponse Authority Awaited Concern CreateTokenResponse DirectorTraffic DrainStatus Event ExamineResponse ExplainResponse \
+    ExplainedLink ExplainedPool ExplainedRealServer FailbackStatus FailoverResponse FinalizeUpgradeResponse Finding GetUpgradeResponse \
+    IpvsConnection IpvsConnectionTimeouts IpvsDaemon IpvsDestination IpvsService IpvsStatistics KernelWeight ListCertificatesResponse \
+    ListIpvsConnectionsResponse ListIpvsResponse NodeCertificate NodeStatus NodeVersion OpenPageResponse Operator OverrideStatus \
+    PlanResponse PlannedNode PlannedOperation PoolStatus RealServerStatus RealServerTraffic Reason RemoveNodeResponse \
+    RestoreIpvsResponse Revision RotateAuthorityResponse Rotation ServiceStatus ServiceTraffic SetOverrideResponse SorryStatus \
+    StatusResponse Token TraceResponse TraceStep TracedNode Traffic Trial VipStatus WhoAmIResponse";
+
+/// Where that output differs from the message.
+const FIELDS: [(&str, &str); 4] = [
+    (
+        "skip",
+        "\
+        ApplyResponse.confirms RotateAuthorityResponse.renewed SetOverrideResponse.warnings \
+        StatusResponse.revisions WhoAmIResponse.permissions",
+    ),
+    (
+        r#"skip_serializing_if = "String::is_empty""#,
+        "Event.node Event.from Event.pool Event.real_server Event.service Event.reason Event.author Event.message Event.target Revision.from",
+    ),
+    (r#"skip_serializing_if = "Option::is_none""#, "StatusResponse.trial"),
+    (
+        r#"serialize_with = "crate::or_default""#,
+        "NodeStatus.stop_outage DirectorTraffic.traffic RealServerTraffic.traffic ServiceTraffic.traffic",
+    ),
+];
+
 fn main() -> std::io::Result<()> {
     println!("cargo::rustc-env=LVSMESH_COMMIT={}", commit());
     println!("cargo::rerun-if-changed=lvsmesh");
@@ -18,7 +47,18 @@ fn main() -> std::io::Result<()> {
         PathBuf::from(std::env::var_os("OUT_DIR").unwrap_or_default()).join("descriptors.bin");
     let compiled = protox::compile(files, ["."]).map_err(std::io::Error::other)?;
     std::fs::write(descriptors, compiled.encode_to_vec())?;
-    tonic_prost_build::configure().compile_fds(compiled)
+    let mut builder = tonic_prost_build::configure();
+    for message in SERIALIZED.split(' ') {
+        builder = builder
+            .message_attribute(format!(".lvsmesh.v1.{message}"), "#[derive(serde::Serialize)]");
+    }
+    for (attribute, fields) in FIELDS {
+        for field in fields.split(' ') {
+            builder = builder
+                .field_attribute(format!(".lvsmesh.v1.{field}"), format!("#[serde({attribute})]"));
+        }
+    }
+    builder.compile_fds(compiled)
 }
 
 /// `LVSMESH_COMMIT` if it is set, as for a build from a source archive; else that of the checkout; else `unknown`.

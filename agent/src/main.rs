@@ -20,7 +20,7 @@ use lvsmesh_agent::telemetry::{Telemetry, stderr};
 use lvsmesh_agent::{app, guard, scripts};
 use lvsmesh_core::model::Role;
 use lvsmesh_kernel::chain;
-use serde_json::json;
+use lvsmesh_proto::v1::ExamineResponse;
 use tracing_appender::non_blocking::WorkerGuard;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
@@ -96,15 +96,8 @@ fn examine(config: &Path, said: &MachineOptions) -> Result<(), Failure> {
         .build()
         .map_err(failure(|_: &io::Error| None))?;
     let Examined { node, findings } = runtime.block_on(doctor::examine(config, said));
-    let findings = findings.iter().map(|finding| {
-        json!({
-            "name": finding.check.name(),
-            "severity": finding.severity.name(),
-            "what": finding.what,
-            "remedy": finding.remedy,
-        })
-    });
-    let text = json!({ "node": node, "findings": findings.collect::<Vec<_>>() }).to_string();
+    let answer = ExamineResponse { node, findings: findings.iter().map(Into::into).collect() };
+    let text = serde_json::to_string(&answer).map_err(failure(|_: &serde_json::Error| None))?;
     // Whoever closes the pipe has read enough.
     drop(io::stdout().write_all(text.as_bytes()));
     Ok(())

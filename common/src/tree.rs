@@ -7,29 +7,13 @@ use serde::ser::{Serialize, SerializeMap as _, Serializer};
 #[derive(Debug)]
 pub struct Tree<'a>(pub &'a Value);
 
-/// The tree as YAML, ending in a newline.
+/// A value as YAML, ending in a newline.
 ///
 /// # Errors
 ///
 /// If the serializer fails.
-pub fn yaml(tree: &Value) -> Result<String, serde_saphyr::ser::Error> {
-    serde_saphyr::to_string(&Tree(tree))
-        .map(|text| if text.ends_with('\n') { text } else { text + "\n" })
-}
-
-/// A map in the order given.
-pub fn map<const N: usize>(entries: [(&str, Value); N]) -> Value {
-    Value::Map(entries.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
-}
-
-/// A list of texts.
-pub fn texts(items: &[String]) -> Value {
-    Value::List(items.iter().map(|item| Value::Text(item.clone())).collect())
-}
-
-/// A whole number.
-pub fn number(number: impl Into<i128>) -> Value {
-    Value::Integer(number.into())
+pub fn yaml(value: &impl Serialize) -> Result<String, serde_saphyr::ser::Error> {
+    serde_saphyr::to_string(value).map(|text| if text.ends_with('\n') { text } else { text + "\n" })
 }
 
 impl Serialize for Tree<'_> {

@@ -6,12 +6,11 @@ use std::io::IsTerminal as _;
 use std::io::Write as _;
 
 use clap::ValueEnum as _;
-use lvsmesh_core::document::Value;
+use serde::Serialize;
 
 use crate::failure::{Exit, Failure};
 use crate::render::colour::printed;
 use jsonpath::JsonPath;
-use lvsmesh_common::tree::Tree;
 
 /// Forms of output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -85,16 +84,28 @@ impl Done {
     }
 }
 
+/// An answer with one item for each node.
+#[derive(Debug, Serialize)]
+pub(crate) struct PerNode<T> {
+    pub(crate) nodes: Vec<T>,
+}
+
+impl<T> FromIterator<T> for PerNode<T> {
+    fn from_iter<I: IntoIterator<Item = T>>(nodes: I) -> Self {
+        Self { nodes: nodes.into_iter().collect() }
+    }
+}
+
 /// Puts an answer into the form that was asked for; `table` makes the table.
 pub(crate) fn present(
     format: Format,
-    tree: &Value,
+    answer: &impl Serialize,
     table: impl FnOnce() -> String,
 ) -> Result<String, Failure> {
     match format {
         Format::Table | Format::Wide => Ok(table()),
-        Format::Json => json(tree),
-        Format::Yaml => yaml(tree),
+        Format::Json => json(answer),
+        Format::Yaml => yaml(answer),
     }
 }
 
@@ -119,20 +130,20 @@ pub(crate) fn write_after(command: &str, text: &str) -> Result<bool, Failure> {
     }
 }
 
-pub(crate) fn json(tree: &Value) -> Result<String, Failure> {
-    serde_json::to_string_pretty(&Tree(tree))
+pub(crate) fn json(answer: &impl Serialize) -> Result<String, Failure> {
+    serde_json::to_string_pretty(answer)
         .map(|text| text + "\n")
         .map_err(|error| Failure::new(Exit::Failed, format!("cannot write JSON: {error}")))
 }
 
 /// In one line.
-pub(crate) fn json_line(tree: &Value) -> Result<String, Failure> {
-    serde_json::to_string(&Tree(tree))
+pub(crate) fn json_line(answer: &impl Serialize) -> Result<String, Failure> {
+    serde_json::to_string(answer)
         .map(|text| text + "\n")
         .map_err(|error| Failure::new(Exit::Failed, format!("cannot write JSON: {error}")))
 }
 
-pub(crate) fn yaml(tree: &Value) -> Result<String, Failure> {
-    lvsmesh_common::tree::yaml(tree)
+pub(crate) fn yaml(answer: &impl Serialize) -> Result<String, Failure> {
+    lvsmesh_common::tree::yaml(answer)
         .map_err(|error| Failure::new(Exit::Failed, format!("cannot write YAML: {error}")))
 }

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document;
 use lvsmesh_core::model::Document;
 
@@ -30,7 +31,7 @@ impl Imported {
             "an agent.toml cannot be written"
         );
         Self {
-            yaml: lvsmesh_common::tree::yaml(&document::encode(&document)).ok(),
+            yaml: lvsmesh_common::tree::yaml(&Tree(&document::encode(&document))).ok(),
             document,
             report: report.text(),
             lines: report.lines.iter().map(|line| line.place.line).collect(),

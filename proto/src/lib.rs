@@ -2,6 +2,7 @@
 
 pub mod backup;
 pub mod convert;
+pub mod json;
 pub mod version;
 
 // Paths of earlier releases.
@@ -39,3 +40,12 @@ pub mod internal {
 
 /// The compiled descriptor set of every `.proto` file.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
+
+/// Serializes an absent field as its type's default.
+fn or_default<T, S>(field: &Option<T>, serializer: S) -> Result<S::Ok, S::Error>
+where
+    T: Clone + Default + serde::Serialize,
+    S: serde::Serializer,
+{
+    field.clone().unwrap_or_default().serialize(serializer)
+}

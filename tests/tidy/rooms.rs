@@ -17,7 +17,7 @@ const ROOMS: [(&str, &[&str]); 6] = [
         "time", "version",
     ]),
     ("common", &["lib", "otlp", "text", "tree"]),
-    ("proto", &["lib", "backup", "convert", "version"]),
+    ("proto", &["lib", "backup", "convert", "json", "version"]),
     ("agent", &[
         "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status", "controllers", "doctor", "notify", "publishing", "discovery", "health", "pki",
         "fleet", "reconcile", "lease", "guard", "raft", "node", "clients", "transport", "tls", "scripts", "telemetry", "config",

@@ -3,7 +3,6 @@
 mod command_calls;
 
 use command_calls::{VERBS, Verb};
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
 
 use super::change::author;
@@ -39,15 +38,13 @@ impl Auth {
         match self {
             Self::Whoami => {
                 let me = ask(options).await?;
-                let tree = render::auth::tree(&me);
-                present(options.format(), &tree, || render::auth::table(&me)).map(Done::printed)
+                present(options.format(), &me, || render::auth::table(&me)).map(Done::printed)
             }
             Self::CanI(CanI { list: true, .. }) => {
                 let me = ask(options).await?;
                 let answers: Vec<Answer> =
                     VERBS.iter().map(|verb| verb.answer(&me.permissions)).collect();
-                let tree = Value::List(answers.iter().map(render::auth::answer).collect());
-                present(options.format(), &tree, || render::auth::answers(&answers))
+                present(options.format(), &answers, || render::auth::answers(&answers))
                     .map(Done::printed)
             }
             Self::CanI(CanI { verb, list: false }) => {
@@ -58,8 +55,7 @@ impl Auth {
                 })?;
                 let answer = verb.answer(&ask(options).await?.permissions);
                 let exit = if answer.allowed { Exit::Done } else { Exit::Failed };
-                let tree = render::auth::answer(&answer);
-                let text = present(options.format(), &tree, || format!("{}\n", answer.word()))?;
+                let text = present(options.format(), &answer, || format!("{}\n", answer.word()))?;
                 Ok(Done::printed(text).with_exit(exit))
             }
         }

@@ -54,7 +54,7 @@ impl Ca {
             Self::Status => {
                 let answer = ask(&client).await?;
                 let table = || render::certificates::page(&answer);
-                present(format, &render::certificates::tree(&answer), table).map(Done::printed)
+                present(format, &answer, table).map(Done::printed)
             }
             Self::Rotate(Rotate { without, wait, deadline }) => {
                 let renewal = renewal::Renewal::new()?;
@@ -80,7 +80,7 @@ impl Ca {
                     settle(&client, &begun.to, deadline).await?;
                 }
                 let table = || render::certificates::begun(&begun, wait);
-                present(format, &render::certificates::begun_tree(&begun), table).map(Done::printed)
+                present(format, &begun, table).map(Done::printed)
             }
         }
     }

@@ -5,8 +5,9 @@ mod proposal;
 mod removals;
 mod wait;
 
-use lvsmesh_core::document::{self, Value};
+use lvsmesh_core::document::{self};
 use lvsmesh_proto::v1;
+use serde::Serialize;
 
 use super::get::desired;
 use super::prompt;
@@ -14,7 +15,6 @@ use crate::client::Client;
 use crate::failure::{Exit, Failure};
 use crate::output::{Done, Format, present};
 use crate::render::pending_change;
-use lvsmesh_common::tree::{map, number, texts};
 pub(super) use proposal::{Change, Consent, author, check_length, check_message, request_id};
 use removals::{Losses, MOST};
 
@@ -55,12 +55,9 @@ impl Change {
             // This command's own.
             answer.confirms = 0;
         }
-        let mut tree = tree(&answer, dry_run);
-        if let (Value::Map(entries), Some(standing)) = (&mut tree, &standing) {
-            entries.push(("trial".to_owned(), pending_change::tree(standing)));
-        }
+        let json = Json { trial: standing.clone(), ..json(&answer, dry_run) };
         let told = || standing.as_ref().map(pending_change::line).unwrap_or_default();
-        let text = present(format, &tree, || table(&answer, dry_run, &read) + &told())?;
+        let text = present(format, &json, || table(&answer, dry_run, &read) + &told())?;
         let pending = dry_run && !answer.unchanged;
         if let Some(until) = wait.filter(|_| !dry_run) {
             let waited = wait::wait(client, answer.revision, until).await;
@@ -114,14 +111,22 @@ fn warnings(answer: &v1::ApplyResponse) -> Vec<String> {
     answer.warnings.iter().cloned().chain(confirms).collect()
 }
 
-pub(super) fn tree(answer: &v1::ApplyResponse, dry_run: bool) -> Value {
-    map([
-        ("revision", number(answer.revision)),
-        ("unchanged", Value::Bool(answer.unchanged)),
-        ("changes", texts(&answer.changes)),
-        ("warnings", texts(&warnings(answer))),
-        ("dry_run", Value::Bool(dry_run)),
-    ])
+/// The result of a change.
+#[derive(Debug, Serialize)]
+pub(super) struct Json {
+    #[serde(flatten)]
+    answer: v1::ApplyResponse,
+    dry_run: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    trial: Option<v1::Trial>,
+}
+
+pub(super) fn json(answer: &v1::ApplyResponse, dry_run: bool) -> Json {
+    Json {
+        answer: v1::ApplyResponse { warnings: warnings(answer), ..answer.clone() },
+        dry_run,
+        trial: None,
+    }
 }
 
 #[cfg(test)]

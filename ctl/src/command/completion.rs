@@ -1,12 +1,11 @@
 //! `lvsctl completion`.
 
-use lvsmesh_core::document::Value;
+use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};
 use crate::shell::Shell;
-use lvsmesh_common::tree::map;
 
 const EXAMPLES: &str = "\
 The Debian package has these scripts in place. Elsewhere:
@@ -29,7 +28,13 @@ impl Completion {
     )]
     pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
         let script = self.shell.script();
-        let tree = map([("script", Value::from(script))]);
-        present(options.format(), &tree, || script.to_owned()).map(Done::printed)
+        let json = Json { script };
+        present(options.format(), &json, || script.to_owned()).map(Done::printed)
     }
+}
+
+/// The result, for `-o json` and `-o yaml`.
+#[derive(Debug, Serialize)]
+struct Json<'a> {
+    script: &'a str,
 }

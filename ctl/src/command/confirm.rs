@@ -1,13 +1,13 @@
 //! `lvsctl confirm`.
 
 use lvsmesh_proto::v1;
+use serde::Serialize;
 
 use super::change::{author, request_id};
 use crate::completion_kinds::Names;
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};
-use lvsmesh_common::tree::{map, number};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -34,8 +34,14 @@ impl Confirm {
             .change(&name, request, async |control, request| control.confirm(request).await)
             .await?;
         let revision = answer.revision;
-        let tree = map([("revision", number(revision))]);
+        let json = Json { revision };
         let table = || format!("revision {revision} is confirmed: it stays\n");
-        present(options.format(), &tree, table).map(Done::printed)
+        present(options.format(), &json, table).map(Done::printed)
     }
+}
+
+/// The result, for `-o json` and `-o yaml`.
+#[derive(Debug, Serialize)]
+struct Json {
+    revision: u64,
 }

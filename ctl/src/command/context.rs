@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use lvsmesh_core::document::Value;
+use serde::Serialize;
 
 use crate::completion_kinds::Names;
 use crate::config::contexts::Contexts;
@@ -11,7 +11,6 @@ use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, present};
 use crate::render;
-use lvsmesh_common::tree::{map, texts};
 
 /// Choose among several fleets.
 #[derive(Debug, clap::Subcommand)]
@@ -61,8 +60,8 @@ impl Context {
 }
 
 fn say(options: &Options, name: &str, text: String) -> Result<Done, Failure> {
-    let tree = map([("name", Value::Text(name.to_owned()))]);
-    present(options.format(), &tree, || text).map(Done::printed)
+    let json = Named { name };
+    present(options.format(), &json, || text).map(Done::printed)
 }
 
 fn list(contexts: &Contexts, options: &Options) -> Result<Done, Failure> {
@@ -73,7 +72,7 @@ fn list(contexts: &Contexts, options: &Options) -> Result<Done, Failure> {
         let used = name == current;
         all.push((name, used, file));
     }
-    let tree = Value::List(all.iter().map(tree).collect());
+    let json = all.iter().map(listed).collect::<Vec<_>>();
     let table = || {
         let rows = all.iter().map(|(name, used, file)| {
             let File { operator, role, until, endpoints, fleet, .. } = file.clone();
@@ -81,18 +80,28 @@ fn list(contexts: &Contexts, options: &Options) -> Result<Done, Failure> {
         });
         render::context::table(&rows.collect::<Vec<_>>(), options.format().is_wide())
     };
-    present(options.format(), &tree, table).map(Done::printed)
+    present(options.format(), &json, table).map(Done::printed)
 }
 
-fn tree((name, used, file): &(String, bool, File)) -> Value {
-    let text = |text: &String| Value::Text(text.clone());
-    map([
-        ("name", text(name)),
-        ("in_use", Value::Bool(*used)),
-        ("fleet", text(&file.fleet)),
-        ("operator", text(&file.operator)),
-        ("role", text(&file.role)),
-        ("until", text(&file.until)),
-        ("endpoints", texts(&file.endpoints)),
-    ])
+/// One context.
+#[derive(Debug, Serialize)]
+struct Listed<'a> {
+    name: &'a str,
+    in_use: bool,
+    fleet: &'a str,
+    operator: &'a str,
+    role: &'a str,
+    until: &'a str,
+    endpoints: &'a [String],
+}
+
+fn listed((name, in_use, file): &(String, bool, File)) -> Listed<'_> {
+    let File { fleet, operator, role, until, endpoints, .. } = file;
+    Listed { name, in_use: *in_use, fleet, operator, role, until, endpoints }
+}
+
+/// The result, for `-o json` and `-o yaml`.
+#[derive(Debug, Serialize)]
+struct Named<'a> {
+    name: &'a str,
 }

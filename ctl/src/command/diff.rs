@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
-use lvsmesh_core::document::{self, Value};
+use lvsmesh_core::document::{self};
 use lvsmesh_proto::v1;
+use serde::Serialize;
 
 use super::get::{Desired, revision};
 use crate::client::Repeat;
@@ -14,7 +15,6 @@ use crate::options::Options;
 use crate::output::{Done, present};
 use crate::render::colour::Paint;
 use crate::render::plan;
-use lvsmesh_common::tree::{map, number, texts};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -72,12 +72,8 @@ impl Diff {
         };
         let from = format!("revision {}", before.revision);
         let changes = document::changes(&before.document, &after);
-        let tree = map([
-            ("from", Value::Text(from.clone())),
-            ("to", Value::Text(to.clone())),
-            ("changes", texts(&changes)),
-        ]);
-        let text = present(options.format(), &tree, || table(&from, &to, &changes))?;
+        let json = Json { from: &from, to: &to, changes: &changes };
+        let text = present(options.format(), &json, || table(&from, &to, &changes))?;
         let exit = if changes.is_empty() { Exit::Done } else { Exit::Pending };
         let complaint = if before.warning.is_empty() { warning } else { before.warning };
         Ok(Done { complaint: complaint.to_owned(), exit, text })
@@ -92,10 +88,7 @@ async fn kernels(node: String, options: &Options) -> Result<Done, Failure> {
         .call(Repeat::Freely, request, async |control, request| control.plan(request).await)
         .await?;
     let nodes = &answer.nodes;
-    let tree = map([
-        ("revision", number(answer.revision)),
-        ("nodes", Value::List(nodes.iter().map(plan::node_tree).collect())),
-    ]);
+    let json = KernelJson { revision: answer.revision, nodes: &nodes };
     let table = || {
         let idle = format!("as revision {} has it", answer.revision);
         let others = nodes.iter().flat_map(|node| {
@@ -105,7 +98,7 @@ async fn kernels(node: String, options: &Options) -> Result<Done, Failure> {
         });
         plan::operations(nodes, &idle, Paint::of_stdout()) + &others.collect::<String>()
     };
-    let text = present(options.format(), &tree, table)?;
+    let text = present(options.format(), &json, table)?;
     let as_planned = |node: &v1::PlannedNode| {
         node.count == 0 && node.withheld.is_empty() && node.fault.is_empty()
     };
@@ -120,6 +113,21 @@ fn table(from: &str, to: &str, changes: &[String]) -> String {
         1 => format!("{from} to {to}: 1 change\n{lines}"),
         count => format!("{from} to {to}: {count} changes\n{lines}"),
     }
+}
+
+/// The result, for `-o json` and `-o yaml`.
+#[derive(Debug, Serialize)]
+struct Json<'a> {
+    from: &'a str,
+    to: &'a str,
+    changes: &'a [String],
+}
+
+/// The result, for `-o json` and `-o yaml`.
+#[derive(Debug, Serialize)]
+struct KernelJson<'a> {
+    revision: u64,
+    nodes: &'a [v1::PlannedNode],
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use std::process::Command;
 
 use futures_util::future::join_all;
 use lvsmesh_core::doctor::{Check, Finding};
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
 use serde::Deserialize;
 use tonic::{Code, Response};
@@ -14,9 +13,9 @@ use crate::client::{Client, Repeat};
 use crate::completion_kinds::Names;
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
+use crate::output::PerNode;
 use crate::output::{Done, present};
 use crate::render::doctor as render;
-use lvsmesh_common::tree::map;
 
 /// The program that looks at a machine without an agent that runs.
 const AGENT: &str = "lvs-agent";
@@ -52,8 +51,8 @@ impl Doctor {
             true => vec![self.here()?],
             false => self.fleet(&options.client()?).await?,
         };
-        let nodes = Value::List(answers.iter().map(render::tree).collect());
-        let text = present(options.format(), &map([("nodes", nodes)]), || render::table(&answers))?;
+        let text =
+            present(options.format(), &PerNode::from_iter(&answers), || render::table(&answers))?;
         let healthy = answers.iter().all(|answer| answer.findings.is_empty());
         Ok(Done::printed(text).with_exit(if healthy { Exit::Done } else { Exit::Degraded }))
     }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
+use serde::Serialize;
 
 use super::change::{author, check_message};
 use crate::client::{Client, Repeat};
@@ -13,7 +14,6 @@ use crate::completion_kinds::Names;
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present};
-use lvsmesh_common::tree::{map, texts};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -239,7 +239,13 @@ async fn ask(client: &Client, request: v1::DrainRequest) -> Result<v1::DrainResp
 }
 
 fn show(format: Format, found: &[String], table: impl FnOnce() -> String) -> Result<Done, Failure> {
-    present(format, &map([("real_servers", texts(found))]), table).map(Done::printed)
+    present(format, &Json { real_servers: found }, table).map(Done::printed)
+}
+
+/// The result, for `-o json` and `-o yaml`.
+#[derive(Debug, Serialize)]
+struct Json<'a> {
+    real_servers: &'a [String],
 }
 
 #[cfg(test)]

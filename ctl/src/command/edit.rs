@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document;
 use lvsmesh_core::model::Document;
 
@@ -42,7 +43,7 @@ impl Edit {
         let text = format!(
             "# Revision {revision} of fleet {}. Save it unchanged to change nothing.\n{}",
             document.fleet.name,
-            yaml(&document::encode(&document))?
+            yaml(&Tree(&document::encode(&document)))?
         );
         // Readable by its owner alone: there may be a password of VRRP in it.
         let file = tempfile::Builder::new().prefix("lvsctl-").suffix(".yaml").tempfile();

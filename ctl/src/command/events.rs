@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
 use tokio::time::sleep;
 use tokio_stream::StreamExt as _;
@@ -41,9 +40,9 @@ impl Events {
         if self.watch {
             return follow(client, answer.events, options.format_of_stream()?).await;
         }
-        let tree = Value::List(answer.events.iter().map(render::events::tree).collect());
+        let json = answer.events.iter().map(v1::Event::timed).collect::<Vec<_>>();
         let format = options.format();
-        let text = present(format, &tree, || match answer.events.is_empty() {
+        let text = present(format, &json, || match answer.events.is_empty() {
             true => "nothing has happened yet\n".to_owned(),
             false => render::events::table(&answer.events, format.is_wide()),
         })?;
@@ -89,11 +88,11 @@ fn print(events: &[v1::Event], format: Format) -> Result<bool, Failure> {
     if events.is_empty() {
         return Ok(true);
     }
-    let trees = events.iter().map(render::events::tree);
+    let trees = events.iter().map(v1::Event::timed);
     let text = match format {
         Format::Table | Format::Wide => render::events::table(events, format.is_wide()),
-        Format::Json => trees.map(|tree| json_line(&tree)).collect::<Result<String, _>>()?,
-        Format::Yaml => present(format, &Value::List(trees.collect()), String::new)?,
+        Format::Json => trees.map(|json| json_line(&json)).collect::<Result<String, _>>()?,
+        Format::Yaml => present(format, &trees.collect::<Vec<_>>(), String::new)?,
     };
     write(&text)
 }

@@ -59,5 +59,5 @@ async fn explain(
         })
         .await?;
     let whole = format.is_wide() || !request.real_server.is_empty();
-    present(format, &render::tree(&answer), || render::table(&answer, whole)).map(Done::printed)
+    present(format, &answer, || render::table(&answer, whole)).map(Done::printed)
 }

@@ -1,6 +1,5 @@
 //! `lvsctl failover`.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
 
 use crate::client::Repeat;
@@ -8,7 +7,6 @@ use crate::completion_kinds::Names;
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};
-use lvsmesh_common::tree::{map, number};
 
 /// Move the VIPs to another director.
 #[derive(Debug, clap::Args)]
@@ -33,12 +31,7 @@ impl Failover {
                 control.failover(request).await
             })
             .await?;
-        let tree = map([
-            ("from", Value::Text(answer.from.clone())),
-            ("to", Value::Text(answer.to.clone())),
-            ("epoch", number(answer.epoch)),
-        ]);
-        present(options.format(), &tree, || table(&answer)).map(Done::printed)
+        present(options.format(), &answer, || table(&answer)).map(Done::printed)
     }
 }
 

@@ -1,5 +1,6 @@
 //! `lvsctl get`.
 
+use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document::{self, Value};
 use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
@@ -149,9 +150,9 @@ fn print(
     };
     let (text, note) = match format {
         Format::Table | Format::Wide | Format::Yaml => {
-            (format!("{}{}", about("# "), yaml(&tree)?), String::new())
+            (format!("{}{}", about("# "), yaml(&Tree(&tree))?), String::new())
         }
-        Format::Json => (present(Format::Json, &tree, String::new)?, about("")),
+        Format::Json => (present(Format::Json, &Tree(&tree), String::new)?, about("")),
     };
     Ok(Done { complaint: format!("{note}{warning}"), ..Done::printed(text) })
 }

@@ -2,7 +2,6 @@
 
 mod filter;
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
 
 use super::get::STALE;
@@ -52,15 +51,18 @@ impl History {
             answer.revisions.clear();
         }
         let most = if self.limit == 0 { usize::MAX } else { self.limit as usize };
-        let tree = match self.acts {
-            true => answer.acts.iter().take(most).map(render::history::act_tree).collect(),
-            false => answer.revisions.iter().take(most).map(render::history::tree).collect(),
-        };
         let nothing = answer.revisions.is_empty() && answer.acts.is_empty();
-        let text = present(format, &Value::List(tree), || match nothing && self.about.is_one() {
+        let table = || match nothing && self.about.is_one() {
             true => format!("nothing that is remembered has touched {}\n", self.about.told()),
             false => render::history::table(&answer.revisions, &answer.acts, self.limit),
-        })?;
+        };
+        let text = if self.acts {
+            let acts = answer.acts.iter().take(most).map(|it| it.timed());
+            present(format, &acts.collect::<Vec<_>>(), table)?
+        } else {
+            let revisions = answer.revisions.iter().take(most).map(|it| it.timed());
+            present(format, &revisions.collect::<Vec<_>>(), table)?
+        };
         let complaint = if answer.stale { STALE.to_owned() } else { String::new() };
         Ok(Done { complaint, ..Done::printed(text) })
     }

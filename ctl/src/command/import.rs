@@ -4,6 +4,7 @@ mod files;
 
 use std::path::PathBuf;
 
+use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document;
 use lvsmesh_proto::v1;
 
@@ -149,7 +150,10 @@ fn keepalived(format: Option<Format>, import: &Keepalived) -> Result<Done, Failu
         return print(format, made, &import.given);
     };
     let mut written = vec![
-        (PathBuf::from(format!("{}.yaml", names.fleet)), yaml(&document::encode(&made.document))?),
+        (
+            PathBuf::from(format!("{}.yaml", names.fleet)),
+            yaml(&Tree(&document::encode(&made.document)))?,
+        ),
         ("report.txt".into(), made.report.text()),
     ];
     for (name, file) in &made.agents {
@@ -192,15 +196,15 @@ fn print(
     let import::Import { document, report, .. } = made;
     let tree = document::encode(&document);
     let text = match format {
-        None | Some(Format::Table | Format::Wide | Format::Yaml) => yaml(&tree)?,
-        Some(Format::Json) => present(Format::Json, &tree, String::new)?,
+        None | Some(Format::Table | Format::Wide | Format::Yaml) => yaml(&Tree(&tree))?,
+        Some(Format::Json) => present(Format::Json, &Tree(&tree), String::new)?,
     };
     let complaint = match &given.report {
         None => report.text(),
         Some(file) => {
             let json = file.extension().is_some_and(|extension| extension == "json");
             let report = if json {
-                present(Format::Json, &report.tree(), String::new)?
+                present(Format::Json, &report.json(), String::new)?
             } else {
                 report.text()
             };

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use lvsmesh_core::document;
+use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::manifest;
 use crate::options::Options;
 use crate::output::{Done, present};
-use lvsmesh_common::tree::{map, texts};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -31,11 +31,17 @@ impl Lint {
         let document = manifest::read(&self.file)?;
         super::change::check_length(&lvsmesh_proto::v1::Document::from(&document))?;
         let warnings = document::advice(&document);
-        let tree = map([("warnings", texts(&warnings))]);
+        let json = Json { warnings: &warnings };
         let table = || {
             let lines: String = warnings.iter().map(|line| format!("warning: {line}\n")).collect();
             format!("{} has no faults\n{lines}", self.file.display())
         };
-        present(options.format(), &tree, table).map(Done::printed)
+        present(options.format(), &json, table).map(Done::printed)
     }
+}
+
+/// The result, for `-o json` and `-o yaml`.
+#[derive(Debug, Serialize)]
+struct Json<'a> {
+    warnings: &'a [String],
 }

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use lvsmesh_core::document::Value;
 use lvsmesh_core::model::text::is_name;
+use serde::Serialize;
 
 use super::context;
 use crate::config::contexts::DEFAULT;
@@ -13,7 +13,6 @@ use crate::manifest;
 use crate::options::Options;
 use crate::output::{Done, present};
 use crate::tls::{Certificates, Pem};
-use lvsmesh_common::tree::map;
 
 /// Ask a fleet from this machine, with the file that `lvsctl operator create` has written.
 #[derive(Debug, clap::Args)]
@@ -71,13 +70,9 @@ impl Login {
         }
         contexts.keep(&name, &file)?;
         contexts.choose(&name)?;
-        let tree = map([
-            ("name", Value::Text(name.clone())),
-            ("operator", Value::Text(file.operator.clone())),
-            ("role", Value::Text(file.role.clone())),
-            ("until", Value::Text(file.until.clone())),
-        ]);
-        let text = present(options.format(), &tree, || {
+        let json =
+            Json { name: &name, operator: &file.operator, role: &file.role, until: &file.until };
+        let text = present(options.format(), &json, || {
             let File { operator, role, until, .. } = &file;
             format!("lvsctl asks fleet {name} as {operator} ({role}) until {until}\n")
         })?;
@@ -88,4 +83,13 @@ impl Login {
         }
         Ok(done)
     }
+}
+
+/// The result, for `-o json` and `-o yaml`.
+#[derive(Debug, Serialize)]
+struct Json<'a> {
+    name: &'a str,
+    operator: &'a str,
+    role: &'a str,
+    until: &'a str,
 }

@@ -1,7 +1,7 @@
 //! `lvsctl node`.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
+use serde::Serialize;
 
 use super::prompt;
 use super::watch::Again;
@@ -11,7 +11,6 @@ use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::render;
-use lvsmesh_common::tree::{map, number};
 
 /// Look at nodes, and take them out.
 #[derive(Debug, clap::Subcommand)]
@@ -62,8 +61,7 @@ async fn list(client: &Client, format: Format) -> Result<Done, Failure> {
     let answer = client
         .call(Repeat::Freely, request, async |control, request| control.status(request).await)
         .await?;
-    let tree = || Value::List(answer.nodes.iter().map(render::node::tree).collect());
-    present(format, &tree(), || render::node::table(&answer.nodes, format.is_wide()))
+    present(format, &answer.nodes, || render::node::table(&answer.nodes, format.is_wide()))
         .map(Done::printed)
 }
 
@@ -79,12 +77,8 @@ async fn can_stop(client: &Client, format: Format, name: &str) -> Result<Done, F
     })?;
     let dark = status.vips.iter().find(|vip| vip.holder.is_empty());
     let reason = dark.map_or(outage, |vip| format!("VIP group {} has no holder already", vip.name));
-    let tree = map([
-        ("name", name.into()),
-        ("can_stop", Value::Bool(reason.is_empty())),
-        ("reason", reason.as_str().into()),
-    ]);
-    let text = present(format, &tree, || match reason.as_str() {
+    let json = CanStop { name, can_stop: reason.is_empty(), reason: &reason };
+    let text = present(format, &json, || match reason.as_str() {
         "" => format!("{name} can be stopped\n"),
         reason => format!("{name} cannot be stopped without an outage: {reason}\n"),
     })?;
@@ -114,14 +108,8 @@ async fn remove(
             }
         })
         .await?;
-    let pools = answer.pools.iter().cloned().map(Value::Text).collect();
-    let tree = map([
-        ("name", Value::Text(name.clone())),
-        ("id", number(answer.id)),
-        ("pools", Value::List(pools)),
-        ("keeps_traffic", Value::Bool(answer.keeps_traffic)),
-    ]);
-    let text = present(format, &tree, || {
+    let json = Removed { name: &name, answer: &answer };
+    let text = present(format, &json, || {
         let still = match answer.pools.as_slice() {
             [] => String::new(),
             pools if answer.keeps_traffic => format!(
@@ -162,4 +150,20 @@ fn confirmed(name: &str) -> Result<bool, Failure> {
             "This takes node `{name}` out of the fleet for good: it votes no more, holds no VIP, and gets no traffic as a managed real server.\nRemove it? [y/N] "
         ),
     )
+}
+
+/// The result, for `-o json` and `-o yaml`.
+#[derive(Debug, Serialize)]
+struct CanStop<'a> {
+    name: &'a str,
+    can_stop: bool,
+    reason: &'a str,
+}
+
+/// The result, for `-o json` and `-o yaml`.
+#[derive(Debug, Serialize)]
+struct Removed<'a> {
+    name: &'a str,
+    #[serde(flatten)]
+    answer: &'a v1::RemoveNodeResponse,
 }

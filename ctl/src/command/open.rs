@@ -2,7 +2,6 @@
 
 use std::process::{Command, Stdio};
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1::{OpenPageRequest, OpenPageResponse};
 use qrcodegen::{QrCode, QrCodeEcc};
 
@@ -13,7 +12,6 @@ use crate::options::Options;
 use crate::output::{Done, present};
 use crate::render::colour::Code;
 use crate::render::time;
-use lvsmesh_common::tree::{map, number};
 
 /// Print a link that logs a browser in to the fleet's page, and open it where there is a desktop.
 #[derive(Debug, clap::Args)]
@@ -40,7 +38,7 @@ impl Open {
             })
             .await?;
         let picture = if self.qr { picture(&answer.link)? } else { String::new() };
-        let text = present(format, &tree(&answer), || format!("{picture}{}", said(&answer)))?;
+        let text = present(format, &answer, || format!("{picture}{}", said(&answer)))?;
         if format.is_table() && !self.qr {
             browse(&answer.link);
         }
@@ -65,18 +63,6 @@ fn said(answer: &OpenPageResponse) -> String {
         );
     }
     text
-}
-
-/// The names are those of `OpenPageResponse` in `control.proto`.
-fn tree(answer: &OpenPageResponse) -> Value {
-    let text = |text: &str| Value::Text(text.to_owned());
-    map([
-        ("node", text(&answer.node)),
-        ("link", text(&answer.link)),
-        ("link_seconds", number(answer.link_seconds)),
-        ("end_unix_ms", number(answer.end_unix_ms)),
-        ("fingerprint", text(&answer.fingerprint)),
-    ])
 }
 
 /// Two rows of the code in one line, dark on light whatever the terminal's colours are.

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use lvsmesh_core::document::Value;
 use lvsmesh_core::model::text::parse_duration;
 use lvsmesh_proto::v1;
 use rcgen::{CertificateParams, KeyPair};
+use serde::Serialize;
 
 use super::get::STALE;
 use crate::client::{Client, Repeat};
@@ -18,7 +18,6 @@ use crate::output::{Done, Format, present};
 use crate::private_file::write_private;
 use crate::render::{self, time};
 use crate::tls::Pem;
-use lvsmesh_common::tree::map;
 
 /// Let people run a fleet from elsewhere, if it makes its own certificates.
 #[derive(Debug, clap::Subcommand)]
@@ -137,11 +136,8 @@ async fn create(client: &Client, format: Format, wish: Create) -> Result<Done, F
         Failure::new(Exit::Failed, format!("cannot write {shown}: {error}"))
             .hint(format!("`lvsctl operator revoke {}` withdraws the certificate", operator.id))
     })?;
-    let tree = map([
-        ("operator", render::operator::tree(&operator)),
-        ("file", Value::Text(shown.clone())),
-    ]);
-    present(format, &tree, || {
+    let json = Json { operator: &operator, file: &shown };
+    present(format, &json, || {
         let next = match as_pem {
             true => "It has ca.pem, cert.pem and key.pem, which only you can read.".to_owned(),
             false => format!(
@@ -164,8 +160,7 @@ async fn list(client: &Client, format: Format) -> Result<Done, Failure> {
             control.list_operators(request).await
         })
         .await?;
-    let tree = Value::List(answer.operators.iter().map(render::operator::tree).collect());
-    let text = present(format, &tree, || render::operator::table(&answer.operators))?;
+    let text = present(format, &answer.operators, || render::operator::table(&answer.operators))?;
     let complaint = if answer.stale { STALE.to_owned() } else { String::new() };
     Ok(Done { complaint, ..Done::printed(text) })
 }
@@ -177,13 +172,19 @@ async fn revoke(client: &Client, format: Format, which: String) -> Result<Done, 
             control.revoke_operator(request).await
         })
         .await?;
-    let tree = Value::List(answer.operators.iter().map(render::operator::tree).collect());
     let table = || {
         let line =
             |one: &v1::Operator| format!("certificate {} of {} is withdrawn\n", one.id, one.name);
         answer.operators.iter().map(line).collect()
     };
-    present(format, &tree, table).map(Done::printed)
+    present(format, &answer.operators, table).map(Done::printed)
+}
+
+/// The result, for `-o json` and `-o yaml`.
+#[derive(Debug, Serialize)]
+struct Json<'a> {
+    operator: &'a v1::Operator,
+    file: &'a str,
 }
 
 #[cfg(test)]

@@ -12,7 +12,6 @@ use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};
 use crate::render::time;
-use lvsmesh_common::tree::{map, number, texts};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -74,11 +73,7 @@ impl Override {
                 control.set_override(request).await
             })
             .await?;
-        let tree = map([
-            ("real_servers", texts(&answer.real_servers)),
-            ("end_unix_ms", number(answer.end_unix_ms)),
-        ]);
-        let text = present(options.format(), &tree, || self.told(&answer))?;
+        let text = present(options.format(), &answer, || self.told(&answer))?;
         Ok(Done::printed(text).with_warnings(&answer.warnings))
     }
 

@@ -46,7 +46,7 @@ impl Plan {
             .await?;
         let apply = plan::command(&file, answer.revision);
         let table = || plan::table(&answer, &apply, Paint::of_stdout());
-        let text = present(options.format(), &plan::tree(&answer), table)?;
+        let text = present(options.format(), &answer, table)?;
         let exit = if answer.unchanged { Exit::Done } else { Exit::Pending };
         Ok(Done::printed(text).with_exit(exit))
     }

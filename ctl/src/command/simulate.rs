@@ -101,7 +101,7 @@ impl Simulate {
         let first = candidates.next().ok_or_else(|| Failure::usage("the fleet has no node"))?;
         let made = simulate(document, first, candidates.collect(), &dead);
         let table = || simulation::table(&made);
-        present(options.format(), &simulation::tree(&made), table).map(Done::printed)
+        present(options.format(), &simulation::json(&made), table).map(Done::printed)
     }
 }
 

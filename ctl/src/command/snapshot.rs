@@ -83,7 +83,7 @@ async fn save(client: &Client, format: Format, file: &Path, stale: bool) -> Resu
         Failure::new(Exit::Failed, format!("cannot write {}: {error}", file.display()))
     })?;
     let name = file.display().to_string();
-    let text = present(format, &render::snapshot::tree(&name, &backup), || {
+    let text = present(format, &render::snapshot::json(&name, &backup), || {
         format!("revision {} saved to {name} ({} bytes)\n", backup.state.revision(), bytes.len())
     })?;
     let mut done = Done::printed(text);
@@ -98,7 +98,7 @@ async fn save(client: &Client, format: Format, file: &Path, stale: bool) -> Resu
 fn inspect(format: Format, file: &Path) -> Result<Done, Failure> {
     let backup = read(file)?;
     let name = file.display().to_string();
-    present(format, &render::snapshot::tree(&name, &backup), || {
+    present(format, &render::snapshot::json(&name, &backup), || {
         render::snapshot::table(&name, &backup)
     })
     .map(Done::printed)
@@ -162,7 +162,7 @@ async fn restore(
     let rehearsal = ask(client, &keys, request.clone()).await?;
     if rehearsal.unchanged || restore.dry_run {
         let pending = !rehearsal.unchanged;
-        let text = present(format, &change::tree(&rehearsal, true), || {
+        let text = present(format, &change::json(&rehearsal, true), || {
             change::table(&rehearsal, true, &[])
         })?;
         return Ok(Done::printed(text).with_exit(if pending { Exit::Pending } else { Exit::Done }));
@@ -179,7 +179,7 @@ async fn restore(
     }
     let answer = ask(client, &keys, v1::ApplyRequest { dry_run: false, ..request }).await?;
     let text =
-        present(format, &change::tree(&answer, false), || change::table(&answer, false, &[]))?;
+        present(format, &change::json(&answer, false), || change::table(&answer, false, &[]))?;
     Ok(Done::printed(text))
 }
 

@@ -57,7 +57,7 @@ async fn show(client: &Client, format: Format) -> Result<Done, Failure> {
 
 fn shown(format: Format, status: &v1::StatusResponse) -> Result<String, Failure> {
     let table = || render::status::table(status, format.is_wide());
-    present(format, &render::status::tree(status), table)
+    present(format, &render::status::json(status), table)
 }
 
 /// Why the node that answered knows of no leader with a majority.

@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
+use serde::Serialize;
 
 use super::get::STALE;
 use super::operator::lifetime;
@@ -14,7 +14,6 @@ use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::render;
-use lvsmesh_common::tree::map;
 
 /// Let machines into a fleet that makes its own certificates.
 #[derive(Debug, clap::Subcommand)]
@@ -88,7 +87,7 @@ async fn create(client: &Client, format: Format, wish: Create) -> Result<Done, F
             control.create_token(request).await
         })
         .await?;
-    let text = present(format, &render::token::made(&answer), || render::token::command(&answer))?;
+    let text = present(format, &answer, || render::token::command(&answer))?;
     Ok(Done::printed(text))
 }
 
@@ -97,8 +96,7 @@ async fn list(client: &Client, format: Format) -> Result<Done, Failure> {
     let answer = client
         .call(Repeat::Freely, request, async |control, request| control.list_tokens(request).await)
         .await?;
-    let tree = Value::List(answer.tokens.iter().map(render::token::tree).collect());
-    let text = present(format, &tree, || render::token::table(&answer.tokens))?;
+    let text = present(format, &answer.tokens, || render::token::table(&answer.tokens))?;
     let complaint = if answer.stale { STALE.to_owned() } else { String::new() };
     Ok(Done { complaint, ..Done::printed(text) })
 }
@@ -110,9 +108,15 @@ async fn revoke(client: &Client, format: Format, id: String) -> Result<Done, Fai
             control.revoke_token(request).await
         })
         .await?;
-    let tree = map([("id", Value::Text(id.clone()))]);
+    let json = Json { id: &id };
     let table = || format!("token {id} lets nobody in any more\n");
-    present(format, &tree, table).map(Done::printed)
+    present(format, &json, table).map(Done::printed)
+}
+
+/// The result, for `-o json` and `-o yaml`.
+#[derive(Debug, Serialize)]
+struct Json<'a> {
+    id: &'a str,
 }
 
 #[cfg(test)]

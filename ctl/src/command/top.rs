@@ -106,15 +106,15 @@ async fn print(client: Client, format: Format, times: Option<u32>) -> Result<Don
     let mut printed = 0;
     while let Some(seen) = figures.next().await {
         let Some(seen) = seen? else { continue };
-        let tree = top::tree(&seen);
+        let json = top::json(&seen);
         let text = match format {
             // One a line, so that a reader knows where each ends.
-            Format::Json if times != Some(1) => json_line(&tree)?,
+            Format::Json if times != Some(1) => json_line(&json)?,
             Format::Yaml if times != Some(1) => {
-                format!("---\n{}", present(format, &tree, String::new)?)
+                format!("---\n{}", present(format, &json, String::new)?)
             }
             Format::Table | Format::Wide | Format::Json | Format::Yaml => {
-                present(format, &tree, || top::page(&seen))?
+                present(format, &json, || top::page(&seen))?
             }
         };
         printed += 1;

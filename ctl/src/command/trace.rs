@@ -33,7 +33,6 @@ impl Trace {
             .client()?
             .call(Repeat::Freely, request, async |control, request| control.trace(request).await)
             .await?;
-        present(options.format(), &render::tree(&answer), || render::table(&answer))
-            .map(Done::printed)
+        present(options.format(), &answer, || render::table(&answer)).map(Done::printed)
     }
 }

@@ -10,7 +10,6 @@ use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, present};
 use crate::render::upgrade as render;
-use lvsmesh_common::tree::{map, number};
 
 /// Follow a rolling upgrade, and finalize it.
 #[derive(Debug, clap::Subcommand)]
@@ -31,7 +30,7 @@ impl Upgrade {
         let status = status(&client).await?;
         let Self::Finalize { yes } = self else {
             let table = || render::table(&status);
-            return present(format, &render::tree(&status), table).map(Done::printed);
+            return present(format, &render::json(&status), table).map(Done::printed);
         };
         let (from, to) = (status.cluster_version, status.latest);
         let question = format!(
@@ -46,14 +45,14 @@ impl Upgrade {
                 control.finalize_upgrade(request).await
             })
             .await?;
-        let tree = map([("from", number(from)), ("to", number(to))]);
+        let json = v1::FinalizeUpgradeResponse { from, to };
         let table = || match from == to {
             true => format!("the cluster version is {to} already; nothing changed\n"),
             false => format!(
                 "cluster version raised from {from} to {to}; nodes can no longer be downgraded\n"
             ),
         };
-        present(format, &tree, table).map(Done::printed)
+        present(format, &json, table).map(Done::printed)
     }
 }
 

@@ -1,14 +1,13 @@
 //! `lvsctl version`.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
 use lvsmesh_proto::version::{BUILD, COMMIT};
+use serde::Serialize;
 
 use crate::client::Repeat;
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};
-use lvsmesh_common::tree::map;
 
 const OURS: &str = env!("CARGO_PKG_VERSION");
 
@@ -24,16 +23,15 @@ impl Version {
             .call(Repeat::Freely, request, async |control, request| control.version(request).await)
             .await;
         let agent = answer.as_ref().ok();
-        let text = |text: &str| Value::Text(text.to_owned());
-        let tree = map([
-            ("lvsctl", text(OURS)),
-            ("lvs_agent", agent.map_or(Value::Null, |agent| text(&agent.version))),
-            ("lvsctl_commit", text(COMMIT)),
-            ("lvs_agent_commit", agent.map_or(Value::Null, |agent| text(&agent.commit))),
-            ("node", agent.map_or(Value::Null, |agent| text(&agent.node))),
-            ("fleet", agent.map_or(Value::Null, |agent| text(&agent.fleet))),
-        ]);
-        let done = Done::printed(present(options.format(), &tree, || table(agent))?);
+        let json = Json {
+            lvsctl: OURS,
+            lvs_agent: agent.map(|it| &*it.version),
+            lvsctl_commit: COMMIT,
+            lvs_agent_commit: agent.map(|it| &*it.commit),
+            node: agent.map(|it| &*it.node),
+            fleet: agent.map(|it| &*it.fleet),
+        };
+        let done = Done::printed(present(options.format(), &json, || table(agent))?);
         Ok(match answer {
             Ok(_) => done,
             // Its own version it knows without asking.
@@ -48,6 +46,17 @@ fn table(agent: Option<&v1::VersionResponse>) -> String {
         format!("lvs-agent {version} ({commit}node {node} of fleet {fleet})\n")
     });
     format!("lvsctl {BUILD}\n{}", agent.unwrap_or_default())
+}
+
+/// The result, for `-o json` and `-o yaml`.
+#[derive(Debug, Serialize)]
+struct Json<'a> {
+    lvsctl: &'a str,
+    lvs_agent: Option<&'a str>,
+    lvsctl_commit: &'a str,
+    lvs_agent_commit: Option<&'a str>,
+    node: Option<&'a str>,
+    fleet: Option<&'a str>,
 }
 
 #[cfg(test)]

@@ -13,7 +13,6 @@ use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::render;
-use lvsmesh_common::tree::{map, number, texts};
 
 /// Show who answers for the VIPs; change single VIP groups; take one over from a keepalived beside the fleet, and give it back.
 #[derive(Debug, clap::Subcommand)]
@@ -109,12 +108,7 @@ async fn set(
     let answer = client
         .change(&name, request, async |control, request| control.apply(request).await)
         .await?;
-    let tree = map([
-        ("revision", number(answer.revision)),
-        ("unchanged", lvsmesh_core::document::Value::Bool(answer.unchanged)),
-        ("changes", texts(&answer.changes)),
-    ]);
-    present(format, &tree, || table(&answer, group, coexist, priority)).map(Done::printed)
+    present(format, &answer, || table(&answer, group, coexist, priority)).map(Done::printed)
 }
 
 async fn status(client: &Client, format: Format, group: Option<&str>) -> Result<Done, Failure> {
@@ -127,8 +121,8 @@ async fn status(client: &Client, format: Format, group: Option<&str>) -> Result<
         known(&document, group)?;
     }
     let groups = render::vip::groups(&document, &answer, group);
-    let tree = render::vip::tree(&document, &answer, &groups);
-    let text = present(format, &tree, || render::vip::table(&document, &answer, &groups))?;
+    let json = render::vip::json(&document, &answer, &groups);
+    let text = present(format, &json, || render::vip::table(&document, &answer, &groups))?;
     let done = Done::printed(text);
     if answer.quorum {
         return Ok(done);
@@ -199,15 +193,12 @@ mod tests {
     use super::*;
 
     fn document() -> Document {
-        let vip = map([
-            ("name", "web".into()),
-            ("addresses", texts(&["192.0.2.100".to_owned()])),
-            ("interface", "eth0".into()),
-            ("vrrp", map([("vrid", number(51))])),
-        ]);
-        let fleet = map([("name", "blue".into())]);
-        let vips = lvsmesh_core::document::Value::List(vec![vip]);
-        decode(&map([("fleet", fleet), ("vips", vips)])).unwrap()
+        let yaml = "fleet: {name: blue}\nvips: [{name: web, addresses: [192.0.2.100], interface: eth0, vrrp: {vrid: 51}}]";
+        decode(
+            &lvsmesh_common::text::yaml(&lvsmesh_common::text::Text::decode(yaml.into()).unwrap())
+                .unwrap(),
+        )
+        .unwrap()
     }
 
     #[test]

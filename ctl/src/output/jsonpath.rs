@@ -11,15 +11,7 @@ pub(crate) struct JsonPath(Vec<Piece>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Piece {
     Text(String),
-    Picked(Vec<Step>),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Step {
-    Key(String),
-    /// From the end if it is below 0.
-    Index(i64),
-    Each,
+    Picked(serde_json_path::JsonPath),
 }
 
 impl JsonPath {
@@ -35,7 +27,7 @@ impl JsonPath {
             }
             pieces.push(match path.strip_prefix('"').and_then(|text| text.strip_suffix('"')) {
                 Some(text) => Piece::Text(text.replace(r"\n", "\n").replace(r"\t", "\t")),
-                None => Piece::Picked(steps(path)?),
+                None => Piece::Picked(query(path)?),
             });
             rest = after;
         }
@@ -56,8 +48,8 @@ impl JsonPath {
         for piece in &self.0 {
             match piece {
                 Piece::Text(own) => text += own,
-                Piece::Picked(steps) => {
-                    let picked: Vec<String> = pick(&answer, steps).into_iter().map(shown).collect();
+                Piece::Picked(path) => {
+                    let picked: Vec<String> = path.query(&answer).into_iter().map(shown).collect();
                     text += &picked.join(" ");
                 }
             }
@@ -69,55 +61,13 @@ impl JsonPath {
     }
 }
 
-fn steps(path: &str) -> Result<Vec<Step>, String> {
-    let wrong = || {
-        format!(
-            "invalid path `{{{path}}}`: expected keys and indexes, such as {{.services[*].name}} or {{.nodes[0].name}}; range, filters, slices and `..` are not supported"
-        )
-    };
-    let mut steps = Vec::new();
-    let mut rest = path.strip_prefix('$').unwrap_or(path);
-    while !rest.is_empty() {
-        if let Some(after) = rest.strip_prefix('[') {
-            let (place, after) = after.split_once(']').ok_or_else(wrong)?;
-            steps.push(match place {
-                "*" => Step::Each,
-                place => Step::Index(place.parse().map_err(|_| wrong())?),
-            });
-            rest = after;
-        } else {
-            let after = rest.strip_prefix('.').ok_or_else(wrong)?;
-            let (key, after) = after.split_at(after.find(['.', '[']).unwrap_or(after.len()));
-            let plain = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
-            if key.is_empty() || !key.chars().all(plain) {
-                return Err(wrong());
-            }
-            steps.push(Step::Key(key.to_owned()));
-            rest = after;
-        }
-    }
-    if steps.is_empty() { Err(wrong()) } else { Ok(steps) }
-}
-
-/// What is not there is left out.
-fn pick<'a>(answer: &'a Value, steps: &[Step]) -> Vec<&'a Value> {
-    steps.iter().fold(vec![answer], |found, step| {
-        found.into_iter().flat_map(|value| below(value, step)).collect()
+/// kubectl leaves out the `$` of RFC 9535.
+fn query(path: &str) -> Result<serde_json_path::JsonPath, String> {
+    let rest = path.strip_prefix('$').unwrap_or(path);
+    let parsed = serde_json_path::JsonPath::parse(&format!("${rest}")).ok();
+    parsed.filter(|_| !rest.is_empty()).ok_or_else(|| {
+        format!("invalid path `{{{path}}}`: expected JSONPath such as {{.services[*].name}}; range is not supported")
     })
-}
-
-fn below<'a>(value: &'a Value, step: &Step) -> Vec<&'a Value> {
-    match (step, value) {
-        (Step::Key(key), value) => value.get(key).into_iter().collect(),
-        (Step::Each, Value::Array(items)) => items.iter().collect(),
-        (Step::Each, Value::Object(entries)) => entries.values().collect(),
-        (Step::Index(place), Value::Array(items)) => {
-            let length = i64::try_from(items.len()).unwrap_or(i64::MAX);
-            let place = if *place < 0 { length.saturating_add(*place) } else { *place };
-            usize::try_from(place).ok().and_then(|place| items.get(place)).into_iter().collect()
-        }
-        (Step::Each | Step::Index(_), _) => vec![],
-    }
 }
 
 fn shown(value: &Value) -> String {
@@ -143,6 +93,7 @@ mod tests {
             ("{$.nodes[*].name}",                       "a b\n"),
             ("{.nodes[-1].name}",                       "b\n"),
             ("{.nodes[*].up}",                          "true\n"),
+            (r#"{.nodes[?(@.name=="a")].up}"#,          "true\n"),
             ("{.nodes[1]}",                             "{\"name\":\"b\"}\n"),
             ("{.nothing.there[0]}",                     "\n"),
             (r#"at {.revision}{"\n"}{.nodes[0].name}"#, "at 7\na\n"),
@@ -150,7 +101,9 @@ mod tests {
         for (path, expected) in cases {
             assert_eq!(picked(path), expected, "{path}");
         }
-        for wrong in ["", ".revision", "{.revision", "{revision}", "{.nodes[x]}", "{.a..b}", "{}"] {
+        for wrong in
+            ["", ".revision", "{.revision", "{revision}", "{.nodes[x]}", "{range .nodes[*]}", "{}"]
+        {
             assert!(JsonPath::read(wrong).is_err(), "{wrong}");
         }
     }

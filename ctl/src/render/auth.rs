@@ -1,22 +1,30 @@
 //! Who somebody is, and what they may do.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_proto::v1::WhoAmIResponse;
+use serde::Serialize;
 
 use super::Align::Left;
 use super::{columns, time};
-use lvsmesh_common::tree::{map, number};
 
 /// What an agent says about a command.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Answer {
+    #[serde(rename = "command")]
     pub(crate) verb: &'static str,
     /// The least role that may run it.
+    #[serde(rename = "role", serialize_with = "displayed")]
     pub(crate) needs: OperatorRole,
     pub(crate) allowed: bool,
     /// If so, for the machine of that node alone; else empty.
     pub(crate) only: String,
+}
+
+fn displayed<S: serde::Serializer>(
+    value: &impl std::fmt::Display,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(value)
 }
 
 impl Answer {
@@ -48,31 +56,11 @@ pub(crate) fn table(me: &WhoAmIResponse) -> String {
     rows.map(|(what, value)| format!("{what:<7}{value}\n")).concat()
 }
 
-pub(crate) fn tree(me: &WhoAmIResponse) -> Value {
-    map([
-        ("name", Value::Text(me.name.clone())),
-        ("role", Value::Text(me.role.clone())),
-        ("fleet", Value::Text(me.fleet.clone())),
-        ("from", Value::Text(me.from.clone())),
-        ("end_unix_ms", number(me.end_unix_ms)),
-        ("node", Value::Text(me.node.clone())),
-    ])
-}
-
 /// One line a command.
 pub(crate) fn answers(answers: &[Answer]) -> String {
     let row = |one: &Answer| [one.verb.to_owned(), one.needs.to_string(), one.word()];
     let rows: Vec<[String; 3]> = answers.iter().map(row).collect();
     columns([("COMMAND", Left), ("NEEDS", Left), ("ALLOWED", Left)], &rows, "")
-}
-
-pub(crate) fn answer(answer: &Answer) -> Value {
-    map([
-        ("command", Value::Text(answer.verb.to_owned())),
-        ("role", Value::Text(answer.needs.to_string())),
-        ("allowed", Value::Bool(answer.allowed)),
-        ("only", Value::Text(answer.only.clone())),
-    ])
 }
 
 #[cfg(test)]

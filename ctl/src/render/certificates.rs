@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1::{
     Authority, Awaited, ListCertificatesResponse, NodeCertificate, RotateAuthorityResponse,
     Rotation,
@@ -10,7 +9,6 @@ use lvsmesh_proto::v1::{
 
 use super::Align::Left;
 use super::{columns, dash, time};
-use lvsmesh_common::tree::{map, number, texts};
 
 /// So much of an id tells authorities apart.
 const SHORT: usize = 8;
@@ -97,50 +95,6 @@ fn nodes(nodes: &[NodeCertificate]) -> String {
     columns(headings, &rows.collect::<Vec<_>>(), "")
 }
 
-pub(crate) fn tree(answer: &ListCertificatesResponse) -> Value {
-    map([
-        ("made_by", Value::Text(answer.made_by.clone())),
-        ("nodes", Value::List(answer.nodes.iter().map(node).collect())),
-        ("rotation", answer.rotation.as_ref().map_or(Value::Null, rotation)),
-    ])
-}
-
-fn node(node: &NodeCertificate) -> Value {
-    let authority = |authority: &Authority| {
-        map([
-            ("id", Value::Text(authority.id.clone())),
-            ("name", Value::Text(authority.name.clone())),
-            ("end_unix_ms", number(authority.end_unix_ms)),
-        ])
-    };
-    map([
-        ("node", Value::Text(node.node.clone())),
-        ("silent", Value::Text(node.silent.clone())),
-        ("authority", Value::Text(node.authority.clone())),
-        ("end_unix_ms", number(node.end_unix_ms)),
-        ("trusts", Value::List(node.trusts.iter().map(authority).collect())),
-        ("keys", texts(&node.keys)),
-    ])
-}
-
-fn rotation(rotation: &Rotation) -> Value {
-    let awaited = |awaited: &Awaited| {
-        map([
-            ("node", Value::Text(awaited.node.clone())),
-            ("reason", Value::Text(awaited.reason.clone())),
-        ])
-    };
-    map([
-        ("from", Value::Text(rotation.from.clone())),
-        ("to", Value::Text(rotation.to.clone())),
-        ("step", Value::Text(rotation.step.clone())),
-        ("waits_for", Value::List(rotation.waits_for.iter().map(awaited).collect())),
-        ("without", texts(&rotation.without)),
-        ("author", Value::Text(rotation.author.clone())),
-        ("begun_unix_ms", number(rotation.begun_unix_ms)),
-    ])
-}
-
 /// What `lvsctl ca rotate` says. `over`: it has waited for the end.
 pub(crate) fn begun(answer: &RotateAuthorityResponse, over: bool) -> String {
     let to = short(&answer.to);
@@ -169,15 +123,6 @@ pub(crate) fn begun(answer: &RotateAuthorityResponse, over: bool) -> String {
     format!(
         "authority {to} {verb} the place of the old one; `lvsctl ca status` shows how far it is\n{tokens}"
     )
-}
-
-pub(crate) fn begun_tree(answer: &RotateAuthorityResponse) -> Value {
-    map([
-        ("to", Value::Text(answer.to.clone())),
-        ("under_way", Value::Bool(answer.under_way)),
-        ("tokens", number(answer.tokens)),
-        ("ending", Value::List(answer.ending.iter().map(super::operator::tree).collect())),
-    ])
 }
 
 #[cfg(test)]

@@ -1,10 +1,7 @@
 //! What is wrong with machines.
 
 use lvsmesh_core::doctor::Severity;
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1::{ExamineResponse, Finding};
-
-use lvsmesh_common::tree::map;
 
 /// One line for each thing that is wrong, and one that counts them.
 pub(crate) fn table(answers: &[ExamineResponse]) -> String {
@@ -42,22 +39,6 @@ fn count(answers: &[ExamineResponse]) -> String {
         true => format!("{who}: healthy\n"),
         false => format!("{who}: {}\n", counted.join(", ")),
     }
-}
-
-pub(crate) fn tree(answer: &ExamineResponse) -> Value {
-    let finding = |found: &Finding| {
-        let text = |text: &String| Value::Text(text.clone());
-        map([
-            ("name", text(&found.name)),
-            ("severity", text(&found.severity)),
-            ("what", text(&found.what)),
-            ("remedy", text(&found.remedy)),
-        ])
-    };
-    map([
-        ("node", Value::Text(answer.node.clone())),
-        ("findings", Value::List(answer.findings.iter().map(finding).collect())),
-    ])
 }
 
 #[cfg(test)]

@@ -1,11 +1,9 @@
 //! Events.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_core::events::Kind;
 use lvsmesh_proto::v1::Event;
 
 use super::time;
-use lvsmesh_common::tree::{map, number};
 
 /// One line an event, so that more can follow; `wide`: with its kind, by which programs tell events apart.
 pub(crate) fn table(events: &[Event], wide: bool) -> String {
@@ -16,31 +14,6 @@ pub(crate) fn table(events: &[Event], wide: bool) -> String {
         format!("{number:>6}  {}  {kind}{text}\n", time(event.unix_ms))
     };
     events.iter().map(line).collect()
-}
-
-/// What does not apply is left out.
-pub(crate) fn tree(event: &Event) -> Value {
-    let mut tree = map([
-        ("number", number(event.number)),
-        ("unix_ms", number(event.unix_ms)),
-        ("time", Value::Text(time(event.unix_ms))),
-        ("kind", Value::Text(event.kind.clone())),
-        ("text", Value::Text(event.text.clone())),
-    ]);
-    let Event { node, from, pool, real_server, service, reason, .. } = event;
-    let about = [
-        ("node", node),
-        ("from", from),
-        ("pool", pool),
-        ("real_server", real_server),
-        ("service", service),
-        ("reason", reason),
-    ];
-    if let Value::Map(entries) = &mut tree {
-        let about = about.into_iter().filter(|(_, text)| !text.is_empty());
-        entries.extend(about.map(|(key, text)| (key.to_owned(), Value::Text(text.clone()))));
-    }
-    tree
 }
 
 #[cfg(test)]
@@ -63,7 +36,7 @@ mod tests {
         assert_eq!(table(&events, false), line);
         let kind = "node-lost            node lvs-1";
         assert_eq!(table(&events, true), line.replace("node lvs-1", kind));
-        insta::assert_snapshot!(present(Format::Yaml, &tree(&events[0]), String::new).unwrap(), @r#"
+        insta::assert_snapshot!(present(Format::Yaml, &events[0].timed(), String::new).unwrap(), @r#"
         number: 7
         unix_ms: 1709210096789
         time: "2024-02-29T12:34:56Z"

@@ -1,11 +1,8 @@
 //! Why real servers have the weights that they have.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1::{
     ExplainResponse, ExplainedLink, ExplainedPool, ExplainedRealServer, KernelWeight,
 };
-
-use lvsmesh_common::tree::{map, number, texts};
 
 /// One line for each real server, and for those of which there is more to say, or with `whole` for all, each link of the chain.
 pub(crate) fn table(answer: &ExplainResponse, whole: bool) -> String {
@@ -112,58 +109,6 @@ fn in_kernel(kernel: &KernelWeight) -> String {
     }
     let parts = parts.join(", ");
     if reason.is_empty() { parts } else { format!("{parts}: {reason}") }
-}
-
-/// The names are those of `ExplainResponse` in `control.proto`.
-pub(crate) fn tree(answer: &ExplainResponse) -> Value {
-    let text = |text: &String| Value::Text(text.clone());
-    let weight = |weight: Option<u32>| weight.map_or(Value::Null, number);
-    let link = |link: &ExplainedLink| {
-        map([
-            ("name", text(&link.name)),
-            ("holds_back", Value::Bool(link.holds_back)),
-            ("what", text(&link.what)),
-            ("remedy", text(&link.remedy)),
-        ])
-    };
-    let kernel = |kernel: &KernelWeight| {
-        map([
-            ("director", text(&kernel.director)),
-            ("listen", text(&kernel.listen)),
-            ("weight", weight(kernel.weight)),
-            ("active", number(kernel.active)),
-            ("inactive", number(kernel.inactive)),
-            ("persistent", number(kernel.persistent)),
-            ("reason", text(&kernel.reason)),
-        ])
-    };
-    let real_server = |real_server: &ExplainedRealServer| {
-        map([
-            ("address", text(&real_server.address)),
-            ("node", text(&real_server.node)),
-            ("weight", weight(real_server.weight)),
-            ("links", Value::List(real_server.links.iter().map(link).collect())),
-            ("kernels", Value::List(real_server.kernels.iter().map(kernel).collect())),
-        ])
-    };
-    let pool = |pool: &ExplainedPool| {
-        map([
-            ("name", text(&pool.name)),
-            ("serves", Value::Bool(pool.serves)),
-            ("reason", text(&pool.reason)),
-            ("real_servers", Value::List(pool.real_servers.iter().map(real_server).collect())),
-        ])
-    };
-    map([
-        ("service", text(&answer.service)),
-        ("listens", texts(&answer.listens)),
-        ("scheduler", text(&answer.scheduler)),
-        ("holder", text(&answer.holder)),
-        ("verdict", text(&answer.verdict)),
-        ("reasons", super::verdict::tree(&answer.reasons)),
-        ("pools", Value::List(answer.pools.iter().map(pool).collect())),
-        ("unread", Value::List(answer.unread.iter().map(kernel).collect())),
-    ])
 }
 
 #[cfg(test)]

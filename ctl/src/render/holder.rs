@@ -1,9 +1,6 @@
 //! Who holds a VIP group, by what right, and when the group moves: the words that `status` and `vip status` share.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1::{FailbackStatus, VipStatus};
-
-use lvsmesh_common::tree::{map, number};
 
 /// Whether there is no holder without a lease; an agent that knows of none says nothing.
 pub(super) fn is_leased(seen: &VipStatus) -> bool {
@@ -48,17 +45,4 @@ pub(super) fn pending(waiting: &FailbackStatus) -> String {
         // A newer agent's.
         other => format!("failback to {to}: {other} {reason}"),
     }
-}
-
-/// The names are those of `FailbackStatus` in `control.proto`.
-pub(super) fn failback_tree(waiting: Option<&FailbackStatus>) -> Value {
-    let Some(FailbackStatus { to, waits_for, remaining_ms, reason }) = waiting else {
-        return Value::Null;
-    };
-    map([
-        ("to", to.as_str().into()),
-        ("waits_for", waits_for.as_str().into()),
-        ("remaining_ms", number(*remaining_ms)),
-        ("reason", reason.as_str().into()),
-    ])
 }

@@ -1,11 +1,9 @@
 //! Nodes.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1::NodeStatus;
 
 use super::Align::{Left, Right};
 use super::{Align, columns, dash};
-use lvsmesh_common::tree::{map, number, texts};
 
 const HEADINGS: [(&str, Align); 8] = [
     ("NODE", Left),
@@ -67,25 +65,4 @@ fn state(node: &NodeStatus) -> &'static str {
         (true, true) => "converged",
         (true, false) => "converging",
     }
-}
-
-pub(crate) fn tree(node: &NodeStatus) -> Value {
-    map([
-        ("id", number(node.id)),
-        ("name", Value::Text(node.name.clone())),
-        ("roles", texts(&node.roles)),
-        ("raft", Value::Text(node.raft.clone())),
-        ("addresses", texts(&node.addresses)),
-        ("reachable", Value::Bool(node.reachable)),
-        ("revision", number(node.revision)),
-        ("converged", Value::Bool(node.converged)),
-        ("version", Value::Text(node.version.clone())),
-        ("warnings", texts(&node.warnings)),
-        ("foreign", texts(&node.foreign)),
-        ("drift_repaired", number(node.drift_repaired)),
-        ("last_drift", Value::Text(node.last_drift.clone())),
-        ("operations", number(node.operations)),
-        ("stop_outage", node.stop_outage().into()),
-        ("failure_outage", node.failure_outage.as_str().into()),
-    ])
 }

@@ -1,9 +1,6 @@
 //! A change that is taken back unless somebody confirms it.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1::Trial;
-
-use lvsmesh_common::tree::{map, number};
 
 /// One line.
 pub(crate) fn line(trial: &Trial) -> String {
@@ -14,17 +11,6 @@ pub(crate) fn line(trial: &Trial) -> String {
     };
     let left = span(trial.left_ms);
     format!("revision {revision} is taken back in {left}{back}, unless you run `lvsctl confirm`\n")
-}
-
-/// The names are those of `Trial` in `control.proto`.
-pub(crate) fn tree(trial: &Trial) -> Value {
-    map([
-        ("revision", number(trial.revision)),
-        ("back_to", number(trial.back_to)),
-        ("author", Value::Text(trial.author.clone())),
-        ("left_ms", number(trial.left_ms)),
-        ("end_unix_ms", number(trial.end_unix_ms)),
-    ])
 }
 
 /// As people count: `45 s`, `3 min`, `2 h`.

@@ -2,11 +2,10 @@
 
 use std::path::Path;
 
-use lvsmesh_core::document::{Change, Effect, Value};
+use lvsmesh_core::document::{Change, Effect};
 use lvsmesh_proto::v1::{PlanResponse, PlannedNode, PlannedOperation};
 
 use super::colour::{Paint, Tone};
-use lvsmesh_common::tree::{map, number, texts};
 
 /// Operations of one node that people read.
 const SHOWN: usize = 30;
@@ -104,41 +103,6 @@ fn line(operation: &PlannedOperation, paint: Paint) -> String {
 /// Of the node that has the clients' connections: the others have copies at most.
 fn cut(nodes: &[PlannedNode]) -> u64 {
     nodes.iter().filter(|node| node.holding).map(|node| node.connections_cut).sum()
-}
-
-/// The names are those of `PlanResponse` in `control.proto`.
-pub(crate) fn tree(answer: &PlanResponse) -> Value {
-    map([
-        ("revision", number(answer.revision)),
-        ("unchanged", Value::Bool(answer.unchanged)),
-        ("changes", texts(&answer.changes)),
-        ("warnings", texts(&answer.warnings)),
-        ("outages", texts(&answer.outages)),
-        ("nodes", Value::List(answer.nodes.iter().map(node_tree).collect())),
-    ])
-}
-
-pub(crate) fn node_tree(node: &PlannedNode) -> Value {
-    let text = |text: &str| Value::Text(text.to_owned());
-    let operation = |operation: &PlannedOperation| {
-        map([
-            ("what", text(&operation.what)),
-            ("kind", text(&operation.kind)),
-            ("reason", text(&operation.reason)),
-            ("connections_cut", number(operation.connections_cut)),
-            ("later", Value::Bool(operation.later)),
-        ])
-    };
-    map([
-        ("node", text(&node.node)),
-        ("fault", text(&node.fault)),
-        ("holding", Value::Bool(node.holding)),
-        ("operations", Value::List(node.operations.iter().map(operation).collect())),
-        ("count", number(node.count)),
-        ("withheld", texts(&node.withheld)),
-        ("foreign", texts(&node.foreign)),
-        ("connections_cut", number(node.connections_cut)),
-    ])
 }
 
 /// The command that applies the file to that revision alone, as a shell takes it.

@@ -1,12 +1,11 @@
 //! A fleet that is only thought of.
 
-use lvsmesh_core::document::Value;
-use lvsmesh_core::placement::{RealServerView, ServiceView};
+use lvsmesh_core::placement::RealServerView;
 use lvsmesh_core::preview::Simulation;
+use serde::Serialize;
 
 use super::Align::Left;
 use super::columns;
-use lvsmesh_common::tree::{map, number, texts};
 
 pub(crate) fn table(made: &Simulation) -> String {
     let Simulation { holder, voters, living, services, unnoticed } = made;
@@ -39,29 +38,54 @@ fn state(real: &RealServerView) -> String {
     }
 }
 
-pub(crate) fn tree(made: &Simulation) -> Value {
-    let text = |text: &str| Value::Text(text.to_owned());
-    let real = |real: &RealServerView| {
-        map([
-            ("address", Value::Text(real.address.to_string())),
-            ("weight", number(real.weight)),
-            ("serving", Value::Bool(real.serving)),
-            ("reason", text(real.reason.as_deref().unwrap_or_default())),
-        ])
-    };
-    let service = |service: &ServiceView| {
-        map([
-            ("name", text(&service.name)),
-            ("ready", number(service.ready() as u64)),
-            ("total", number(service.real_servers.len() as u64)),
-            ("real_servers", Value::List(service.real_servers.iter().map(real).collect())),
-        ])
-    };
-    map([
-        ("holder", text(made.holder.as_deref().unwrap_or_default())),
-        ("voters", number(made.voters as u64)),
-        ("living_voters", number(made.living as u64)),
-        ("services", Value::List(made.services.iter().map(service).collect())),
-        ("unnoticed", texts(&made.unnoticed)),
-    ])
+/// The outcome of a simulation.
+#[derive(Debug, Serialize)]
+pub(crate) struct Json<'a> {
+    holder: &'a str,
+    voters: usize,
+    living_voters: usize,
+    services: Vec<ServiceJson<'a>>,
+    unnoticed: &'a [String],
+}
+
+/// A simulated service.
+#[derive(Debug, Serialize)]
+pub(crate) struct ServiceJson<'a> {
+    name: &'a str,
+    ready: usize,
+    total: usize,
+    real_servers: Vec<RealServerJson<'a>>,
+}
+
+/// A simulated real server.
+#[derive(Debug, Serialize)]
+pub(crate) struct RealServerJson<'a> {
+    address: String,
+    weight: u32,
+    serving: bool,
+    reason: &'a str,
+}
+
+pub(crate) fn json(made: &Simulation) -> Json<'_> {
+    let services = made.services.iter().map(|service| {
+        let real_servers = service.real_servers.iter().map(|real| RealServerJson {
+            address: real.address.to_string(),
+            weight: real.weight,
+            serving: real.serving,
+            reason: real.reason.as_deref().unwrap_or_default(),
+        });
+        ServiceJson {
+            name: &service.name,
+            ready: service.ready(),
+            total: service.real_servers.len(),
+            real_servers: real_servers.collect(),
+        }
+    });
+    Json {
+        holder: made.holder.as_deref().unwrap_or_default(),
+        voters: made.voters,
+        living_voters: made.living,
+        services: services.collect(),
+        unnoticed: &made.unnoticed,
+    }
 }

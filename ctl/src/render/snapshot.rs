@@ -1,12 +1,11 @@
 //! What is in a snapshot.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_core::model::Role;
 use lvsmesh_proto::backup::Backup;
+use serde::Serialize;
 
 use super::Align::{Left, Right};
 use super::{columns, time};
-use lvsmesh_common::tree::{map, number, texts};
 
 fn roles(backup: &Backup, index: usize) -> String {
     let member = backup.state.members().nth(index);
@@ -73,32 +72,54 @@ pub(crate) fn table(name: &str, backup: &Backup) -> String {
     )
 }
 
-pub(crate) fn tree(name: &str, backup: &Backup) -> Value {
+/// The summary of a snapshot.
+#[derive(Debug, Serialize)]
+pub(crate) struct Json<'a> {
+    file: &'a str,
+    fleet: &'a str,
+    epoch: u64,
+    revision: u64,
+    index: u64,
+    term: u64,
+    taken: String,
+    taken_by: &'a str,
+    version: &'a str,
+    stale: bool,
+    services: Vec<&'a str>,
+    nodes: Vec<NodeJson<'a>>,
+}
+
+/// A member in a snapshot.
+#[derive(Debug, Serialize)]
+pub(crate) struct NodeJson<'a> {
+    name: &'a str,
+    id: u64,
+    roles: String,
+    raft: &'a str,
+    address: String,
+}
+
+pub(crate) fn json<'a>(file: &'a str, backup: &'a Backup) -> Json<'a> {
     let Backup { header, state } = backup;
-    let text = |text: &str| Value::Text(text.to_owned());
-    let nodes = state.members().enumerate().map(|(index, member)| {
-        map([
-            ("name", text(&member.name)),
-            ("id", number(member.id.0)),
-            ("roles", text(&roles(backup, index))),
-            ("raft", text(raft(backup, member.id.0))),
-            ("address", text(&member.grpc.to_string())),
-        ])
+    let nodes = state.members().enumerate().map(|(index, member)| NodeJson {
+        name: &member.name,
+        id: member.id.0,
+        roles: roles(backup, index),
+        raft: raft(backup, member.id.0),
+        address: member.grpc.to_string(),
     });
-    let services: Vec<String> =
-        state.document().services.iter().map(|service| service.name.clone()).collect();
-    map([
-        ("file", text(name)),
-        ("fleet", text(state.fleet())),
-        ("epoch", number(header.epoch)),
-        ("revision", number(state.revision())),
-        ("index", number(header.index)),
-        ("term", number(header.term)),
-        ("taken", text(&time(header.taken_unix_ms))),
-        ("taken_by", text(&header.taken_by)),
-        ("version", text(&header.version)),
-        ("stale", Value::Bool(header.stale)),
-        ("services", texts(&services)),
-        ("nodes", Value::List(nodes.collect())),
-    ])
+    Json {
+        file,
+        fleet: state.fleet(),
+        epoch: header.epoch,
+        revision: state.revision(),
+        index: header.index,
+        term: header.term,
+        taken: time(header.taken_unix_ms),
+        taken_by: &header.taken_by,
+        version: &header.version,
+        stale: header.stale,
+        services: state.document().services.iter().map(|service| service.name.as_str()).collect(),
+        nodes: nodes.collect(),
+    }
 }

@@ -1,16 +1,14 @@
 //! One screen of what the fleet is and does.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1::{
-    Concern, DrainStatus, NodeStatus, OverrideStatus, PoolStatus, RealServerStatus, ServiceStatus,
+    DrainStatus, NodeStatus, OverrideStatus, PoolStatus, RealServerStatus, ServiceStatus,
     SorryStatus, StatusResponse, VipStatus,
 };
 
 use super::Align::{Left, Right};
-use super::holder::{self, failback_tree, pending};
+use super::holder::{self, pending};
 use super::verdict::Verdict;
 use super::{columns, dash, node, pending_change, time, verdict};
-use lvsmesh_common::tree::{map, number, texts};
 
 /// The whole screen. `wide`: also what is as it usually is, and who has drained what.
 pub(crate) fn table(status: &StatusResponse, wide: bool) -> String {
@@ -276,112 +274,17 @@ pub(crate) fn degraded(status: &StatusResponse) -> Vec<String> {
     lines
 }
 
-/// The names are those of `StatusResponse` in `control.proto`.
-pub(crate) fn tree(status: &StatusResponse) -> Value {
-    let text = |text: &str| Value::Text(text.to_owned());
-    let vip = |vip: &VipStatus| {
-        map([
-            ("name", text(&vip.name)),
-            ("addresses", texts(&vip.addresses)),
-            ("holder", text(&vip.holder)),
-            ("epoch", number(vip.epoch)),
-            ("lease_remaining_ms", number(vip.lease_remaining_ms)),
-            ("promise_ms", number(vip.promise_ms)),
-            ("also_on", texts(&vip.also_on)),
-            ("silent", Value::Bool(vip.silent)),
-            ("authority", text(&vip.authority)),
-            ("failback", failback_tree(vip.failback.as_ref())),
-            ("gated", Value::Bool(vip.gated)),
-            ("ungated_reason", text(&vip.ungated_reason)),
-        ])
-    };
-    let real_server = |real_server: &RealServerStatus| {
-        map([
-            ("address", text(&real_server.address)),
-            ("weight", number(real_server.weight)),
-            ("serving", Value::Bool(real_server.serving)),
-            ("node", text(&real_server.node)),
-            ("reason", text(&real_server.reason)),
-            ("state", text(&real_server.state)),
-            ("intended", Value::Bool(verdict::is_intended(real_server))),
-        ])
-    };
-    let sorry = |sorry: &SorryStatus| {
-        map([
-            ("pool", text(&sorry.pool)),
-            ("reason", text(&sorry.reason)),
-            ("real_servers", Value::List(sorry.real_servers.iter().map(real_server).collect())),
-        ])
-    };
-    let service = |service: &ServiceStatus| {
-        map([
-            ("name", text(&service.name)),
-            ("listens", texts(&service.listens)),
-            ("scheduler", text(&service.scheduler)),
-            ("ready", number(service.ready)),
-            ("total", number(service.total)),
-            ("real_servers", Value::List(service.real_servers.iter().map(real_server).collect())),
-            ("sorry", Value::List(service.sorry.iter().map(sorry).collect())),
-            ("verdict", text(Verdict::of(service, &status.vips).level.name())),
-            ("reasons", verdict::tree(&service.reasons)),
-            ("pending_checks", number(service.pending_checks)),
-        ])
-    };
-    let pool = |pool: &PoolStatus| {
-        map([
-            ("name", text(&pool.name)),
-            ("source", text(&pool.source)),
-            ("state", text(&pool.state)),
-            ("reason", text(&pool.reason)),
-            ("real_servers", number(pool.real_servers)),
-        ])
-    };
-    let overridden = |it: &OverrideStatus| {
-        map([
-            ("what", text(&it.what)),
-            ("verdict", text(&it.verdict)),
-            ("author", text(&it.author)),
-            ("unix_ms", number(it.unix_ms)),
-            ("message", text(&it.message)),
-            ("end_unix_ms", number(it.end_unix_ms)),
-        ])
-    };
-    let drained = |it: &DrainStatus| {
-        map([
-            ("what", text(&it.what)),
-            ("service", text(&it.service)),
-            ("author", text(&it.author)),
-            ("unix_ms", number(it.unix_ms)),
-            ("message", text(&it.message)),
-            ("for_reboot", Value::Bool(it.for_reboot)),
-        ])
-    };
-    let concern = |it: &Concern| {
-        map([
-            ("weight", text(&it.weight)),
-            ("what", text(&it.what)),
-            ("command", text(&it.command)),
-        ])
-    };
-    let mut tree = map([
-        ("fleet", text(&status.fleet)),
-        ("leader", text(&status.leader)),
-        ("quorum", Value::Bool(status.quorum)),
-        ("revision", number(status.revision)),
-        ("vips", Value::List(status.vips.iter().map(vip).collect())),
-        ("services", Value::List(status.services.iter().map(service).collect())),
-        ("nodes", Value::List(status.nodes.iter().map(node::tree).collect())),
-        ("warnings", texts(&status.warnings)),
-        ("answered_by", text(&status.answered_by)),
-        ("pools", Value::List(status.pools.iter().map(pool).collect())),
-        ("overrides", Value::List(status.overrides.iter().map(overridden).collect())),
-        ("drains", Value::List(status.drains.iter().map(drained).collect())),
-        ("concerns", Value::List(status.concerns.iter().map(concern).collect())),
-    ]);
-    if let (Value::Map(entries), Some(standing)) = (&mut tree, &status.trial) {
-        entries.push(("trial".to_owned(), pending_change::tree(standing)));
+/// The status with the fields that older agents do not send.
+pub(crate) fn json(status: &StatusResponse) -> StatusResponse {
+    let mut json = status.clone();
+    for service in &mut json.services {
+        service.verdict = Verdict::of(service, &status.vips).level.name().to_owned();
+        let sorry = service.sorry.iter_mut().flat_map(|sorry| &mut sorry.real_servers);
+        for real_server in service.real_servers.iter_mut().chain(sorry) {
+            real_server.intended = Some(verdict::is_intended(real_server));
+        }
     }
-    tree
+    json
 }
 
 #[cfg(test)]

@@ -1,11 +1,9 @@
 //! Tokens.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1::{CreateTokenResponse, Token};
 
 use super::Align::{Left, Right};
 use super::{columns, dash, time};
-use lvsmesh_common::tree::{map, number, texts};
 
 /// One line a token.
 pub(crate) fn table(tokens: &[Token]) -> String {
@@ -42,28 +40,6 @@ pub(crate) fn command(answer: &CreateTokenResponse) -> String {
         None => &answer.address,
     };
     format!("lvs-agent join {address} --token {}\n", answer.text)
-}
-
-/// A new token with its text.
-pub(crate) fn made(answer: &CreateTokenResponse) -> Value {
-    let token = answer.token.as_ref().map_or(Value::Null, tree);
-    map([
-        ("token", token),
-        ("text", Value::Text(answer.text.clone())),
-        ("address", Value::Text(answer.address.clone())),
-    ])
-}
-
-pub(crate) fn tree(token: &Token) -> Value {
-    map([
-        ("id", Value::Text(token.id.clone())),
-        ("roles", texts(&token.roles)),
-        ("uses", number(token.uses)),
-        ("end_unix_ms", number(token.end_unix_ms)),
-        ("names", Value::Text(token.names.clone())),
-        ("from", Value::Text(token.from.clone())),
-        ("author", Value::Text(token.author.clone())),
-    ])
 }
 
 #[cfg(test)]

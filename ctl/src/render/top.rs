@@ -5,11 +5,12 @@ mod rows;
 
 use std::collections::VecDeque;
 
-use lvsmesh_core::document::Value;
+use lvsmesh_proto::v1;
 use lvsmesh_proto::v1::{Event, Traffic, WatchTrafficResponse};
+use serde::Serialize;
 
-use super::{events, status, time};
-use lvsmesh_common::tree::{map, number};
+use super::{status, time};
+use lvsmesh_proto::json::Timed;
 use rows::{Column, Row};
 
 /// So many figures are remembered for the graph; no terminal is wider.
@@ -209,45 +210,24 @@ fn cut(text: &str, width: usize) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(width).collect()
 }
 
-/// The names are those of `WatchTrafficResponse` in `control.proto`.
-pub(crate) fn tree(seen: &WatchTrafficResponse) -> Value {
-    let text = |text: &str| Value::Text(text.to_owned());
-    let traffic = |it: &Option<Traffic>| {
-        let it = it.unwrap_or_default();
-        map([
-            ("connections_per_second", number(it.connections_per_second)),
-            ("packets_in_per_second", number(it.packets_in_per_second)),
-            ("packets_out_per_second", number(it.packets_out_per_second)),
-            ("bytes_in_per_second", number(it.bytes_in_per_second)),
-            ("bytes_out_per_second", number(it.bytes_out_per_second)),
-            ("active", number(it.active)),
-            ("inactive", number(it.inactive)),
-        ])
-    };
-    let services = seen.services.iter().map(|service| {
-        let real_servers = service.real_servers.iter();
-        let real_servers = real_servers
-            .map(|it| map([("address", text(&it.address)), ("traffic", traffic(&it.traffic))]));
-        map([
-            ("service", text(&service.service)),
-            ("traffic", traffic(&service.traffic)),
-            ("real_servers", Value::List(real_servers.collect())),
-        ])
-    });
-    let directors = seen.directors.iter().map(|it| {
-        map([
-            ("director", text(&it.director)),
-            ("traffic", traffic(&it.traffic)),
-            ("unread", text(&it.unread)),
-        ])
-    });
-    map([
-        ("unix_ms", number(seen.unix_ms)),
-        ("status", seen.status.as_ref().map_or(Value::Null, status::tree)),
-        ("services", Value::List(services.collect())),
-        ("directors", Value::List(directors.collect())),
-        ("events", Value::List(seen.events.iter().map(events::tree).collect())),
-    ])
+/// One sample.
+#[derive(Debug, Serialize)]
+pub(crate) struct Json<'a> {
+    unix_ms: u64,
+    status: Option<v1::StatusResponse>,
+    services: &'a [v1::ServiceTraffic],
+    directors: &'a [v1::DirectorTraffic],
+    events: Vec<Timed<Event>>,
+}
+
+pub(crate) fn json(seen: &WatchTrafficResponse) -> Json<'_> {
+    Json {
+        unix_ms: seen.unix_ms,
+        status: seen.status.as_ref().map(status::json),
+        services: &seen.services,
+        directors: &seen.directors,
+        events: seen.events.iter().map(Event::timed).collect(),
+    }
 }
 
 #[cfg(test)]

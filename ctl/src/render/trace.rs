@@ -1,11 +1,9 @@
 //! How a change came about.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1::{TraceResponse, TraceStep, TracedNode};
 
 use super::Align::{Left, Right};
 use super::{columns, time};
-use lvsmesh_common::tree::{map, number};
 
 /// One line a step, below the one that caused it; then what is to be known of the nodes.
 pub(crate) fn table(trace: &TraceResponse) -> String {
@@ -51,36 +49,6 @@ fn remark(node: &TracedNode) -> Option<String> {
 fn ms(us: u64) -> String {
     let tenths = us.saturating_add(50) / 100;
     format!("{}.{}", tenths / 10, tenths % 10)
-}
-
-pub(crate) fn tree(trace: &TraceResponse) -> Value {
-    let text = |text: &str| Value::Text(text.to_owned());
-    let step = |step: &TraceStep| {
-        map([
-            ("node", text(&step.node)),
-            ("name", text(&step.name)),
-            ("depth", number(step.depth)),
-            ("begun_us", number(step.begun_us)),
-            ("took_us", number(step.took_us)),
-            ("what", text(&step.what)),
-            ("error", text(&step.error)),
-        ])
-    };
-    let node = |node: &TracedNode| {
-        map([
-            ("node", text(&node.node)),
-            ("fault", text(&node.fault)),
-            ("clock_ahead_us", Value::Integer(node.clock_ahead_us.into())),
-            ("clock_error_us", number(node.clock_error_us)),
-        ])
-    };
-    map([
-        ("revision", number(trace.revision)),
-        ("trace_id", text(&trace.trace_id)),
-        ("begun_unix_us", number(trace.begun_unix_us)),
-        ("steps", Value::List(trace.steps.iter().map(step).collect())),
-        ("nodes", Value::List(trace.nodes.iter().map(node).collect())),
-    ])
 }
 
 #[cfg(test)]

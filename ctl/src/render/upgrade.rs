@@ -1,11 +1,10 @@
 //! How far an upgrade is.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1::{GetUpgradeResponse, NodeVersion};
+use serde::Serialize;
 
 use super::Align::{Left, Right};
 use super::columns;
-use lvsmesh_common::tree::{map, number, texts};
 
 pub(crate) fn table(status: &GetUpgradeResponse) -> String {
     let GetUpgradeResponse { cluster_version, latest, nodes, pending } = status;
@@ -44,24 +43,21 @@ fn blockers(status: &GetUpgradeResponse) -> Vec<String> {
     behind.filter(|_| status.cluster_version < status.latest).map(|it| it.name.clone()).collect()
 }
 
-pub(crate) fn tree(status: &GetUpgradeResponse) -> Value {
-    let node = |node: &NodeVersion| {
-        map([
-            ("name", node.name.as_str().into()),
-            ("version", node.version.as_str().into()),
-            ("commit", node.commit.as_str().into()),
-            ("level", number(node.level)),
-            ("error", node.error.as_str().into()),
-        ])
-    };
-    map([
-        ("cluster_version", number(status.cluster_version)),
-        ("latest", number(status.latest)),
-        ("finalized", Value::Bool(status.cluster_version >= status.latest)),
-        ("blocked_by", texts(&blockers(status))),
-        ("nodes", Value::List(status.nodes.iter().map(node).collect())),
-        ("pending", texts(&status.pending)),
-    ])
+/// The progress of an upgrade.
+#[derive(Debug, Serialize)]
+pub(crate) struct Json<'a> {
+    #[serde(flatten)]
+    status: &'a GetUpgradeResponse,
+    finalized: bool,
+    blocked_by: Vec<String>,
+}
+
+pub(crate) fn json(status: &GetUpgradeResponse) -> Json<'_> {
+    Json {
+        status,
+        finalized: status.cluster_version >= status.latest,
+        blocked_by: blockers(status),
+    }
 }
 
 #[cfg(test)]

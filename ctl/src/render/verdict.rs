@@ -2,11 +2,8 @@
 
 use std::fmt;
 
-use lvsmesh_core::document::Value;
 use lvsmesh_core::verdict::{Level, Reason as Why};
-use lvsmesh_proto::v1::{RealServerStatus, Reason, ServiceStatus, VipStatus};
-
-use lvsmesh_common::tree::map;
+use lvsmesh_proto::v1::{RealServerStatus, ServiceStatus, VipStatus};
 
 #[derive(Debug)]
 pub(crate) struct Verdict {
@@ -65,11 +62,4 @@ pub(crate) fn is_intended(real_server: &RealServerStatus) -> bool {
     real_server.intended.unwrap_or(
         (real_server.serving || real_server.reason.is_empty()) && real_server.state != "down",
     )
-}
-
-pub(crate) fn tree(reasons: &[Reason]) -> Value {
-    let reason = |it: &Reason| {
-        map([("kind", it.kind.as_str().into()), ("message", it.message.as_str().into())])
-    };
-    Value::List(reasons.iter().map(reason).collect())
 }

@@ -2,15 +2,14 @@
 
 mod fencing;
 
-use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{Attach, Document, Vip};
 use lvsmesh_proto::v1::{StatusResponse, VipStatus};
+use serde::Serialize;
 
 use super::Align::{Left, Right};
-use super::holder::{failback_tree, holder, lease};
+use super::holder::{holder, lease};
 use super::{columns, dash};
 use fencing::{failback, fences, overlap, replaced, resolved, without_quorum};
-use lvsmesh_common::tree::{map, number, texts};
 
 /// A group as the document has it, and as the fleet says it is.
 pub(crate) type Group<'a> = (&'a Vip, &'a VipStatus);
@@ -89,31 +88,39 @@ pub(crate) fn table(document: &Document, status: &StatusResponse, groups: &[Grou
     text
 }
 
-/// For programs.
-pub(crate) fn tree(document: &Document, status: &StatusResponse, groups: &[Group<'_>]) -> Value {
-    let lines = |lines: &[&str]| texts(&lines.iter().map(ToString::to_string).collect::<Vec<_>>());
-    let (resolved, _) = resolved(document.fleet.no_quorum, status);
-    let group = |(vip, seen): &Group<'_>| {
-        map([
-            ("name", vip.name.as_str().into()),
-            ("addresses", texts(&seen.addresses)),
-            ("holder", seen.holder.as_str().into()),
-            ("epoch", number(seen.epoch)),
-            ("lease_remaining_ms", number(seen.lease_remaining_ms)),
-            ("promise_ms", number(seen.promise_ms)),
-            ("also_on", texts(&seen.also_on)),
-            ("silent", Value::Bool(seen.silent)),
-            ("authority", seen.authority.as_str().into()),
-            ("attach", vip.attach.name().into()),
-            ("fences", texts(&fences(vip.attach, seen))),
-            ("overlap", lines(&overlap(vip.attach, seen.gated, resolved))),
-            ("gated", Value::Bool(seen.gated)),
-            ("no_quorum", document.fleet.no_quorum.name().into()),
-            ("without_quorum", texts(&without_quorum(document.fleet.no_quorum, status))),
-            ("failback", failback_tree(seen.failback.as_ref())),
-        ])
+/// All VIP groups.
+#[derive(Debug, Serialize)]
+pub(crate) struct Json<'a> {
+    vips: Vec<GroupJson<'a>>,
+}
+
+/// The status of a group, and what protects it from a split brain.
+#[derive(Debug, Serialize)]
+pub(crate) struct GroupJson<'a> {
+    #[serde(flatten)]
+    status: &'a VipStatus,
+    attach: &'static str,
+    fences: Vec<String>,
+    overlap: Vec<&'static str>,
+    no_quorum: &'static str,
+    without_quorum: Vec<String>,
+}
+
+pub(crate) fn json<'a>(
+    document: &Document,
+    status: &StatusResponse,
+    groups: &[Group<'a>],
+) -> Json<'a> {
+    let policy = document.fleet.no_quorum;
+    let group = |(vip, seen): &Group<'a>| GroupJson {
+        status: seen,
+        attach: vip.attach.name(),
+        fences: fences(vip.attach, seen),
+        overlap: overlap(vip.attach, seen.gated, resolved(policy, status).0).to_vec(),
+        no_quorum: policy.name(),
+        without_quorum: without_quorum(policy, status),
     };
-    map([("vips", Value::List(groups.iter().map(group).collect()))])
+    Json { vips: groups.iter().map(group).collect() }
 }
 
 #[cfg(test)]

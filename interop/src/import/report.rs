@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use lvsmesh_core::document::Value;
-
-use lvsmesh_common::tree::{map, number};
+use serde::Serialize;
 
 /// What became of a keyword, or of a whole line.
 ///
@@ -247,22 +245,26 @@ impl Report {
         text + &self.summary() + "\n"
     }
 
-    /// For programs.
-    pub fn tree(&self) -> Value {
-        let text = |text: &str| Value::Text(text.to_owned());
+    /// For `-o json`.
+    pub fn json(&self) -> impl Serialize {
+        #[derive(Serialize)]
+        struct Json<'a> {
+            lines: Vec<LineJson<'a>>,
+            remarks: &'a [String],
+        }
+        #[derive(Serialize)]
+        struct LineJson<'a> {
+            file: &'a str,
+            line: usize,
+            words: &'a str,
+            fate: &'a str,
+            note: &'a str,
+        }
+
         let lines = self.lines.iter().map(|Line { place, words, fate, note, inside: _ }| {
-            map([
-                ("file", text(&place.file)),
-                ("line", number(i128::try_from(place.line).unwrap_or_default())),
-                ("words", text(words)),
-                ("fate", text(fate.name())),
-                ("note", text(note)),
-            ])
+            LineJson { file: &place.file, line: place.line, words, fate: fate.name(), note }
         });
-        map([
-            ("lines", Value::List(lines.collect())),
-            ("remarks", lvsmesh_common::tree::texts(&self.remarks)),
-        ])
+        Json { lines: lines.collect(), remarks: &self.remarks }
     }
 }
 

@@ -5,7 +5,6 @@ mod connections;
 mod number;
 mod order;
 mod save;
-mod tree;
 
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -13,9 +12,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use lvsmesh_core::plan::ServiceSpec;
 use lvsmesh_proto::v1::{IpvsDestination, IpvsService, IpvsStatistics, ListIpvsResponse};
 
-pub use connections::{connection_tree, connections};
+pub use connections::connections;
+pub use order::in_order;
 pub use save::{Saved, save};
-pub use tree::tree;
 
 use number::counter;
 use order::{compare_destinations, compare_services, sorted};

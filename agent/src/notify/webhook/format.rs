@@ -1,8 +1,8 @@
 //! A message as each kind of receiver expects it. No receiver takes any of its text for markup.
 
-use lvsmesh_core::events::Event;
-use lvsmesh_core::model::{WebhookFormat, text};
-use serde_json::{Map, Value, json};
+use lvsmesh_core::model::WebhookFormat;
+use lvsmesh_proto::v1;
+use serde_json::{Value, json};
 
 use super::alertmanager::alerts;
 use crate::notify::message::Message;
@@ -29,8 +29,16 @@ pub(super) fn body(format: WebhookFormat, message: &Message, size: Size) -> Valu
         WebhookFormat::Json => {
             let mut body = json!({ "id": message.id, "fleet": message.fleet, "subject": subject });
             if size == Size::Whole {
-                (body["text"], body["events"]) =
-                    (json!(whole), message.events.iter().map(event).collect());
+                (body["text"], body["events"]) = (
+                    json!(whole),
+                    json!(
+                        message
+                            .events
+                            .iter()
+                            .map(|it| v1::Event::from(it).timed())
+                            .collect::<Vec<_>>()
+                    ),
+                );
             } else {
                 (body["text"], body["events"], body["truncated"]) =
                     (json!(text), json!([]), json!(true));
@@ -57,47 +65,9 @@ pub(super) fn body(format: WebhookFormat, message: &Message, size: Size) -> Valu
     }
 }
 
-/// As `lvsctl events` has it.
-fn event(event: &Event) -> Value {
-    let Event {
-        number,
-        unix_ms,
-        kind,
-        node,
-        from,
-        pool,
-        real_server,
-        service,
-        reason,
-        author,
-        message,
-        target,
-    } = event.clone();
-    let mut map = Map::new();
-    map.insert("number".to_owned(), number.into());
-    map.insert("unix_ms".to_owned(), unix_ms.into());
-    let said = [
-        ("time", text::time(unix_ms)),
-        ("kind", kind.name().to_owned()),
-        ("text", event.to_string()),
-        ("node", node),
-        ("from", from),
-        ("pool", pool),
-        ("real_server", real_server),
-        ("service", service),
-        ("reason", reason),
-        ("author", author),
-        ("message", message),
-        ("target", target),
-    ];
-    let said = said.into_iter().filter(|(_, text)| !text.is_empty());
-    map.extend(said.map(|(key, text)| (key.to_owned(), text.into())));
-    Value::Object(map)
-}
-
 #[cfg(test)]
 mod tests {
-    use lvsmesh_core::events::Kind;
+    use lvsmesh_core::events::{Event, Kind};
     use lvsmesh_core::notify::mail_text::MailText;
 
     use super::*;

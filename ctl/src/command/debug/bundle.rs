@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document::{self, Value};
 use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
+use serde::Serialize;
 
 use super::archive::{Part, fit, pack};
 use super::collect::{self, Findings};
@@ -16,7 +18,6 @@ use crate::options::Options;
 use crate::output::{Done, json, present, yaml};
 use crate::private_file::write_private;
 use crate::render::{self, time};
-use lvsmesh_common::tree::{map, number, texts};
 
 const CONTENTS: &str = "\
 In it are the status, the document, history, events and certificates' ends of the fleet, and of each
@@ -47,12 +48,8 @@ impl Bundle {
         let bytes = written.map_err(|error| {
             Failure::new(Exit::Failed, format!("cannot write {shown}: {error}"))
         })?;
-        let tree = map([
-            ("file", Value::Text(shown.clone())),
-            ("bytes", number(bytes as u64)),
-            ("silent", texts(&silent)),
-        ]);
-        let text = present(options.format(), &tree, || {
+        let json = Json { file: &shown, bytes, silent: &silent };
+        let text = present(options.format(), &json, || {
             format!(
                 "{shown} has {} KiB; MANIFEST.txt in it says what was left out\n",
                 bytes.div_ceil(1024)
@@ -76,13 +73,13 @@ async fn gathered(
     super::redact_fields::status(&mut status);
     let mut found = Findings::default();
     found.parts.push(Part::new("status.txt", render::status::table(&status, true)));
-    found.parts.push(Part::new("status.json", json(&render::status::tree(&status))?));
+    found.parts.push(Part::new("status.json", json(&render::status::json(&status))?));
     let desired = collect::desired(client, &mut found).await;
     let revision = desired.as_ref().map_or(0, |desired| desired.revision);
     let document = desired.and_then(|desired| Document::try_from(desired.document?).ok());
     let mut document = document.as_ref().map_or(Value::Null, document::encode);
     let secrets = Secrets::take(&mut document);
-    let text = format!("# revision {revision}\n{}", yaml(&document)?);
+    let text = format!("# revision {revision}\n{}", yaml(&Tree(&document))?);
     found.parts.push(Part::new("document.yaml", text));
     collect::fleet(client, &mut found).await;
     collect::nodes(client, &status, &mut found).await;
@@ -123,4 +120,12 @@ fn manifest(
         list("No answer", silent),
         list("Left out because the bundle would be too large", without),
     )
+}
+
+/// The result, for `-o json` and `-o yaml`.
+#[derive(Debug, Serialize)]
+struct Json<'a> {
+    file: &'a str,
+    bytes: usize,
+    silent: &'a [String],
 }

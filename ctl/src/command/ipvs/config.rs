@@ -1,14 +1,14 @@
 //! `lvsctl ipvs timeouts` and `daemon`: what IPVS as a whole is set to.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
+use serde::Serialize;
 
 use super::node_selection::{Whose, each};
 use crate::client::Repeat;
 use crate::failure::Failure;
 use crate::options::Options;
+use crate::output::PerNode;
 use crate::output::{Done, present};
-use lvsmesh_common::tree::map;
 use lvsmesh_interop::ipvsadm::listing::config;
 
 /// Print the connection timeouts as `ipvsadm -L --timeout` does. With --all, one line a director, its name in front.
@@ -27,21 +27,21 @@ pub(crate) struct Daemon {
 
 impl Timeouts {
     pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        show(options, &self.whose, config::timeouts, config::timeouts_tree).await
+        show(options, &self.whose, config::timeouts, config::timeouts_json).await
     }
 }
 
 impl Daemon {
     pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        show(options, &self.whose, config::daemons, config::daemons_tree).await
+        show(options, &self.whose, config::daemons, config::daemons_json).await
     }
 }
 
-async fn show(
+async fn show<T: Serialize>(
     options: &Options,
     whose: &Whose,
     text: fn(&v1::GetIpvsConfigResponse) -> String,
-    tree: fn(&v1::GetIpvsConfigResponse) -> Value,
+    tree: fn(&v1::GetIpvsConfigResponse) -> T,
 ) -> Result<Done, Failure> {
     let (client, format) = (options.client()?, options.format());
     let read = async |node| {
@@ -57,7 +57,7 @@ async fn show(
         return present(format, &tree(&answer), || text(&answer)).map(Done::printed);
     }
     let (answers, unheard) = each(&client, read).await?;
-    let nodes = map([("nodes", Value::List(answers.iter().map(tree).collect()))]);
+    let nodes = answers.iter().map(tree).collect::<PerNode<_>>();
     let lines = || {
         let lines = answers.iter().flat_map(|answer| {
             text(answer)

@@ -1,13 +1,12 @@
 //! `lvsctl ipvs conns`.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
 
 use super::node_selection::{Whose, each};
 use crate::failure::Failure;
 use crate::options::Options;
+use crate::output::PerNode;
 use crate::output::{Done, present};
-use lvsmesh_common::tree::map;
 use lvsmesh_interop::ipvsadm::listing as render;
 
 /// Print the connections as `ipvsadm -Lnc` does. With --all, those of one director after another.
@@ -38,22 +37,15 @@ impl Conns {
             }
             Ok::<_, Failure>(whole)
         };
-        let tree = |answer: &v1::ListIpvsConnectionsResponse| {
-            let connections = answer.connections.iter().map(render::connection_tree).collect();
-            map([
-                ("node", Value::Text(answer.node.clone())),
-                ("connections", Value::List(connections)),
-            ])
-        };
         if !self.whose.all {
             let answer = read(self.whose.node.clone()).await?;
-            return present(format, &tree(&answer), || {
+            return present(format, &answer, || {
                 render::connections(&answer.connections, self.persistent_conn)
             })
             .map(Done::printed);
         }
         let (answers, unheard) = each(&client, read).await?;
-        let nodes = map([("nodes", Value::List(answers.iter().map(tree).collect()))]);
+        let nodes = PerNode::from_iter(&answers);
         let text = present(format, &nodes, || {
             render::connections(
                 answers.iter().flat_map(|answer| &answer.connections),

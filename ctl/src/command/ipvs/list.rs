@@ -1,7 +1,7 @@
 //! `lvsctl ipvs list`, `stats` and `rate`: one table, of one node or of all directors, with other columns.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
+use serde::Serialize;
 
 use super::merge::merge;
 use super::node_selection::{Whose, each};
@@ -9,7 +9,6 @@ use crate::client::{Client, Repeat};
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};
-use lvsmesh_common::tree::map;
 use lvsmesh_interop::ipvsadm::listing::{self as render, View};
 
 const MERGED: &str = "\
@@ -99,16 +98,16 @@ async fn show(options: &Options, whose: &Whose, view: View) -> Result<Done, Fail
     let (client, format) = (options.client()?, options.format());
     if !whose.all {
         let answer = table(&client, whose.node.clone()).await?;
-        return present(format, &render::tree(&answer), || render::listing(&answer, view))
+        return present(format, &render::in_order(&answer), || render::listing(&answer, view))
             .map(Done::printed);
     }
     let (tables, unheard) = each(&client, async |node| table(&client, node).await).await?;
     let (merged, differences) = merge(&tables);
-    let tree = map([
-        ("merged", render::tree(&merged)),
-        ("nodes", Value::List(tables.iter().map(render::tree).collect())),
-    ]);
-    let text = present(format, &tree, || render::listing(&merged, view))?;
+    let json = Json {
+        merged: render::in_order(&merged),
+        nodes: tables.iter().map(render::in_order).collect(),
+    };
+    let text = present(format, &json, || render::listing(&merged, view))?;
     Ok(unheard.beside(text, &differences))
 }
 
@@ -118,4 +117,11 @@ pub(super) async fn table(client: &Client, node: String) -> Result<v1::ListIpvsR
     client
         .call(Repeat::Freely, request, async |control, request| control.list_ipvs(request).await)
         .await
+}
+
+/// The result, for `-o json` and `-o yaml`.
+#[derive(Debug, Serialize)]
+struct Json {
+    merged: v1::ListIpvsResponse,
+    nodes: Vec<v1::ListIpvsResponse>,
 }

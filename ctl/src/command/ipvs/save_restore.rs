@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1;
+use serde::Serialize;
 
 use super::list::table;
 use crate::client::Repeat;
@@ -12,7 +12,6 @@ use crate::failure::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
 use crate::output::{Done, present};
-use lvsmesh_common::tree::{map, number, texts};
 use lvsmesh_interop::ipvsadm;
 use lvsmesh_interop::ipvsadm::listing as render;
 
@@ -66,21 +65,18 @@ impl Save {
     pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
         let answer = table(&options.client()?, self.node).await?;
         let render::Saved { text: lines, unsaid, refused } = render::save(&answer, self.foreign);
-        let tree = map([
-            ("node", Value::Text(answer.node.clone())),
-            (
-                "lines",
-                Value::List(lines.lines().map(|line| Value::Text(line.to_owned())).collect()),
-            ),
-            ("unsaid", texts(&unsaid)),
-            ("refused_by_ipvsadm", texts(&refused)),
-        ]);
+        let json = Json {
+            node: &answer.node,
+            lines: lines.lines().collect(),
+            unsaid: &unsaid,
+            refused_by_ipvsadm: &refused,
+        };
         let remark = |why: &String| {
             format!("note: `ipvsadm -R` stops at {why}; `lvsctl ipvs restore` takes it\n")
         };
         let done = Done {
             complaint: refused.iter().map(remark).collect(),
-            ..Done::printed(present(options.format(), &tree, || lines)?)
+            ..Done::printed(present(options.format(), &json, || lines.clone())?)
         };
         if unsaid.is_empty() {
             return Ok(done);
@@ -111,14 +107,7 @@ impl Restore {
                 control.restore_ipvs(request).await
             })
             .await?;
-        let tree = map([
-            ("node", Value::Text(answer.node.clone())),
-            ("operations", texts(&answer.operations)),
-            ("kept", texts(&answer.kept)),
-            ("failed", texts(&answer.failed)),
-            ("standing", number(answer.standing)),
-        ]);
-        let text = present(options.format(), &tree, || {
+        let text = present(options.format(), &answer, || {
             let lead = if dry_run { "would " } else { "" };
             let lines: String =
                 answer.operations.iter().map(|operation| format!("{lead}{operation}\n")).collect();
@@ -151,4 +140,13 @@ fn read(file: &Path) -> Result<Vec<v1::IpvsService>, Failure> {
         details: faults,
         ..Failure::new(Exit::Failed, format!("{name} cannot be restored; nothing was changed"))
     })
+}
+
+/// The result, for `-o json` and `-o yaml`.
+#[derive(Debug, Serialize)]
+struct Json<'a> {
+    node: &'a str,
+    lines: Vec<&'a str>,
+    unsaid: &'a [String],
+    refused_by_ipvsadm: &'a [String],
 }

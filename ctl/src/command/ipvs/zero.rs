@@ -6,8 +6,8 @@ use super::node_selection::{Unheard, Whose, each};
 use crate::client::Repeat;
 use crate::failure::Failure;
 use crate::options::Options;
+use crate::output::PerNode;
 use crate::output::{Done, present};
-use lvsmesh_common::tree::{map, texts};
 use lvsmesh_interop::ipvsadm;
 
 /// Set the counters of a service and its real servers to zero, or those of all services.
@@ -63,7 +63,7 @@ impl Zero {
             false => (vec![zero(self.whose.node.clone()).await?], Unheard::default()),
         };
         let nodes = answers.into_iter().map(|answer| answer.node).collect::<Vec<_>>();
-        let text = present(format, &map([("nodes", texts(&nodes))]), || {
+        let text = present(format, &PerNode::from_iter(&nodes), || {
             nodes.iter().map(|node| format!("counters of node `{node}` are zero\n")).collect()
         })?;
         Ok(unheard.beside(text, &[]))

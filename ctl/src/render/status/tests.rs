@@ -414,7 +414,7 @@ fn a_fleet_without_a_document_is_a_short_status() {
 
 #[test]
 fn json_has_every_field_of_the_message() {
-    let text = serde_json::to_string(&lvsmesh_common::tree::Tree(&tree(&reference()))).unwrap();
+    let text = serde_json::to_string(&json(&reference())).unwrap();
     let value: serde_json::Value = serde_json::from_str(&text).unwrap();
     let keys =
         |value: &serde_json::Value| value.as_object().unwrap().keys().cloned().collect::<Vec<_>>();

@@ -7,15 +7,14 @@ use super::*;
 use crate::render::holder::pending;
 
 fn document(attach: &str) -> Document {
-    let vip = map([
-        ("name", "web".into()),
-        ("addresses", texts(&["192.0.2.100".to_owned()])),
-        ("interface", "eth0".into()),
-        ("attach", attach.into()),
-        ("vrrp", map([("vrid", number(51))])),
-    ]);
-    let fleet = map([("name", "blue".into())]);
-    decode(&map([("fleet", fleet), ("vips", Value::List(vec![vip]))])).unwrap()
+    let yaml = format!(
+        "fleet: {{name: blue}}\nvips: [{{name: web, addresses: [192.0.2.100], interface: eth0, attach: {attach}, vrrp: {{vrid: 51}}}}]"
+    );
+    decode(
+        &lvsmesh_common::text::yaml(&lvsmesh_common::text::Text::decode(yaml.into()).unwrap())
+            .unwrap(),
+    )
+    .unwrap()
 }
 
 fn status(holder: &str) -> StatusResponse {

@@ -5,6 +5,7 @@ mod scripts;
 
 use std::path::Path;
 
+use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document::{encode, faults};
 use proptest::prelude::*;
 
@@ -39,7 +40,7 @@ fn one(text: &str) -> Import {
 }
 
 fn yaml(import: &Import) -> String {
-    lvsmesh_common::tree::yaml(&encode(&import.document)).unwrap()
+    lvsmesh_common::tree::yaml(&Tree(&encode(&import.document))).unwrap()
 }
 
 const MASTER: &str = include_str!("../../../../tests/data/keepalived-master.conf");

@@ -1,9 +1,7 @@
 //! `ipvsadm -L --timeout` and `ipvsadm -L --daemon`.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1::{GetIpvsConfigResponse, IpvsDaemon};
-
-use lvsmesh_common::tree::{map, number};
+use serde::Serialize;
 
 /// One line.
 pub fn timeouts(config: &GetIpvsConfigResponse) -> String {
@@ -37,35 +35,27 @@ fn daemon(daemon: &IpvsDaemon) -> String {
     text + ")\n"
 }
 
-/// The names are those of `IpvsConnectionTimeouts` in `control.proto`.
-pub fn timeouts_tree(config: &GetIpvsConfigResponse) -> Value {
-    let timeouts = config.timeouts.unwrap_or_default();
-    map([
-        ("node", Value::Text(config.node.clone())),
-        ("tcp", number(timeouts.tcp)),
-        ("tcp_fin", number(timeouts.tcp_fin)),
-        ("udp", number(timeouts.udp)),
-    ])
+/// One node's timeouts.
+#[derive(Debug, Serialize)]
+pub struct Timeouts {
+    node: String,
+    #[serde(flatten)]
+    timeouts: lvsmesh_proto::v1::IpvsConnectionTimeouts,
 }
 
-/// The names are those of `IpvsDaemon` in `control.proto`.
-pub fn daemons_tree(config: &GetIpvsConfigResponse) -> Value {
-    let text = |text: &str| Value::Text(text.to_owned());
-    let daemon = |daemon: &IpvsDaemon| {
-        map([
-            ("role", text(&daemon.role)),
-            ("interface", text(&daemon.interface)),
-            ("sync_id", number(daemon.sync_id)),
-            ("max_length", number(daemon.max_length)),
-            ("group", text(&daemon.group)),
-            ("port", number(daemon.port)),
-            ("ttl", number(daemon.ttl)),
-        ])
-    };
-    map([
-        ("node", text(&config.node)),
-        ("daemons", Value::List(config.daemons.iter().map(daemon).collect())),
-    ])
+pub fn timeouts_json(config: &GetIpvsConfigResponse) -> Timeouts {
+    Timeouts { node: config.node.clone(), timeouts: config.timeouts.unwrap_or_default() }
+}
+
+/// One node's sync daemons.
+#[derive(Debug, Serialize)]
+pub struct Daemons {
+    node: String,
+    daemons: Vec<IpvsDaemon>,
+}
+
+pub fn daemons_json(config: &GetIpvsConfigResponse) -> Daemons {
+    Daemons { node: config.node.clone(), daemons: config.daemons.clone() }
 }
 
 #[cfg(test)]

@@ -1,10 +1,8 @@
 //! `ipvsadm -Lnc`.
 
-use lvsmesh_core::document::Value;
 use lvsmesh_proto::v1::IpvsConnection;
 
 use super::endpoint;
-use lvsmesh_common::tree::{map, number};
 
 /// The whole listing, in the kernel's order. `engines`: with two more columns, as `ipvsadm -Lnc --persistent-conn`.
 pub fn connections<'a>(
@@ -43,24 +41,6 @@ fn line(connection: &IpvsConnection, engines: bool) -> String {
     );
     text.push('\n');
     text
-}
-
-/// The names are those of `IpvsConnection` in `control.proto`.
-pub fn connection_tree(connection: &IpvsConnection) -> Value {
-    let text = |text: &str| Value::Text(text.to_owned());
-    map([
-        ("protocol", text(&connection.protocol)),
-        ("client_address", text(&connection.client_address)),
-        ("client_port", number(connection.client_port)),
-        ("virtual_address", text(&connection.virtual_address)),
-        ("virtual_port", number(connection.virtual_port)),
-        ("destination_address", text(&connection.destination_address)),
-        ("destination_port", number(connection.destination_port)),
-        ("state", text(&connection.state)),
-        ("expires_seconds", number(connection.expires_seconds)),
-        ("engine", text(&connection.engine)),
-        ("engine_data", text(&connection.engine_data)),
-    ])
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 use std::net::IpAddr;
 
+use lvsmesh_proto::v1::ListIpvsResponse;
 use lvsmesh_proto::v1::{IpvsDestination, IpvsService};
 
 /// As `ipvs_cmp_services` of ipvsadm's libipvs: mark, family, protocol, address, port.
@@ -62,4 +63,16 @@ pub(super) fn sorted<T>(items: &[T], compare: fn(&T, &T) -> Ordering) -> Vec<&T>
     merged.extend(left);
     merged.extend(right);
     merged
+}
+
+/// The table with its services and destinations in ipvsadm's order.
+#[must_use]
+pub fn in_order(table: &ListIpvsResponse) -> ListIpvsResponse {
+    let mut table = table.clone();
+    table.services.sort_by(compare_services);
+    table
+        .services
+        .iter_mut()
+        .for_each(|service| service.destinations.sort_by(compare_destinations));
+    table
 }

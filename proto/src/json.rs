@@ -1,0 +1,26 @@
+//! JSON forms that `lvsctl` and the webhooks share.
+
+use lvsmesh_core::model::text;
+
+use crate::v1::{Act, Event, Revision};
+
+/// A record with its `unix_ms` also as text.
+#[derive(Debug, serde::Serialize)]
+pub struct Timed<T> {
+    #[serde(flatten)]
+    record: T,
+    time: String,
+}
+
+macro_rules! timed {
+    ($($record:ty),*) => {$(
+        impl $record {
+            /// For JSON output.
+            #[must_use]
+            pub fn timed(&self) -> Timed<Self> {
+                Timed { record: self.clone(), time: text::time(self.unix_ms) }
+            }
+        }
+    )*};
+}
+timed!(Act, Event, Revision);
