@@ -1,6 +1,7 @@
 //! Clients for servers outside the fleet, shared by health checks, discovery, publishing and notifications.
 
 pub mod consul;
+pub mod error;
 pub mod etcd;
 pub mod failures;
 pub mod http;

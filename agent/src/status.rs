@@ -29,6 +29,7 @@ use lvsmesh_proto::v1;
 
 use crate::fleet::failure_impact::{Risks, indispensable};
 use crate::fleet::membership_check::NonMember;
+use crate::fleet::node_status::NodeError;
 use crate::fleet::node_status::{Answers, heard, holder, node_status};
 use crate::fleet::verdict_facts::facts;
 use crate::node::identity::Identity;
@@ -213,7 +214,7 @@ fn overridden((place, said): (&Place, &Override)) -> v1::OverrideStatus {
 fn node(
     member: &Member,
     raft: &RaftStatus,
-    answer: Option<&Result<SelfResponse, String>>,
+    answer: Option<&Result<SelfResponse, NodeError>>,
 ) -> v1::NodeStatus {
     let known = node_status(member.id, &member.name, Some(member), raft);
     match answer {

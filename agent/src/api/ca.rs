@@ -34,7 +34,7 @@ pub(super) async fn list(pki: &Pki) -> v1::ListCertificatesResponse {
                 let too_old = || silent("its version does not say it");
                 said.certificate.clone().unwrap_or_else(too_old)
             }
-            Some(Err(reason)) => silent(reason),
+            Some(Err(reason)) => silent(&reason.to_string()),
             None => silent("it was not asked"),
         };
         v1::NodeCertificate { node: member.name.clone(), ..shown }

@@ -49,7 +49,7 @@ pub(super) async fn explain(
     let holder = state.members().find(|member| holds(member));
     let directors = state.members().filter(|member| member.is_director()).map(async |member| {
         let found = match answers.get(&member.id) {
-            Some(Err(reason)) => Err(reason.clone()),
+            Some(Err(reason)) => Err(reason.to_string()),
             Some(Ok(_)) | None => read_table(kernel, &context, member).await,
         };
         let wanted = placement::wanted(&state, &service, member.id, holds(member));

@@ -82,7 +82,11 @@ mod tests {
             lacking(&fleet.state, &Answers::from([(LVS_1, one), (LVS_2, other)]), &document())
         };
         assert_eq!(said(has(&["lo", &interface]), has(&[&interface])), [""; 0]);
-        assert_eq!(said(has(&[]), Err("no answer".into())), [""; 0], "nothing is known of them");
+        assert_eq!(
+            said(has(&[]), Err(crate::fleet::node_status::NodeError::Failed("no answer".into()))),
+            [""; 0],
+            "nothing is known of them"
+        );
         let lines = said(has(&["lo"]), has(&[&interface]));
         let start = format!("vips[0].interface: lvs-1 has no interface `{interface}`");
         assert!(lines.len() == 1 && lines[0].starts_with(&start), "{lines:?}");

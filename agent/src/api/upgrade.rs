@@ -9,13 +9,17 @@ use tonic::{Request, Response};
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::CallContext;
+use crate::fleet::node_status::NodeError;
 
 pub(super) async fn status(fleet: &FleetHandle) -> v1::GetUpgradeResponse {
     let mut answers = fleet.answers().await;
     let state = fleet.applied();
     let node = |member: &Member| {
         let name = member.name.clone();
-        match answers.remove(&member.id).unwrap_or_else(|| Err("it has just joined".to_owned())) {
+        match answers
+            .remove(&member.id)
+            .unwrap_or_else(|| Err(NodeError::Failed("it has just joined".to_owned())))
+        {
             Ok(answer) => v1::NodeVersion {
                 name,
                 version: answer.status.unwrap_or_default().version,
@@ -23,7 +27,7 @@ pub(super) async fn status(fleet: &FleetHandle) -> v1::GetUpgradeResponse {
                 level: answer.level,
                 error: String::new(),
             },
-            Err(error) => v1::NodeVersion { name, error, ..Default::default() },
+            Err(error) => v1::NodeVersion { name, error: error.to_string(), ..Default::default() },
         }
     };
     let pending = Feature::ALL.into_iter().filter(|feature| !state.allows(*feature));

@@ -6,6 +6,7 @@ use http::Method;
 use lvsmesh_core::model::TlsFiles;
 use tokio::time::timeout;
 
+use super::error::ClientError;
 use super::http::Request;
 use super::http_exchange::HttpResponse;
 use super::secret_files::Secrets;
@@ -57,13 +58,14 @@ impl Consul {
         path: &str,
         sent: Option<(Method, String)>,
         patience: Duration,
-    ) -> Result<HttpResponse, String> {
+    ) -> Result<HttpResponse, ClientError> {
+        let failed = |error| ClientError::Servers(vec![(format!("consul at {}", self.url), error)]);
         let (url, token) = (format!("{}{path}", self.url), self.token_file.as_deref());
         let request = Request::with_files(url, token, (&self.tls, self.verify), &self.secrets);
-        let mut request = request.map_err(|reason| self.failed(&reason))?;
+        let mut request = request.map_err(failed)?;
         request.body = sent.map(|(method, body)| (method, body.into()));
         let answer = timeout(patience, request.answer(MOST)).await;
-        let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {patience:?}")));
-        answer.map_err(|reason| self.failed(&reason))
+        let answer = answer.unwrap_or_else(|_| Err(ClientError::Timeout(patience)));
+        answer.map_err(failed)
     }
 }

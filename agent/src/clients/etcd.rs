@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
+use super::error::ClientError;
 use super::http::Request;
 use super::http_exchange::Extent;
 use super::secret_files::Secrets;
@@ -75,7 +76,7 @@ impl Members {
     /// # Errors
     ///
     /// As [`Self::ask`].
-    pub async fn list(&mut self) -> Result<Range, String> {
+    pub async fn list(&mut self) -> Result<Range, ClientError> {
         let [key, end] = span(&self.source.prefix);
         self.ask("kv/range", &json!({ "key": key, "range_end": end })).await
     }
@@ -89,22 +90,22 @@ impl Members {
         &mut self,
         path: &str,
         sent: &Value,
-    ) -> Result<T, String> {
+    ) -> Result<T, ClientError> {
         let mut failures = BTreeMap::new();
         for _ in 0..self.source.endpoints.len() {
             let extent = Extent { bytes: MOST, lines: Some(1) };
             let answer = timeout(PATIENCE, self.call(path, sent, extent)).await;
-            let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {PATIENCE:?}")));
+            let answer = answer.unwrap_or_else(|_| Err(ClientError::Timeout(PATIENCE)));
             match answer.and_then(|answer| read(&answer)) {
                 Ok(answer) => return Ok(answer),
                 Err(reason) => {
-                    failures.insert(self.turn, format!("etcd at {}: {reason}", self.endpoint()));
+                    failures.insert(self.turn, (format!("etcd at {}", self.endpoint()), reason));
                     self.turn = (self.turn + 1) % self.source.endpoints.len();
                 }
             }
         }
         // In the document's order, whoever was asked first: the same words for the same trouble.
-        Err(failures.into_values().collect::<Vec<_>>().join("; "))
+        Err(ClientError::Servers(failures.into_values().collect()))
     }
 
     /// Returns when something below the prefix has changed since that revision, or when that cannot be told: it is compacted, or the server has gone.
@@ -112,7 +113,7 @@ impl Members {
     /// # Errors
     ///
     /// If the member that answered last does not take the question.
-    pub async fn watch(&mut self, revision: u64) -> Result<(), String> {
+    pub async fn watch(&mut self, revision: u64) -> Result<(), ClientError> {
         let [key, end] = span(&self.source.prefix);
         let next = (revision + 1).to_string();
         let sent =
@@ -126,7 +127,12 @@ impl Members {
         self.source.endpoints.get(self.turn).map_or("", String::as_str)
     }
 
-    async fn call(&mut self, path: &str, sent: &Value, extent: Extent) -> Result<Vec<u8>, String> {
+    async fn call(
+        &mut self,
+        path: &str,
+        sent: &Value,
+        extent: Extent,
+    ) -> Result<Vec<u8>, ClientError> {
         let known = self.token.take();
         if let Some(known) = known
             && let Ok(answer) = self.send(path, Some(known.clone()), sent, extent).await
@@ -147,7 +153,7 @@ impl Members {
         token: Option<Secret>,
         sent: &Value,
         extent: Extent,
-    ) -> Result<Vec<u8>, String> {
+    ) -> Result<Vec<u8>, ClientError> {
         let url = format!("{}/v3/{path}", self.endpoint().trim_end_matches('/'));
         let tls = (&self.source.tls, self.source.verify);
         let request = Request::with_files(url, None, tls, &self.secrets)?.post(sent.to_string());
@@ -155,7 +161,7 @@ impl Members {
     }
 
     /// A token for whoever asks with a password.
-    async fn login(&self) -> Result<Option<Secret>, String> {
+    async fn login(&self) -> Result<Option<Secret>, ClientError> {
         let EtcdSource { user, password_file, .. } = &self.source;
         let (Some(user), Some(file)) = (user, password_file) else { return Ok(None) };
         let sent = json!({ "name": user, "password": self.secrets.read(file)?.expose() });
@@ -174,8 +180,8 @@ fn span(prefix: &str) -> [String; 2] {
     [BASE64.encode(prefix.as_bytes()), BASE64.encode(&end)]
 }
 
-fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(bytes).map_err(|error| format!("this is no answer of an etcd: {error}"))
+fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ClientError> {
+    serde_json::from_slice(bytes).map_err(|error| ClientError::invalid("response from etcd", error))
 }
 
 #[cfg(test)]

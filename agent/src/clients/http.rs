@@ -12,6 +12,7 @@ use lvsmesh_core::model::{Secret, TlsFiles};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Response, Url};
 
+use super::error::ClientError;
 use super::http_exchange::{Extent, HttpResponse, read};
 use super::secret_files::Secrets;
 use super::tls::{Tls, reason};
@@ -50,7 +51,7 @@ impl Request {
         token_file: Option<&str>,
         (files, verify): (&TlsFiles, bool),
         secrets: &Secrets,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ClientError> {
         let token = token_file.map(|file| secrets.read(file)).transpose()?;
         Ok(Self::new(url, Tls::read(files, verify, secrets)?).bearer(token.as_ref()))
     }
@@ -71,7 +72,7 @@ impl Request {
     /// # Errors
     ///
     /// If there is no answer, in one line and without the URL.
-    pub async fn answer(self, extent: impl Into<Extent>) -> Result<HttpResponse, String> {
+    pub async fn answer(self, extent: impl Into<Extent>) -> Result<HttpResponse, ClientError> {
         let (head, body) = http::Response::from(self.send().await?).into_parts();
         let (body, whole) = match extent.into() {
             Extent { bytes: 0, .. } => (Vec::new(), false),
@@ -85,15 +86,15 @@ impl Request {
     /// # Errors
     ///
     /// If none begins, in one line.
-    pub async fn lines(self, longest: usize) -> Result<Lines, String> {
+    pub async fn lines(self, longest: usize) -> Result<Lines, ClientError> {
         let response = self.send().await?;
         Ok(Lines { status: response.status(), response, bytes: Vec::new(), longest })
     }
 
     /// Redirects are followed here, because the library would send a body to another host, and turn a POST into a GET.
-    async fn send(mut self) -> Result<Response, String> {
+    async fn send(mut self) -> Result<Response, ClientError> {
         let mut url =
-            Url::parse(self.url.expose()).map_err(|error| format!("invalid URL: {error}"))?;
+            Url::parse(self.url.expose()).map_err(|error| ClientError::invalid("URL", error))?;
         for _ in 0..=MOST_REDIRECTS {
             let response = self.once(&url).await?;
             let location =
@@ -105,13 +106,13 @@ impl Request {
                 && (url.scheme(), url.port(), next.scheme(), next.port())
                     == ("http", None, "https", None);
             if url.scheme() == "https" && next.scheme() != "https" {
-                return Err("redirects from https to http".to_owned());
+                return Err(ClientError::Redirect("from https to http".to_owned()));
             } else if next.origin() != url.origin() && !is_upgrade {
                 if self.body.is_some() {
-                    return Err(format!(
-                        "redirects to another server, {}",
+                    return Err(ClientError::Redirect(format!(
+                        "to another server, {}",
                         next.origin().ascii_serialization()
-                    ));
+                    )));
                 }
                 (self.authorization, self.tls.identity) = (None, None);
             }
@@ -120,10 +121,10 @@ impl Request {
             }
             url = next;
         }
-        Err(format!("redirects more than {MOST_REDIRECTS} times"))
+        Err(ClientError::Redirect(format!("after {MOST_REDIRECTS} others")))
     }
 
-    async fn once(&self, url: &Url) -> Result<Response, String> {
+    async fn once(&self, url: &Url) -> Result<Response, ClientError> {
         // Without TLS, missing CAs do not matter.
         let tls = if url.scheme() == "https" { &self.tls } else { &Tls::default() };
         let mut client = Client::builder()
@@ -141,7 +142,7 @@ impl Request {
         }
         if let Some(authorization) = &self.authorization {
             let mut value = HeaderValue::from_str(authorization.expose())
-                .map_err(|_| "invalid token: expected printable characters")?;
+                .map_err(|_| ClientError::invalid("token", "expected printable characters"))?;
             value.set_sensitive(true);
             request = request.header(AUTHORIZATION, value);
         }
@@ -155,18 +156,18 @@ fn is_loopback(url: &Url) -> bool {
 }
 
 /// The innermost cause, in the same words for the same trouble.
-fn cause(error: reqwest::Error) -> String {
+fn cause(error: reqwest::Error) -> ClientError {
     let error = error.without_url();
     let mut cause: &(dyn Error + 'static) = &error;
     loop {
         if let Some(tls) = cause.downcast_ref::<rustls::Error>() {
-            return format!("TLS: {}", reason(tls));
+            return ClientError::Connection(format!("TLS: {}", reason(tls)));
         }
         // An I/O error skips the error that it wraps.
         let wrapped = cause.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
         match wrapped.map(|inner| -> &(dyn Error + 'static) { inner }).or_else(|| cause.source()) {
             Some(inner) => cause = inner,
-            None => return cause.to_string(),
+            None => return ClientError::Connection(cause.to_string()),
         }
     }
 }
@@ -187,7 +188,7 @@ impl Lines {
     /// # Errors
     ///
     /// If the connection breaks or the line is too long, in one line.
-    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, String> {
+    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, ClientError> {
         let mut seen = 0;
         loop {
             if let Some(end) = self.bytes[seen..].iter().position(|&byte| byte == b'\n') {
@@ -198,7 +199,7 @@ impl Lines {
             }
             seen = self.bytes.len();
             if seen > self.longest {
-                return Err(format!("a line is longer than {} MiB", self.longest >> 20));
+                return Err(ClientError::TooLarge(self.longest));
             }
             let Some(data) = self.response.chunk().await.map_err(cause)? else { return Ok(None) };
             self.bytes.extend_from_slice(&data);

@@ -13,6 +13,7 @@ use hyper::client::conn::{http1, http2};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use super::error::ClientError;
 use super::http2_tasks::Tasks;
 use early_response::RequestFirst;
 
@@ -35,18 +36,21 @@ impl HttpResponse {
     /// # Errors
     ///
     /// The status and the server's own words for it, in one line.
-    pub fn page(self) -> Result<Vec<u8>, String> {
+    pub fn page(self) -> Result<Vec<u8>, ClientError> {
         if self.status != StatusCode::OK {
             let said = String::from_utf8_lossy(&self.body);
             let said = said.lines().next().unwrap_or_default();
             let said: String =
                 said.chars().filter(|it| !it.is_control()).take(MOST_WORDS).collect();
             let colon = if said.is_empty() { "" } else { ": " };
-            return Err(format!("answered {}{colon}{said}", self.status));
+            return Err(ClientError::Status {
+                status: self.status,
+                detail: format!("{colon}{said}"),
+            });
         }
         match self.whole {
             true => Ok(self.body),
-            false => Err(format!("the answer is longer than {} MiB", self.body.len() >> 20)),
+            false => Err(ClientError::TooLarge(self.body.len())),
         }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Only files below one directory count. Otherwise whoever may change the document could have the agent, which is root, send any file of its machine somewhere.
 
+use super::error::ClientError;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,6 +12,10 @@ use lvsmesh_core::model::Secret;
 /// Where they are: `secrets` in `agent.toml`.
 #[derive(Clone, Debug)]
 pub struct Secrets(Arc<Path>);
+
+fn unusable(file: &str, reason: impl ToString) -> ClientError {
+    ClientError::SecretFile { file: file.to_owned(), reason: reason.to_string() }
+}
 
 impl Secrets {
     /// Those below that directory.
@@ -24,12 +29,12 @@ impl Secrets {
     /// # Errors
     ///
     /// If there is none, in one line.
-    pub fn read(&self, file: &str) -> Result<Secret, String> {
+    pub fn read(&self, file: &str) -> Result<Secret, ClientError> {
         let text = self.whole(file)?;
         match text.expose().lines().next().unwrap_or_default().trim() {
-            "" => Err(format!("{file}: its first line is empty")),
+            "" => Err(unusable(file, "the first line is empty")),
             line if line.contains(char::REPLACEMENT_CHARACTER) => {
-                Err(format!("{file}: invalid encoding: expected UTF-8"))
+                Err(unusable(file, "invalid encoding: expected UTF-8"))
             }
             line => Ok(line.into()),
         }
@@ -40,17 +45,17 @@ impl Secrets {
     /// # Errors
     ///
     /// If it cannot be read, or is elsewhere, in one line.
-    pub fn whole(&self, file: &str) -> Result<Secret, String> {
+    pub fn whole(&self, file: &str) -> Result<Secret, ClientError> {
         // A link in the directory may lead out of it: whoever has put it there is root.
         let named = Path::new(file);
         let steps_back = named.components().any(|part| part == std::path::Component::ParentDir);
         if steps_back || !named.starts_with(&self.0) {
-            let directory = self.0.display();
-            return Err(format!(
-                "{file}: is not below {directory}, where documents may name files with secrets; `secrets` in agent.toml says another directory"
-            ));
+            return Err(ClientError::OutsideSecrets {
+                file: file.to_owned(),
+                directory: self.0.to_path_buf(),
+            });
         }
-        let text = text::file(named).map_err(|error| format!("{file}: {error}"))?;
+        let text = text::file(named).map_err(|error| unusable(file, error))?;
         Ok(text.as_str().into())
     }
 }
@@ -74,14 +79,21 @@ mod tests {
         let latin = below.join("latin");
         std::fs::write(&latin, b"s\xe4same").unwrap();
         assert!(
-            secrets.read(&latin.display().to_string()).unwrap_err().contains("invalid encoding")
+            secrets
+                .read(&latin.display().to_string())
+                .unwrap_err()
+                .to_string()
+                .contains("invalid encoding")
         );
         let around = format!("{}/../shadow", below.display());
         for file in [other, around] {
-            let refused = secrets.read(&file).unwrap_err();
-            assert!(refused.contains("is not below") && !refused.contains("root:x"), "{refused}");
+            let refused = secrets.read(&file).unwrap_err().to_string();
+            assert!(
+                refused.contains("not in the secrets directory") && !refused.contains("root:x"),
+                "{refused}"
+            );
         }
         let empty = write("secrets/empty", "\n");
-        assert_eq!(secrets.read(&empty), Err(format!("{empty}: its first line is empty")));
+        assert_eq!(secrets.read(&empty), Err(unusable(&empty, "the first line is empty")));
     }
 }

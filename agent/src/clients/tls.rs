@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::error::ClientError;
 use super::secret_files::Secrets;
 use unverified::unverified;
 
@@ -38,25 +39,27 @@ impl Tls {
     /// # Errors
     ///
     /// If one cannot be read.
-    pub fn read(files: &TlsFiles, verify: bool, secrets: &Secrets) -> Result<Self, String> {
+    pub fn read(files: &TlsFiles, verify: bool, secrets: &Secrets) -> Result<Self, ClientError> {
         let read = |file: &Option<String>| file.as_ref().map(|it| secrets.whole(it)).transpose();
         let identity = read(&files.cert_file)?.zip(read(&files.key_file)?);
         Ok(Self { verify, authorities: read(&files.ca_file)?, identity })
     }
 
-    pub(crate) fn config(&self) -> Result<ClientConfig, String> {
-        let certificates = |pem: &Secret, key: &str| {
+    pub(crate) fn config(&self) -> Result<ClientConfig, ClientError> {
+        let certificates = |pem: &Secret, key: &'static str| {
             let all = CertificateDer::pem_slice_iter(pem.expose().as_bytes());
             let all: Vec<CertificateDer<'static>> = all.filter_map(Result::ok).collect();
             if all.is_empty() {
-                Err(format!("invalid {key}: expected a certificate in PEM"))
+                Err(ClientError::invalid(key, "expected a certificate in PEM"))
             } else {
                 Ok(all)
             }
         };
         let mut config = match &self.authorities {
             _ if !self.verify => Arc::unwrap_or_clone(unverified()),
-            None => Arc::unwrap_or_clone(verified().map_err(|error| error.to_string())?),
+            None => Arc::unwrap_or_clone(
+                verified().map_err(|error| ClientError::Connection(error.to_string()))?,
+            ),
             Some(pem) => {
                 let mut roots = RootCertStore::empty();
                 roots.add_parsable_certificates(certificates(pem, "ca_file")?);
@@ -64,11 +67,17 @@ impl Tls {
             }
         };
         if let Some((certificate, key)) = &self.identity {
-            let key = PrivateKeyDer::from_pem_slice(key.expose().as_bytes())
-                .map_err(|_| "invalid key_file: expected an unencrypted private key in PEM")?;
+            let key = PrivateKeyDer::from_pem_slice(key.expose().as_bytes()).map_err(|_| {
+                ClientError::invalid("key_file", "expected an unencrypted private key in PEM")
+            })?;
             let certified =
                 CertifiedKey::from_der(certificates(certificate, "cert_file")?, key, &provider())
-                    .map_err(|error| format!("cert_file and key_file do not fit: {error}"))?;
+                    .map_err(|error| {
+                    ClientError::invalid(
+                        "key_file",
+                        format!("it does not match cert_file: {error}"),
+                    )
+                })?;
             config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certified));
             // A session from the shared cache would stand for another identity.
             config.resumption = rustls::client::Resumption::disabled();

@@ -104,7 +104,7 @@ impl Consul {
         let answer = self.api.ask(asked.trim_end_matches(['?', '&']), None, patience).await?;
         let index = answer.headers.get("x-consul-index");
         let index = index.and_then(|index| index.to_str().ok()?.parse().ok());
-        let page = answer.page().map_err(failed)?;
+        let page = answer.page().map_err(|error| failed(error.into()))?;
         let instances: Vec<Instance> = serde_json::from_slice(&page)
             .map_err(|error| failed(format!("this is no answer of a Consul: {error}")))?;
         let found = targets(&instances);

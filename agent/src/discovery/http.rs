@@ -43,7 +43,7 @@ impl Http {
         let request =
             Request::with_files(url, token_file.as_deref(), (tls, *verify), &self.secrets);
         let HttpResponse { status, body, whole, .. } =
-            request.map_err(failed)?.answer(MOST).await.map_err(failed)?;
+            async { request?.answer(MOST).await }.await.map_err(|error| failed(error.into()))?;
         if status != StatusCode::OK {
             return Err(failed(format!("answered {status}")));
         }

@@ -134,6 +134,7 @@ mod tests {
 
     use super::*;
     use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1};
+    use crate::fleet::node_status::NodeError;
 
     #[test]
     fn one_old_or_silent_member_is_enough_to_refuse_a_new_key() {
@@ -144,7 +145,7 @@ mod tests {
         let cases = [
             ("all know it",     at(3),                          None),
             ("an old one",      at(2),                          Some("feature level 2; level 3 is required")),
-            ("a silent one",    Err("no answer".to_owned()),    Some("it does not report its version: no answer")),
+            ("a silent one",    Err(NodeError::Failed("no answer".into())),    Some("it does not report its version: no answer")),
         ];
         for (why, third, expected) in cases {
             let answers = Answers::from([(LVS_1, at(4)), (LVS_2, at(3)), (WEB_1, third)]);

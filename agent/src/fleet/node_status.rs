@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use lvsmesh_core::model::{Member, NodeId, Role};
 use lvsmesh_core::placement::ListenAddress;
@@ -18,8 +19,19 @@ use super::handle::FleetHandle;
 use crate::raft::RaftStatus;
 use crate::transport::channels::one_line;
 
+/// Why a node's status is not available.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NodeError {
+    /// The call failed.
+    #[error("{0}")]
+    Failed(String),
+    /// There was no response in time.
+    #[error("no response within {} ms", .0.as_millis())]
+    Timeout(Duration),
+}
+
 /// Each member's status, or why it did not answer.
-pub type Answers = BTreeMap<NodeId, Result<SelfResponse, String>>;
+pub type Answers = BTreeMap<NodeId, Result<SelfResponse, NodeError>>;
 
 /// The members that answered.
 pub(crate) fn heard(answers: &Answers) -> impl Iterator<Item = (NodeId, &SelfResponse)> {
@@ -89,15 +101,15 @@ impl FleetHandle {
     /// # Errors
     ///
     /// If it does not answer in time, in one line.
-    pub async fn ask(&self, member: &Member) -> Result<SelfResponse, String> {
+    pub async fn ask(&self, member: &Member) -> Result<SelfResponse, NodeError> {
         if member.id == self.identity.id {
             return Ok(self.local.status());
         }
         let mut peer = self.channels.peer(member.grpc);
         match tokio::time::timeout(self.timeouts.answer, peer.self_(SelfRequest {})).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(one_line(&status)),
-            Err(_) => Err(format!("no answer within {} ms", self.timeouts.answer.as_millis())),
+            Ok(Err(status)) => Err(NodeError::Failed(one_line(&status))),
+            Err(_) => Err(NodeError::Timeout(self.timeouts.answer)),
         }
     }
 }

@@ -85,7 +85,8 @@ impl AllowedPrograms {
     /// The first line of a file that a document names.
     pub(super) fn secret(&self, file: &str) -> Result<Secret, ProbeResult> {
         let secrets = self.secrets.as_ref();
-        let read = secrets.map_or_else(|| Err(format!("{file}: is not read")), |it| it.read(file));
+        let read =
+            secrets.map_or_else(|| Err(format!("{file}: is not read")), |it| Ok(it.read(file)?));
         read.map_err(ProbeResult::Unasked)
     }
 
@@ -93,7 +94,11 @@ impl AllowedPrograms {
     pub(super) async fn ask(&self, name: &str, target: SocketAddr, dynamic: bool) -> ProbeResult {
         if let Some(runner) = self.scripts.get(name) {
             let request = Request::Check { name: name.to_owned(), real_server: target };
-            return found(name, runner.run(&request).await, dynamic);
+            return found(
+                name,
+                runner.run(&request).await.map_err(|error| error.to_string()),
+                dynamic,
+            );
         }
         self.run(name, &[target.ip().to_string(), target.port().to_string()], dynamic).await
     }

@@ -148,7 +148,10 @@ impl Follower<'_> {
                 let runner = Runner::below(&self.config.run_dir);
                 passed(found(
                     name,
-                    runner.run(&Request::Track { name: name.to_owned() }).await,
+                    runner
+                        .run(&Request::Track { name: name.to_owned() })
+                        .await
+                        .map_err(|error| error.to_string()),
                     false,
                 ))
             }

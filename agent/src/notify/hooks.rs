@@ -249,7 +249,7 @@ async fn start(runner: &Runner, script: &str, request: Request, end: Instant) {
     match timeout_at(end, runner.run(&request)).await {
         Ok(Ok(ended)) if ended.code == Some(0) => tracing::info!(script, "a notify script was run"),
         Ok(Ok(ended)) => tracing::error!(script, error = ended.report, "a notify script failed"),
-        Ok(Err(error)) => tracing::error!(script, error, "a notify script cannot be run"),
+        Ok(Err(error)) => tracing::error!(script, %error, "a notify script cannot be run"),
         Err(_) => tracing::warn!(script, "a notify script is still running; not waiting for it"),
     }
 }

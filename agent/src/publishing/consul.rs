@@ -47,7 +47,7 @@ impl Consul {
         sent: &serde_json::Value,
     ) -> Result<Result<(), String>, String> {
         let answer = self.api.ask(path, Some((Method::PUT, sent.to_string())), PATIENCE).await?;
-        Ok(answer.page().map(drop))
+        Ok(answer.page().map(drop).map_err(String::from))
     }
 
     async fn register(&self, entry: &Entry, health: &Health) -> Result<Result<(), String>, String> {
@@ -102,7 +102,7 @@ fn serves(entry: &Entry) -> String {
 impl Registry for Consul {
     async fn entries(&mut self) -> Result<BTreeSet<Entry>, String> {
         let answer = self.api.ask("/v1/agent/services", None, PATIENCE).await?;
-        let page = answer.page().map_err(|reason| self.api.failed(&reason))?;
+        let page = answer.page().map_err(|error| self.api.failed(&error.to_string()))?;
         let services: BTreeMap<String, IgnoredAny> = serde_json::from_slice(&page)
             .map_err(|error| self.api.failed(&format!("this is no answer of a Consul: {error}")))?;
         Ok(services.keys().filter_map(|id| id.parse().ok()).collect())
@@ -131,7 +131,7 @@ impl Registry for Consul {
             if answer.status != StatusCode::NOT_FOUND
                 && let Err(reason) = answer.page()
             {
-                return Ok(Err(reason));
+                return Ok(Err(reason.into()));
             }
         }
         Ok(Ok(()))

@@ -13,6 +13,20 @@ use super::protocol::{self, Request, Response};
 /// How long a runner may take to restart.
 const RESTART: Duration = Duration::from_secs(3);
 
+/// Why a script did not run.
+#[derive(Debug, thiserror::Error)]
+pub enum ScriptError {
+    /// `lvs-scripts.service` is not running.
+    #[error("cannot reach the script runner at {}: {error}; see `systemctl status lvs-scripts`", socket.display())]
+    Unreachable { socket: PathBuf, error: io::Error },
+    /// The runner's own message.
+    #[error("{0}")]
+    Refused(String),
+    /// The runner reported neither a result nor an error.
+    #[error("the script runner started no script")]
+    NotStarted,
+}
+
 /// The way to this machine's script runner.
 #[derive(Clone, Debug)]
 pub struct Runner(PathBuf);
@@ -28,21 +42,23 @@ impl Runner {
     /// # Errors
     ///
     /// Why the script was not started.
-    pub async fn run(&self, request: &Request) -> Result<Ended, String> {
+    pub async fn run(&self, request: &Request) -> Result<Ended, ScriptError> {
         // A check must learn of a missing runner before its own timeout, which would count against the real server.
         let patience =
             if matches!(request, Request::Check { .. }) { Duration::ZERO } else { RESTART };
-        self.ask(request, patience)
-            .await?
-            .ok_or_else(|| "the script runner started nothing".to_owned())
+        self.ask(request, patience).await?.ok_or(ScriptError::NotStarted)
     }
 
     /// Why some script could not be started.
     pub async fn fault(&self) -> Option<String> {
-        self.ask(&Request::Verify, RESTART).await.err()
+        self.ask(&Request::Verify, RESTART).await.err().map(|error| error.to_string())
     }
 
-    async fn ask(&self, request: &Request, patience: Duration) -> Response {
+    async fn ask(
+        &self,
+        request: &Request,
+        patience: Duration,
+    ) -> Result<Option<Ended>, ScriptError> {
         let until = Instant::now() + patience;
         let exchange = async {
             let mut stream = loop {
@@ -54,8 +70,9 @@ impl Runner {
             protocol::send(&mut stream, request).await?;
             protocol::receive::<Response>(&mut stream).await
         };
-        exchange.await.map_err(|error: io::Error| {
-            format!("the script runner does not answer at {}: {error}; see `systemctl status lvs-scripts`", self.0.display())
-        })?
+        exchange
+            .await
+            .map_err(|error| ScriptError::Unreachable { socket: self.0.clone(), error })?
+            .map_err(ScriptError::Refused)
     }
 }

@@ -52,7 +52,7 @@ async fn only_listed_scripts_run_and_only_in_their_role() {
         (notify("db", "MASTER"), "agent.toml has no notify.script.db"),
         (notify("up", "BACKUP; id"), "notify.script.up is not for the state \"BACKUP; id\""),
     ] {
-        assert_eq!(runner.run(&request).await.unwrap_err(), why);
+        assert_eq!(runner.run(&request).await.unwrap_err().to_string(), why);
     }
 }
 
@@ -62,7 +62,7 @@ async fn what_others_can_write_is_refused() {
     for file in [directory.path().join("say"), directory.path().to_owned()] {
         fs::set_permissions(&file, Permissions::from_mode(0o757)).unwrap();
         let why = format!("other users can write {};", file.display());
-        assert!(runner.run(&notify("up", "MASTER")).await.unwrap_err().contains(&why));
+        assert!(runner.run(&notify("up", "MASTER")).await.unwrap_err().to_string().contains(&why));
         assert!(runner.fault().await.unwrap().contains(&why));
         fs::set_permissions(&file, Permissions::from_mode(0o755)).unwrap();
     }

@@ -164,7 +164,7 @@ fn a_drained_real_server_is_no_fault() {
 #[test]
 fn a_quorum_is_a_majority_that_names_a_leader_who_agrees() {
     let fleet = TestFleet::new();
-    let silent = || Err("no answer".to_owned());
+    let silent = || Err(NodeError::Failed("no answer".into()));
     let other = |term, leader: NodeId| {
         Ok(SelfResponse { raft_term: term, raft_leader: leader.0, ..said(1) })
     };
@@ -215,7 +215,7 @@ fn what_is_wrong_is_told_in_one_line_each_most_urgent_first() {
     fleet.run(Command::Ready(Readiness { node: LVS_2, digest: 1, fault, items: None }));
 
     let mut answers = all_well(&fleet);
-    answers.insert(WEB_1, Err("connection refused".into()));
+    answers.insert(WEB_1, Err(NodeError::Failed("connection refused".into())));
     change(&mut answers, LVS_1, |said| said.holding = false);
     change(&mut answers, LVS_2, |said| {
         said.eligible = false;

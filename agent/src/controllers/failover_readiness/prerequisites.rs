@@ -32,7 +32,9 @@ pub(super) fn lacks(config: &Config, document: &Document) -> Vec<String> {
         .into_iter()
         .filter(|file| !Path::new(file).exists())
         .map(|file| format!("{file} does not exist"));
-    let secrets = secret_files(document).into_iter().filter_map(|file| secrets.whole(file).err());
+    let secrets = secret_files(document)
+        .into_iter()
+        .filter_map(|file| secrets.whole(file).err().map(String::from));
     programs.chain(files).chain(secrets).take(MOST).collect()
 }
 

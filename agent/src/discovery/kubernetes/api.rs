@@ -9,6 +9,7 @@ use lvsmesh_core::model::{KubernetesSource, Secret};
 use tokio::time::timeout;
 
 use super::slices::{GONE, Slices, Status, read};
+use crate::clients::error::ClientError;
 use crate::clients::http::{Lines, Request};
 use crate::clients::http_exchange::{HttpResponse, encoded};
 use crate::clients::secret_files::Secrets;
@@ -120,8 +121,8 @@ impl Api {
             lasts.as_secs()
         );
         let lines = timeout(PATIENCE, access.request(&url).lines(MOST_OF_A_SLICE)).await;
-        let lines = lines.unwrap_or_else(|_| Err(format!("no answer within {PATIENCE:?}")));
-        let lines = lines.map_err(lost)?;
+        let lines = lines.unwrap_or_else(|_| Err(ClientError::Timeout(PATIENCE)));
+        let lines = lines.map_err(|error| lost(error.into()))?;
         match lines.status {
             StatusCode::OK => Ok(lines),
             status => Err(Lost { reason: format!("answered {status}"), for_good: status != GONE }),
