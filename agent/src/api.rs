@@ -84,10 +84,10 @@ pub enum ServerError {
         source: std::io::Error,
     },
     /// The certificates, or the listener broke.
-    #[error("the gRPC server ended")]
+    #[error("the gRPC server failed")]
     Serve(#[source] tonic::transport::Error),
     /// What the program was built with.
-    #[error("cannot describe the calls that there are")]
+    #[error("cannot start the gRPC reflection service")]
     Reflection(#[from] tonic_reflection::server::Error),
 }
 
@@ -117,7 +117,7 @@ impl Api {
         let local = LocalSocket::bind(run_dir)
             .map_err(|error| {
                 let run_dir = run_dir.display();
-                tracing::warn!(%error, %run_dir, "no socket for lvsctl there: root on this machine needs a certificate");
+                tracing::warn!(%error, %run_dir, "cannot create the local socket for lvsctl; root on this machine needs a certificate instead");
             })
             .ok();
         Self { local, ..self }

@@ -106,7 +106,7 @@ pub async fn run(
     let log = telemetry.log();
     let renewal = Reloader { path: path.to_owned(), config, credentials, log, said: None };
     let renewal = renewal.run(hangups, parts.shutdown.clone());
-    Spawner(&mut parts.tasks).part("the renewal of certificates", renewal);
+    Spawner(&mut parts.tasks).part("configuration reload", renewal);
     notify(&[NotifyState::Ready]);
     parts.run_until(stop.asked()).await
 }
@@ -147,11 +147,12 @@ impl Parts {
         make_run_dir(&config.run_dir)?;
         let api = api.and_locally(&config.run_dir);
         let seen = AppliedIndex::open(&config.run_dir, &identity.fleet, identity.id)
-            .map_err(system("open the record of applied entries"))?;
+            .map_err(system("open the applied index file"))?;
         let guard = start_guard(config).await?;
 
         let connector = Connector::new(credentials.clone());
-        let (inputs, receiver) = lease::queue().map_err(system("make the lease thread's queue"))?;
+        let (inputs, receiver) =
+            lease::queue().map_err(system("create the lease thread's queue"))?;
         let incarnation = draw_incarnation()?;
         let origin = Origin {
             own: identity.id,
@@ -202,7 +203,7 @@ impl Parts {
             guard: guard.clone(),
             inputs,
         };
-        let demotion = Demotion::register().map_err(system("listen for signals"))?;
+        let demotion = Demotion::register().map_err(system("register signal handlers"))?;
         let (lease, lease_thread) = lease::spawn(lease_config, receiver, raft.clone())?;
 
         let serving = ServedState::new(raft.clone(), lease.tenure.clone());
@@ -320,7 +321,7 @@ impl Parts {
         self.shutdown.cancel();
         let drained = async { while self.tasks.join_next().await.is_some() {} };
         if timeout(STOP, drained).await.is_err() {
-            tracing::warn!("not every task ended in time");
+            tracing::warn!("some tasks did not stop in time");
             self.tasks.shutdown().await;
         }
         fleet.raft.shutdown();
@@ -344,7 +345,7 @@ async fn join<T: Send + 'static>(part: &'static str, thread: JoinHandle<T>) -> O
             None
         }
         Err(_) => {
-            tracing::warn!(part, "a thread did not end in time");
+            tracing::warn!(part, "a thread did not stop in time");
             None
         }
     }
@@ -360,9 +361,9 @@ async fn start_guard(config: &Config) -> Result<Option<Guard>, AppError> {
     let waited = tokio::task::spawn_blocking(move || guard::wait_for_old(&old, OLD_GUARD)).await;
     waited
         .unwrap_or_else(|error| Err(io::Error::other(error)))
-        .map_err(system("wait for the guard of an earlier agent"))?;
-    let program = std::env::current_exe().map_err(system("find this program's file"))?;
-    let guard = Guard::start(program, run_dir).map_err(system("start the guard"))?;
+        .map_err(system("wait for the previous agent's guard process"))?;
+    let program = std::env::current_exe().map_err(system("locate the agent's executable"))?;
+    let guard = Guard::start(program, run_dir).map_err(system("start the guard process"))?;
     Ok(Some(guard))
 }
 
@@ -375,7 +376,7 @@ async fn tend(guard: Guard, shutdown: CancellationToken) {
             () = shutdown.cancelled() => return,
             _ = interval.tick() => {
                 if let Err(error) = guard.tend() {
-                    tracing::error!(%error, "there is no guard: nothing cleans up if this agent dies");
+                    tracing::error!(%error, "cannot start the guard process: VIPs will not be cleaned up if this agent crashes");
                 }
             }
         }
@@ -384,7 +385,8 @@ async fn tend(guard: Guard, shutdown: CancellationToken) {
 
 /// A number that tells this run of the agent from every other.
 fn draw_incarnation() -> Result<u64, AppError> {
-    let drawn = getrandom::u64().map_err(|error| system("draw a random number")(error.into()))?;
+    let drawn =
+        getrandom::u64().map_err(|error| system("generate a random number")(error.into()))?;
     // 0 stands for "does not say".
     Ok(drawn.max(1))
 }
@@ -393,7 +395,7 @@ fn draw_incarnation() -> Result<u64, AppError> {
 fn differences(config: &Config, member: Option<&Member>) -> Arc<[String]> {
     let lines = member.map(|member| bootstrap::differences(config, member)).unwrap_or_default();
     for difference in &lines {
-        tracing::warn!(difference, "agent.toml and the fleet disagree");
+        tracing::warn!(difference, "agent.toml differs from this node's registration in the fleet");
     }
     lines.into()
 }

@@ -9,7 +9,7 @@ use clap::{Args, Parser, Subcommand};
 use crate::config;
 use crate::setup::machine_config::MachineOptions;
 
-/// The agent of an lvsmesh fleet: one runs on every director and realserver.
+/// The lvsmesh agent, which runs on every director and real server.
 #[derive(Debug, Parser)]
 #[command(name = "lvs-agent", version = lvsmesh_proto::version::BUILD, arg_required_else_help = true)]
 pub struct Arguments {
@@ -22,7 +22,7 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Start a fleet with this machine as its first node, and exit.
+    /// Create a fleet with this machine as its first node.
     Init {
         /// The fleet's name: 1 to 63 characters of [a-z0-9-].
         #[arg(long, value_name = "NAME")]
@@ -32,16 +32,14 @@ pub enum Command {
         #[command(flatten)]
         common: Common,
     },
-    /// Join the fleet of the agent at an address, and exit.
+    /// Join an existing fleet.
     Join {
-        /// HOST or HOST:PORT of any agent of the fleet.
+        /// HOST or HOST:PORT of any agent in the fleet.
         address: String,
-        /// What `lvs-agent init` or `lvsctl token create` has printed; not for a fleet whose
-        /// certificates come from files.
+        /// A join token from `lvs-agent init` or `lvsctl token create`. Not used with an external CA.
         #[arg(long, value_name = "TOKEN")]
         token: Option<String>,
-        /// This machine is a node already: join again under a new id, with the roles and addresses
-        /// that agent.toml has now. Its agent must be stopped. The kernel is not changed.
+        /// Rejoin under a new node ID, with the roles and addresses now in agent.toml. The agent must be stopped. The kernel state is not changed.
         #[arg(long)]
         replace: bool,
         #[command(flatten)]
@@ -54,41 +52,41 @@ pub enum Command {
         #[command(flatten)]
         common: Common,
     },
-    /// Start the scripts of agent.toml when the agent asks; `lvs-scripts.service` runs this. Exits at once if there are none.
+    /// Run the scripts of agent.toml on behalf of the agent. Started by `lvs-scripts.service`; exits at once if there are none.
     Scripts {
-        /// The configuration.
+        /// The configuration file.
         #[arg(long, value_name = "FILE", default_value = config::PATH)]
         config: PathBuf,
     },
-    /// Exit with 1 if this machine is in no fleet; the unit asks before it starts the agent.
+    /// Exit with 1 if this machine has not joined a fleet. Used by the systemd unit.
     #[command(hide = true)]
     InFleet {
         #[command(flatten)]
         common: Common,
     },
-    /// Take everything that lvsmesh put into this machine's kernel out again, forget the fleet, and exit. To be run after `lvsctl node remove`.
+    /// Remove all lvsmesh state from this machine's kernel, and delete its identity. Run it after `lvsctl node remove`.
     Leave {
         #[command(flatten)]
         common: Common,
     },
-    /// Take everything that lvsmesh put into this machine's kernel out again, and exit. The machine stays in its fleet, and serves again once its agent runs.
+    /// Remove all lvsmesh state from this machine's kernel. The machine stays a member, and serves again when its agent starts.
     Withdraw {
         #[command(flatten)]
         common: Common,
     },
-    /// Examine this machine and print what is wrong with it as JSON; for `lvsctl doctor --local`.
+    /// Diagnose this machine and print the findings as JSON. Used by `lvsctl doctor --local`.
     #[command(hide = true)]
     Doctor {
         #[command(flatten)]
         machine: MachineOptions,
-        /// The configuration.
+        /// The configuration file.
         #[arg(long, value_name = "FILE", default_value = config::PATH)]
         config: PathBuf,
     },
-    /// Look at, or go on from, the disk of a node whose fleet has lost its majority; its agent must not run. See docs/disasters.md.
+    /// Inspect or recover a node whose fleet has lost its quorum. The agent must be stopped. See docs/recovery.md.
     #[command(subcommand)]
     Recover(Recover),
-    /// Clean up after an agent that died; started by the agent itself.
+    /// Clean up after a crashed agent. Started by the agent.
     #[command(hide = true)]
     Guard {
         /// `run_dir` of the agent.
@@ -98,17 +96,17 @@ pub enum Command {
 
 #[derive(Debug, Subcommand)]
 pub enum Recover {
-    /// Show what this node's disk has: the survivor with the newest log has the most.
+    /// Show this node's Raft state, to find the surviving node with the newest log.
     Inspect {
         #[command(flatten)]
         common: Common,
     },
-    /// Make this node the only one of its fleet, in a new epoch. All other nodes must be wiped and join again. Nothing takes this back.
+    /// Make this node the only member of its fleet, in a new epoch. All other nodes must be wiped and rejoin. This cannot be undone.
     ForceNewFleet {
-        /// The fleet's name, to show that it is meant.
+        /// The fleet's name, as confirmation.
         #[arg(long, value_name = "NAME")]
         fleet: String,
-        /// This node's name, to show that it is meant.
+        /// This node's name, as confirmation.
         #[arg(long, value_name = "NODE")]
         survivor: String,
         #[command(flatten)]
@@ -118,10 +116,10 @@ pub enum Recover {
 
 #[derive(Debug, Args)]
 pub struct Common {
-    /// The configuration.
+    /// The configuration file.
     #[arg(long, value_name = "FILE", default_value = config::PATH)]
     pub config: PathBuf,
-    /// Run without certificates: anybody who reaches the port rules the fleet.
+    /// Run without TLS: anyone who can reach the port has full control of the fleet.
     #[arg(long)]
     pub insecure: bool,
 }

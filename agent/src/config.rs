@@ -159,7 +159,7 @@ pub enum ConfigError {
         source: Box<toml::de::Error>,
     },
     /// The file has missing, unknown or impossible values.
-    #[error("{} has {} {}:{}", path.display(), faults.len(), if faults.len() == 1 { "fault" } else { "faults" }, lines(faults))]
+    #[error("{} has {} {}:{}", path.display(), faults.len(), if faults.len() == 1 { "error" } else { "errors" }, lines(faults))]
     Faults {
         path: PathBuf,
         /// All of them, in no particular order.
@@ -173,7 +173,7 @@ impl ConfigError {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Read { path, source } if source.is_missing() => Some(format!(
-                "`lvs-agent --print-default-config > {}` writes one to start from; --config names another",
+                "create one with `lvs-agent --print-default-config > {}`, or name another file with --config",
                 path.display()
             )),
             Self::Read { .. } | Self::Damaged { .. } | Self::Syntax { .. } => None,
@@ -304,7 +304,7 @@ impl Config {
         let tracks = !track.items.is_empty();
         if tracks && roles.as_ref().is_some_and(|roles| !roles.contains(&Role::Director)) {
             let message =
-                "only directors hold VIPs; for a real server, write a check with `by: agent`";
+                "only directors can track; for a real server, use a health check with `by: agent`";
             let key = if track.programs.commands.is_empty() { "track" } else { "track.commands" };
             root.fault(key, message.to_owned());
         }
@@ -389,7 +389,9 @@ fn roles(value: toml::Value) -> Result<BTreeSet<Role>, String> {
             "director" => Role::Director,
             "realserver" => Role::RealServer,
             _ => {
-                return Err(format!("no role `{word}`; there are \"director\" and \"realserver\""));
+                return Err(format!(
+                    "invalid role `{word}`: expected \"director\" or \"realserver\""
+                ));
             }
         };
         if !roles.insert(role) {
@@ -403,10 +405,12 @@ fn addresses(value: toml::Value) -> Result<Vec<IpAddr>, String> {
     let mut addresses = Vec::new();
     for text in list(value)? {
         let address = text.parse::<IpAddr>().map_err(|_| {
-            format!("`{text}` is no address (an address has no port or prefix length)")
+            format!(
+                "invalid address `{text}`: expected an IP address without port or prefix length"
+            )
         })?;
         if address.is_unspecified() || address.is_multicast() {
-            return Err(format!("`{address}` is no address of one machine"));
+            return Err(format!("`{address}` is not a unicast address"));
         }
         if addresses.contains(&address) {
             return Err(format!("`{address}` is listed twice"));
@@ -420,21 +424,26 @@ fn lifetime(value: toml::Value) -> Result<Duration, String> {
     const LEAST: Duration = Duration::from_secs(10);
     const MOST: Duration = Duration::from_secs(8760 * 3600);
     let text = text(value)?;
-    let lifetime = words::parse_duration(&text)
-        .ok_or_else(|| format!("`{text}` is not a duration; write 720h or 90m"))?;
+    let lifetime = words::parse_duration(&text).ok_or_else(|| {
+        format!("invalid duration `{text}`: expected a value such as 720h or 90m")
+    })?;
     match (LEAST..=MOST).contains(&lifetime) {
         true => Ok(lifetime),
-        false => Err(format!("`{text}` is not within 10s and 8760h")),
+        false => Err(format!("invalid duration `{text}`: expected 10s to 8760h")),
     }
 }
 
 fn listener(value: toml::Value) -> Result<SocketAddr, String> {
     let text = text(value)?;
-    let address = text
-        .parse::<SocketAddr>()
-        .map_err(|_| format!("`{text}` is no ADDRESS:PORT, such as 0.0.0.0:7400 or [::]:7400"))?;
+    let address = text.parse::<SocketAddr>().map_err(|_| {
+        format!(
+            "invalid address `{text}`: expected ADDRESS:PORT, such as 0.0.0.0:7400 or [::]:7400"
+        )
+    })?;
     match address.port() {
-        0 => Err(format!("`{text}` has port 0; 1 to 65535 are allowed, since peers must know it")),
+        0 => Err(format!(
+            "invalid port 0 in `{text}`: expected 1 to 65535, because peers must know the port"
+        )),
         _ => Ok(address),
     }
 }

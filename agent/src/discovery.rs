@@ -187,7 +187,7 @@ impl<P: Proposer, U: Usage> Follower<P, U> {
                     }
                     Err(error) => {
                         let pool = &self.pool;
-                        tracing::debug!(%pool, %error, "discovery result not committed, trying again");
+                        tracing::debug!(%pool, %error, "cannot commit a discovery result, retrying");
                         rest = Instant::now() + AGAIN;
                         break;
                     }
@@ -210,9 +210,10 @@ impl<P: Proposer, U: Usage> Follower<P, U> {
         let mut taken = self.intake.take(&self.pool, answer, last.as_ref(), in_use.as_ref(), now);
         let recordable = self.state.borrow().state.allows(Feature::UnhealthyInstances);
         note_unhealthy(&mut taken.discovered, unhealthy, last.as_ref(), recordable);
-        let restless = taken.restless.iter().map(|at| {
-            format!("{at} comes and goes, and gets new connections when it has stayed for a while")
-        });
+        let restless = taken
+            .restless
+            .iter()
+            .map(|at| format!("{at} is flapping, and gets new connections once it is stable"));
         self.remark(&unused.iter().cloned().chain(restless).collect::<Vec<_>>());
         if last.as_ref() == Some(&taken.discovered) {
             return Ok((false, taken.again));
@@ -220,13 +221,13 @@ impl<P: Proposer, U: Usage> Follower<P, U> {
         let (pool, count) = (&self.pool, taken.discovered.real_servers.len());
         match &taken.discovered.status {
             SourceStatus::Synced => {
-                tracing::info!(%pool, count, "real servers were found");
+                tracing::info!(%pool, count, "real servers discovered");
             }
             SourceStatus::Stale(why) => {
-                tracing::warn!(%pool, count, "keeping the real servers that were found last: {why}");
+                tracing::warn!(%pool, count, "discovery failed; keeping the last known real servers: {why}");
             }
             SourceStatus::Lost(why) => {
-                tracing::warn!(%pool, "no real servers are known: {why}");
+                tracing::warn!(%pool, "discovery failed, and no real servers are known: {why}");
             }
         }
         self.proposer.propose(Command::Discovered(taken.discovered)).await?;
@@ -238,11 +239,11 @@ impl<P: Proposer, U: Usage> Follower<P, U> {
         let pool = &self.pool;
         if self.means.remarks.say(pool, unused) {
             for why in unused.iter().take(MOST_LOGGED) {
-                tracing::warn!(%pool, "not used of what the source says: {why}");
+                tracing::warn!(%pool, "ignored in the discovery result: {why}");
             }
             if unused.len() > MOST_LOGGED {
                 let more = unused.len() - MOST_LOGGED;
-                tracing::warn!(%pool, "and {more} more things like these");
+                tracing::warn!(%pool, "and {more} more");
             }
         }
     }

@@ -44,7 +44,7 @@ pub async fn read(config: &Config, needed: BTreeSet<String>, now: bool) -> Machi
             (kernel.links().await.unwrap_or_default(), kernel.addresses().await.unwrap_or_default())
         }
         Err(error) => {
-            tracing::debug!(%error, "interfaces are not looked at");
+            tracing::debug!(%error, "cannot inspect the network interfaces");
             Default::default()
         }
     };

@@ -198,7 +198,7 @@ impl Guard {
         let mut state = self.locked();
         if let Some((child, _)) = &mut state.running {
             let Some(status) = child.try_wait()? else { return Ok(()) };
-            tracing::warn!(%status, "the guard process died; starting another");
+            tracing::warn!(%status, "the guard process died; restarting it");
         }
         state.start()
     }
@@ -210,7 +210,7 @@ impl Guard {
         if let Some((mut child, pipe)) = state.running.take() {
             drop(pipe);
             if let Err(error) = child.wait() {
-                tracing::warn!(%error, "waiting for the guard process failed");
+                tracing::warn!(%error, "cannot wait for the guard process");
             }
         }
     }
@@ -268,10 +268,10 @@ impl State {
     fn tell(&mut self, line: Line) {
         let Some((child, pipe)) = &mut self.running else { return };
         if let Err(error) = pipe.write_all(format!("{line}\n").as_bytes()) {
-            tracing::warn!(%error, "the guard process does not listen; it is replaced");
+            tracing::warn!(%error, "the guard process is unresponsive; replacing it");
             // A guard that does not read has an old list. `tend` starts another one.
             if let Err(error) = child.kill() {
-                tracing::debug!(%error, "killing the guard failed");
+                tracing::debug!(%error, "cannot kill the guard process");
             }
         }
     }
@@ -292,7 +292,7 @@ fn widen(pipe: &ChildStdin) {
 
     const ROOM: i32 = 1 << 20;
     if let Err(error) = fcntl(pipe, FcntlArg::F_SETPIPE_SZ(ROOM)) {
-        tracing::debug!(%error, "the guard's pipe keeps its size");
+        tracing::debug!(%error, "cannot enlarge the pipe to the guard process");
     }
 }
 

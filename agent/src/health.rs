@@ -96,11 +96,11 @@ async fn lead<P: Proposer>(
             Some(proposed) = proposals.join_next() => match proposed {
                 Ok(Ok(())) => flush_at = Instant::now() + GATHER,
                 Ok(Err((error, sent))) => {
-                    tracing::debug!(%error, "health changes not committed, trying again");
+                    tracing::debug!(%error, "cannot commit health check results, retrying");
                     checks.rounds.not_told(sent);
                     flush_at = Instant::now() + AGAIN;
                 }
-                Err(error) => tracing::error!(%error, "a proposal died"),
+                Err(error) => tracing::error!(%error, "a Raft proposal task panicked"),
             },
             () = sleep_until(flush_at), if flush => {
                 let changes = checks.rounds.take_news();

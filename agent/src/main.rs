@@ -186,7 +186,7 @@ async fn execute(
         Command::Init { fleet, .. } => {
             let Started { identity, invitations } = bootstrap::init(machine, &fleet, insecure)
                 .map_err(failure(bootstrap::BootstrapError::hint))?;
-            tracing::info!(fleet, node = identity.name, id = %identity.id, data_dir, "fleet started; `systemctl enable --now lvs-agent` starts its agent");
+            tracing::info!(fleet, node = identity.name, id = %identity.id, data_dir, "fleet created; start the agent with `systemctl enable --now lvs-agent`");
             // Whoever closes the pipe has read enough.
             drop(io::stdout().write_all(next_machines(&config, &invitations).as_bytes()));
         }
@@ -200,7 +200,7 @@ async fn execute(
                 Some(Err(error)) => Err(error.into()),
             };
             let identity = joined.map_err(failure(hint))?;
-            tracing::info!(fleet = identity.fleet, node = identity.name, id = %identity.id, data_dir, "joined; `systemctl enable --now lvs-agent` starts its agent");
+            tracing::info!(fleet = identity.fleet, node = identity.name, id = %identity.id, data_dir, "joined; start the agent with `systemctl enable --now lvs-agent`");
         }
         Command::Run { common } => {
             app::run(config, &common.config, insecure, telemetry)
@@ -211,14 +211,16 @@ async fn execute(
             leave::leave(&config, insecure)
                 .await
                 .map_err(failure(bootstrap::BootstrapError::hint))?;
-            tracing::info!("left: nothing of lvsmesh is in this machine's kernel any more");
+            tracing::info!(
+                "left the fleet; all lvsmesh state was removed from this machine's kernel"
+            );
         }
         Command::Withdraw { .. } => {
             leave::withdraw(&config, insecure)
                 .await
                 .map_err(failure(bootstrap::BootstrapError::hint))?;
             tracing::info!(
-                "withdrawn: nothing of lvsmesh is in this machine's kernel until its agent starts again"
+                "withdrawn: all lvsmesh state was removed from this machine's kernel until its agent starts again"
             );
         }
         Command::Recover(Recover::Inspect { .. }) => {
@@ -238,7 +240,7 @@ async fn execute(
                 revision = forced.revision,
                 unconfirmed = forced.unconfirmed,
                 left_behind,
-                "this node is the fleet now; start its agent, then wipe the others and let them join"
+                "this node is now the only member; start its agent, then wipe and rejoin the other nodes"
             );
         }
         Command::Guard { .. }
@@ -266,7 +268,7 @@ fn next_machines(config: &Config, invitations: &[Invitation]) -> String {
         text.push_str(&format!("\n# {whom}\nlvs-agent join {address} --token {ticket}\n"));
     }
     text.push_str(
-        "\nBoth are good for a day and ten machines; `lvsctl token create` makes others.\n",
+        "\nEach token is valid for one day and ten machines; `lvsctl token create` creates more.\n",
     );
     text
 }

@@ -199,7 +199,7 @@ impl Publisher {
         let mut rest = REST;
         while let Err(reason) = self.keep(&mut registry, &mut rest).await {
             if self.means.troubles.failed(&place, &reason) {
-                tracing::warn!(%place, reason, "services cannot be published, trying again");
+                tracing::warn!(%place, reason, "cannot publish services, retrying");
             }
             sleep(rest).await;
             rest = (rest * 2).min(MOST_REST);
@@ -271,7 +271,7 @@ impl Publisher {
         };
         if self.means.troubles.failed(&place, &format!("{first}{more}")) {
             for reason in &refused {
-                tracing::warn!(%place, reason, "a service cannot be published, trying again");
+                tracing::warn!(%place, reason, "cannot publish a service, retrying");
             }
         }
         Ok(refused.len())

@@ -203,7 +203,7 @@ fn heed<K: Kernel>(rounds: &mut Rounds<K>, lease: &LeaseHandle, event: &Event) -
         Event::AddressGone { interface, address } => {
             // The lease thread takes an address out of `attached` before it removes it, so this one was removed by someone else.
             if interface != "lo" && lease.outlook.borrow().attached.contains(address) {
-                rounds.drift(format!("VIP {address} was taken off {interface}"));
+                rounds.drift(format!("VIP {address} was removed from {interface}"));
                 lease.inputs.order(Order::Refresh);
             }
             rounds.concerns(*address)
@@ -223,7 +223,7 @@ fn outlook(lease: &mut LeaseHandle) -> Vec<String> {
     let outlook = lease.outlook.borrow_and_update();
     let foreign = outlook.foreign.iter().map(|foreign| {
         format!(
-            "vips/{}: a VRRP master that is no agent of the fleet is heard: {} with priority {}{}",
+            "vips/{}: an external VRRP master is active: {} with priority {}{}",
             foreign.vip,
             foreign.source,
             foreign.priority,

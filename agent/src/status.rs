@@ -98,7 +98,7 @@ pub(crate) fn discount_outdated(status: &mut v1::StatusResponse, asked_in: &Stat
 pub fn cast_out(status: &mut v1::StatusResponse, identity: &Identity, non_member: &NonMember) {
     let (name, word) = (&identity.name, non_member.word());
     let line =
-        format!("{name} is no node of the fleet ({word}): {non_member}; {}", non_member.hint());
+        format!("{name} is not a fleet member ({word}): {non_member}; {}", non_member.hint());
     let concern = v1::Concern {
         weight: Weight::Outage.name().to_owned(),
         what: line.clone(),
@@ -244,7 +244,7 @@ fn pools(state: &State) -> Vec<v1::PoolStatus> {
             Some(SourceStatus::Stale(reason)) => ("stale", reason.as_str()),
             Some(SourceStatus::Lost(reason)) => ("lost", reason.as_str()),
             None if source == "listed" => ("", ""),
-            None => ("lost", "the source has not answered yet"),
+            None => ("lost", "no response from the source yet"),
         };
         let count = found.map_or(listed, |found| found.real_servers.len());
         v1::PoolStatus {
@@ -275,7 +275,7 @@ fn all_warnings(
         let what = if answering > voters / 2 { "electing a leader" } else { "no quorum" };
         lines.follow(Weight::Trouble, "lvsctl vip status");
         lines.push(format!(
-            "{what}: {answering} of {voters} voters answer; until there is a leader the desired state cannot be changed"
+            "{what}: {answering} of {voters} voters are reachable; the document cannot be changed until a leader is elected"
         ));
     }
     for vip in &status.vips {
@@ -292,7 +292,7 @@ fn all_warnings(
         }
         for node in &vip.also_on {
             lines.push(format!(
-                "VIP group {}: an address is also on {node}, which does not hold it",
+                "VIP group {}: an address is also on {node}, which is not the holder",
                 vip.name
             ));
         }
@@ -305,15 +305,15 @@ fn all_warnings(
         match answers.get(&member.id) {
             Some(Ok(_)) => {}
             Some(Err(reason)) => {
-                lines.push(format!("node {name} ({address}) does not answer: {reason}"));
+                lines.push(format!("node {name} ({address}) is unreachable: {reason}"));
                 if member.is_director()
                     && raft.voters.len() == 1
                     && raft.learners.contains(&member.id)
                 {
-                    lines.push(format!("director {name} has no vote while its agent is stopped, and gets it back when it returns; it cannot take over without {}", status.leader));
+                    lines.push(format!("director {name} gave up its vote when its agent stopped, and regains it on restart; it cannot take over without {}", status.leader));
                 }
             }
-            None => lines.push(format!("node {name} ({address}) was not asked")),
+            None => lines.push(format!("node {name} ({address}) was not queried")),
         }
     }
     of_services(&mut lines, services, facts);
@@ -328,7 +328,7 @@ fn all_warnings(
         status.pools.iter().filter(|pool| !matches!(pool.state.as_str(), "" | "synced")).map(
             |pool| {
                 format!(
-                    "pool {}: its {} source is {}: {}",
+                    "pool {}: its {} discovery source is {}: {}",
                     pool.name, pool.source, pool.state, pool.reason
                 )
             },
@@ -344,13 +344,16 @@ fn all_warnings(
         lines.extend(node.warnings.iter().map(|warning| format!("{}: {warning}", node.name)));
         lines.follow(Weight::Note, format!("lvsctl ipvs list --node {}", node.name));
         lines.extend(node.foreign.iter().map(|key| {
-            format!("{}: service {key} was not made by lvsmesh and is left alone", node.name)
+            format!(
+                "{}: IPVS service {key} is not managed by lvsmesh and is left unchanged",
+                node.name
+            )
         }));
         if node.drift_repaired > 0 {
             let (name, count, last) = (&node.name, node.drift_repaired, &node.last_drift);
             lines.follow(Weight::Note, "lvsctl events");
             lines.push(format!(
-                "{name}: {count} changes by others repaired since the agent started, last: {last}"
+                "{name}: {count} external kernel changes reverted since the agent started, last: {last}"
             ));
         }
     }
@@ -359,8 +362,11 @@ fn all_warnings(
         for name in &vip.preference {
             let known = state.member_by_name(name);
             if !known.is_some_and(Member::is_director) {
-                let what =
-                    if known.is_some() { "a node that is no director" } else { "an unknown node" };
+                let what = if known.is_some() {
+                    "a node that is not a director"
+                } else {
+                    "an unknown node"
+                };
                 lines.push(format!("VIP group {}: its preference names {what}, {name}", vip.name));
             }
         }
@@ -387,14 +393,14 @@ fn replacing(state: &State, answers: &Answers) -> Vec<String> {
     let silent: Vec<_> = silent.map(|awaited| awaited.node.as_str()).collect();
     if !silent.is_empty() {
         lines.push(format!(
-            "the fleet's old authority stays until {} is back or removed: see `lvsctl ca status`",
+            "CA rotation is blocked until {} is back or removed: see `lvsctl ca status`",
             silent.join(", ")
         ));
     }
     if let Some(left) = state.departed().last().filter(|_| !state.allows(Feature::LeaseKeyRotation))
     {
         lines.push(format!(
-            "node {}, which has left, still knows the lease key: upgrade every node and run `lvsctl upgrade finalize` to replace it",
+            "removed node {} still knows the lease key: upgrade every node and run `lvsctl upgrade finalize` to rotate it",
             left.name
         ));
     }
@@ -415,7 +421,7 @@ fn differing(state: &State, answers: &Answers) -> Vec<String> {
         .filter(|(_, nodes)| differs(nodes))
         .map(|(service, nodes)| {
             let names: Vec<_> = nodes.into_iter().map(|(name, _)| name).collect();
-            format!("service {service}: the tables of {} differ, so that a failover would send its connections elsewhere", names.join(", "))
+            format!("service {service}: the hash tables of {} differ, so a failover would remap its connections", names.join(", "))
         })
         .collect()
 }

@@ -60,10 +60,10 @@ const FEW_SERIES: usize = 2000;
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
     /// The directives, which the configuration has checked.
-    #[error("telemetry.log cannot be used")]
+    #[error("invalid telemetry.log")]
     Directives(#[from] tracing_subscriber::filter::ParseError),
     /// The environment asks for a way to a receiver that there is not.
-    #[error("cannot export as the environment says")]
+    #[error("invalid OTEL_* environment settings")]
     Environment(#[from] Unusable),
     /// The exporter.
     #[error("cannot export to {endpoint}")]
@@ -73,7 +73,7 @@ pub enum TelemetryError {
         source: Box<dyn Error + Send + Sync>,
     },
     /// There is a subscriber already.
-    #[error("logging was set up twice")]
+    #[error("logging is already initialized")]
     Twice(#[from] tracing_subscriber::util::TryInitError),
 }
 
@@ -229,10 +229,10 @@ impl Telemetry {
         match tokio::time::timeout(FLUSH_TIMEOUT, flush).await {
             Ok(Ok(Ok(()))) => {}
             Ok(Ok(Err(error))) => {
-                tracing::debug!(%error, "the last traces or metrics were not sent");
+                tracing::debug!(%error, "cannot flush the last traces or metrics");
             }
             Ok(Err(error)) => tracing::debug!(%error, "the exporters panicked"),
-            Err(_) => tracing::debug!("the receiver took too long over the last traces"),
+            Err(_) => tracing::debug!("timed out flushing traces to the OTLP receiver"),
         }
     }
 }

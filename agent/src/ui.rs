@@ -78,7 +78,7 @@ async fn guard(State(site): State<Site>, request: Request, next: Next) -> Respon
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     // With TLS, a page of somebody else's that has its name point here fails at the certificate, and has no pass.
     if !site.ui.authenticated && !is_of_a_machine(host) {
-        let said = "ask for this page by an address, or by a name without dots\n";
+        let said = "open the web UI by IP address, or by a host name without dots\n";
         return (StatusCode::MISDIRECTED_REQUEST, said).into_response();
     }
     let mut response = next.run(request).await;
@@ -122,17 +122,18 @@ async fn login(
     let now = Instant::now();
     if let Err(wait) = site.ui.rate_limit.begin(from, now) {
         let seconds = wait.as_secs() + 1;
-        let said = format!("Too many wrong links came from here. Try again in {seconds} s.");
+        let said = format!("Too many failed logins from this address. Try again in {seconds} s.");
         return (StatusCode::TOO_MANY_REQUESTS, [(RETRY_AFTER, seconds.to_string())], said)
             .into_response();
     }
     let visitor = std::str::from_utf8(&token).ok().and_then(|token| sessions.take(token, now));
     let Some(visitor) = visitor else {
-        let said = "This link was used already, or it is older than ten minutes.";
+        let said =
+            "This login link was already used or has expired. Links are valid for ten minutes.";
         return (StatusCode::FORBIDDEN, said).into_response();
     };
     site.ui.rate_limit.forgive(from);
-    tracing::info!(who = visitor.name, %from, "a browser was logged in to the page");
+    tracing::info!(who = visitor.name, %from, "web UI login");
     let left = visitor.end_ms.saturating_sub(unix_ms()) / 1000;
     let pass = sessions.pass(&visitor);
     let cookie =
@@ -156,7 +157,7 @@ async fn then(
     }
     let state = site.ui.fleet.applied();
     let Some(past) = state.as_of(at) else {
-        return (StatusCode::NOT_FOUND, "That is not remembered.").into_response();
+        return (StatusCode::NOT_FOUND, "No history is available for that time.").into_response();
     };
     let status = status::past_status(&state, &past, &site.ui.fleet.identity.name);
     let revision = past.state.history().summaries().next_back();

@@ -46,16 +46,16 @@ pub enum Unreadable {
     #[error("it is a directory")]
     Directory,
     /// Too long.
-    #[error("it is longer than {} MiB", LONGEST >> 20)]
+    #[error("it is larger than {} MiB", LONGEST >> 20)]
     Long,
     /// Nothing came.
     #[error("it is empty")]
     Empty,
     /// Cut off, or not UTF-16 after all.
-    #[error("it is UTF-16 with broken characters: save it as UTF-8")]
+    #[error("it is invalid UTF-16: save it as UTF-8")]
     Utf16,
     /// Compressed, encrypted, or the end of a file that a crash left without its contents.
-    #[error("line {0} has a zero byte: it is not text")]
+    #[error("line {0} has a NUL byte: this is not a text file")]
     Binary(usize),
 }
 

@@ -51,7 +51,7 @@ impl Countdown {
         let within = Duration::from_millis(trial.within_ms);
         if left.is_zero() {
             return Some(Due::Back(format!(
-                "nobody confirmed it within {}",
+                "it was not confirmed within {}",
                 text::duration(within)
             )));
         }

@@ -362,9 +362,7 @@ pub enum Outcome {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     /// The desired state moved on since the author read it.
-    #[error(
-        "the desired state is at revision {actual}, but the change was made against {expected}"
-    )]
+    #[error("the document is at revision {actual}, but the change is based on revision {expected}")]
     Stale {
         /// What the author expected.
         expected: u64,
@@ -382,7 +380,7 @@ pub enum Rejection {
         given: String,
     },
     /// No such member.
-    #[error("no node is named `{name}`")]
+    #[error("node `{name}` not found")]
     UnknownNode {
         /// The name asked for.
         name: String,
@@ -391,19 +389,19 @@ pub enum Rejection {
     #[error(transparent)]
     Token(#[from] TokenRefusal),
     /// No certificate of that name or id is on record.
-    #[error("no operator has the name or id `{which}`")]
+    #[error("no operator has the name or ID `{which}`")]
     UnknownOperator {
         /// As asked for.
         which: String,
     },
     /// No room for another one.
-    #[error("there are {MOST_OPERATORS} certificates of operators already")]
+    #[error("the limit of {MOST_OPERATORS} operator certificates is reached")]
     TooManyOperators,
     /// No room for another token.
-    #[error("there are {MOST_TOKENS} tokens already")]
+    #[error("the limit of {MOST_TOKENS} join tokens is reached")]
     TooManyTokens,
     /// Somebody has confirmed it before, or it was taken back, or it never was on trial.
-    #[error("revision {revision} does not wait to be confirmed")]
+    #[error("revision {revision} is not awaiting confirmation")]
     NotOnTrial {
         /// As asked for.
         revision: u64,

@@ -39,7 +39,7 @@ pub fn usable(
             let why = if let Some(vip) = vips.get(&address) {
                 format!("{address} is an address of VIP group `{vip}`")
             } else if address.is_unspecified() || address.is_multicast() || broadcast {
-                format!("{address} is not the address of one machine")
+                format!("{address} is not a unicast address")
             } else {
                 return true;
             };
@@ -76,7 +76,7 @@ fn digest(
                 unhealthy: BTreeSet::new(),
             };
         }
-        Ok(_) => "the source answered, but named no real server".to_owned(),
+        Ok(_) => "the discovery source returned no real servers".to_owned(),
         Err(reason) => reason,
     };
     let real_servers = last.map(|last| last.real_servers.clone()).unwrap_or_default();
@@ -128,7 +128,7 @@ mod tests {
             real_servers: vec![rs(3, 80, 1)],
             unhealthy: [].into(),
         };
-        let empty = "the source answered, but named no real server";
+        let empty = "the discovery source returned no real servers";
         let stale = |why: &str| SourceStatus::Stale(why.into());
         let lost = |why: &str| SourceStatus::Lost(why.into());
         #[rustfmt::skip]
@@ -157,10 +157,8 @@ mod tests {
         let found = vec![rs(3, 80, 1), rs(100, 80, 1), nobody, rs(100, 81, 1)];
         let (answer, left_out) = usable(Ok(found), &document);
         assert_eq!(answer, Ok(vec![rs(3, 80, 1)]));
-        let reasons = [
-            "0.0.0.0 is not the address of one machine",
-            "192.0.2.100 is an address of VIP group `web`",
-        ];
+        let reasons =
+            ["0.0.0.0 is not a unicast address", "192.0.2.100 is an address of VIP group `web`"];
         assert_eq!(left_out, reasons);
         assert_eq!(usable(Ok(vec![nobody]), &document).0, Err(reasons[0].to_owned()));
         assert_eq!(usable(Ok(vec![]), &document), (Ok(vec![]), vec![]));

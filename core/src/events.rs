@@ -183,12 +183,12 @@ impl fmt::Display for Event {
             Kind::VipsMoved if from.is_empty() => format!("{node} holds the VIPs{because}"),
             Kind::VipsMoved if from == node => format!("{node} holds the VIPs again{because}"),
             Kind::VipsMoved => format!("the VIPs moved from {from} to {node}{because}"),
-            Kind::VipsLost => format!("nobody holds the VIPs{because}"),
+            Kind::VipsLost => format!("no director holds the VIPs{because}"),
             Kind::RealServerDown if real_server.is_empty() => {
-                format!("{node} cannot answer as a real server{because}")
+                format!("{node} is not ready as a real server{because}")
             }
             Kind::RealServerUp if real_server.is_empty() => {
-                format!("{node} answers as a real server again")
+                format!("{node} is ready as a real server again")
             }
             Kind::RealServerDown => {
                 format!("real server {real_server} of pool {pool} is down{because}")
@@ -196,20 +196,20 @@ impl fmt::Display for Event {
             Kind::RealServerUp => format!("real server {real_server} of pool {pool} is up"),
             Kind::Drained => format!("real server {real_server}{alone} is {reason}"),
             Kind::Undrained => format!("real server {real_server}{alone} is no longer drained"),
-            Kind::PoolShort => format!("pool {pool} is short{because}"),
-            Kind::PoolBack => format!("pool {pool} has enough again"),
-            Kind::DriftRepaired => format!("{node}: repaired what others had changed{because}"),
-            Kind::NodeLost => format!("node {node} does not answer"),
-            Kind::NodeBack => format!("node {node} answers again"),
-            Kind::NoQuorum => format!("there was no quorum {reason}"),
+            Kind::PoolShort => format!("pool {pool} is below its quorum{because}"),
+            Kind::PoolBack => format!("pool {pool} has recovered"),
+            Kind::DriftRepaired => format!("{node}: reverted external kernel changes{because}"),
+            Kind::NodeLost => format!("node {node} is unreachable"),
+            Kind::NodeBack => format!("node {node} is reachable again"),
+            Kind::NoQuorum => format!("quorum was lost {reason}"),
             Kind::CertificateEnds => format!("{node}: {reason}"),
             Kind::OnTrial | Kind::Confirmed | Kind::TakenBack => reason.clone(),
-            Kind::SourceFailed => format!("discovery for pool {pool} fails{because}"),
-            Kind::SourceBack => format!("discovery for pool {pool} no longer fails"),
-            Kind::PublishingFailed => format!("publishing to {target} fails{because}"),
-            Kind::PublishingBack => format!("publishing to {target} no longer fails"),
-            Kind::NotificationFailed => format!("notifications to {target} fail{because}"),
-            Kind::NotificationBack => format!("notifications to {target} no longer fail"),
+            Kind::SourceFailed => format!("discovery for pool {pool} is failing{because}"),
+            Kind::SourceBack => format!("discovery for pool {pool} has recovered"),
+            Kind::PublishingFailed => format!("publishing to {target} is failing{because}"),
+            Kind::PublishingBack => format!("publishing to {target} has recovered"),
+            Kind::NotificationFailed => format!("notifications to {target} are failing{because}"),
+            Kind::NotificationBack => format!("notifications to {target} have recovered"),
             Kind::DirectorsDisagree => format!("director {node} {reason}"),
             Kind::DirectorsAgree => {
                 format!("director {node} reaches the same real servers as the leader again")
@@ -247,21 +247,21 @@ mod tests {
         let cases = [
             (Kind::VipsMoved,       ["b", "", "", "", ""],                      "b holds the VIPs"),
             (Kind::VipsMoved,       ["b", "b", "", "", ""],                     "b holds the VIPs again"),
-            (Kind::VipsMoved,       ["b", "a", "", "", "a does not answer"],    "the VIPs moved from a to b: a does not answer"),
-            (Kind::VipsLost,        ["", "", "", "", "a: no carrier"],          "nobody holds the VIPs: a: no carrier"),
+            (Kind::VipsMoved,       ["b", "a", "", "", "a is unreachable"],    "the VIPs moved from a to b: a is unreachable"),
+            (Kind::VipsLost,        ["", "", "", "", "a: no carrier"],          "no director holds the VIPs: a: no carrier"),
             (Kind::RealServerDown,  ["", "", "web", "192.0.2.3:80", "refused"], "real server 192.0.2.3:80 of pool web is down: refused"),
-            (Kind::RealServerDown,  ["w", "", "", "", "no lo"],                 "w cannot answer as a real server: no lo"),
+            (Kind::RealServerDown,  ["w", "", "", "", "no lo"],                 "w is not ready as a real server: no lo"),
             (Kind::RealServerUp,    ["", "", "web", "192.0.2.3:80", ""],        "real server 192.0.2.3:80 of pool web is up"),
-            (Kind::RealServerUp,    ["w", "", "", "", ""],                      "w answers as a real server again"),
+            (Kind::RealServerUp,    ["w", "", "", "", ""],                      "w is ready as a real server again"),
             (Kind::Drained,         ["", "", "", "192.0.2.3", "drained by operator/ann"], "real server 192.0.2.3 is drained by operator/ann"),
             (Kind::Undrained,       ["", "", "", "192.0.2.3", ""],              "real server 192.0.2.3 is no longer drained"),
-            (Kind::PoolShort,       ["", "", "web", "", "nothing is up"],       "pool web is short: nothing is up"),
-            (Kind::PoolBack,        ["", "", "web", "", ""],                    "pool web has enough again"),
-            (Kind::DriftRepaired,   ["a", "", "", "", "2 times"],               "a: repaired what others had changed: 2 times"),
-            (Kind::NodeLost,        ["a", "", "", "", ""],                      "node a does not answer"),
-            (Kind::NodeBack,        ["a", "", "", "", ""],                      "node a answers again"),
-            (Kind::NoQuorum,        ["", "", "", "", "for 9s"],                 "there was no quorum for 9s"),
- (Kind::TakenBack,       ["", "", "", "", "revision 7 is taken back: why"], "revision 7 is taken back: why"),
+            (Kind::PoolShort,       ["", "", "web", "", "nothing is up"],       "pool web is below its quorum: nothing is up"),
+            (Kind::PoolBack,        ["", "", "web", "", ""],                    "pool web has recovered"),
+            (Kind::DriftRepaired,   ["a", "", "", "", "2 times"],               "a: reverted external kernel changes: 2 times"),
+            (Kind::NodeLost,        ["a", "", "", "", ""],                      "node a is unreachable"),
+            (Kind::NodeBack,        ["a", "", "", "", ""],                      "node a is reachable again"),
+            (Kind::NoQuorum,        ["", "", "", "", "for 9s"],                 "quorum was lost for 9s"),
+ (Kind::TakenBack,       ["", "", "", "", "revision 7 was rolled back: why"], "revision 7 was rolled back: why"),
             (Kind::CertificateEnds, ["a", "", "", "", "tls.cert\x1b[2J\nends"],  "a: tls.cert [2J ends"),
             (Kind::DirectorsDisagree, ["a", "", "", "", "reaches more"],        "director a reaches more"),
             (Kind::DirectorsAgree,  ["a", "", "", "", ""],                      "director a reaches the same real servers as the leader again"),

@@ -284,7 +284,7 @@ pub fn enough(known: usize, asked: usize) -> Result<(), String> {
         return Ok(());
     }
     let of = if asked == SAMPLE { format!("{asked} sampled") } else { asked.to_string() };
-    Err(format!("it knows {known} of {of} established connections, and needs 19 of 20"))
+    Err(format!("it has synchronized {known} of {of} established connections, and needs 95 %"))
 }
 
 fn wait(to: NodeId, until: Until) -> Verdict {

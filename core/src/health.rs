@@ -41,7 +41,7 @@ impl Unhealthy {
     pub(crate) fn reason(&self) -> String {
         match self.failure() {
             None => format!("new: {self}"),
-            Some(failure) => format!("check failed: {failure}"),
+            Some(failure) => format!("health check failed: {failure}"),
         }
     }
 }

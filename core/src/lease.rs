@@ -113,11 +113,15 @@ pub struct Standing {
 impl std::fmt::Display for Standing {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match *self {
-            Self { witness: true, .. } => f.write_str("votes, and never holds"),
-            Self { eligible: false, .. } => f.write_str("cannot hold at the moment"),
-            Self { rank: 0, .. } => f.write_str("may hold, and is preferred"),
-            Self { rank: 1, .. } => f.write_str("may hold after 1 other"),
-            Self { rank, .. } => write!(f, "may hold after {rank} others"),
+            Self { witness: true, .. } => {
+                f.write_str("is a witness: it votes but never holds the VIPs")
+            }
+            Self { eligible: false, .. } => {
+                f.write_str("is not eligible to hold the VIPs at the moment")
+            }
+            Self { rank: 0, .. } => f.write_str("is first in line for the VIPs"),
+            Self { rank: 1, .. } => f.write_str("is a standby behind 1 other director"),
+            Self { rank, .. } => write!(f, "is a standby behind {rank} other directors"),
         }
     }
 }
@@ -216,11 +220,11 @@ pub enum Loss {
 impl std::fmt::Display for Loss {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Self::Expired => "no majority renewed it in time",
-            Self::Deposed => "another node leads",
+            Self::Expired => "a majority did not renew it in time",
+            Self::Deposed => "another node is the leader",
             Self::Abdicated => "it was handed over",
-            Self::Suspended => "this machine stood still",
-            Self::Ineligible => "this node cannot hold any more",
+            Self::Suspended => "this machine was paused",
+            Self::Ineligible => "this node is no longer eligible",
         })
     }
 }
@@ -233,10 +237,10 @@ mod tests {
     #[test]
     fn standings_are_told_in_words() {
         let standing = |eligible, rank, witness| Standing { eligible, rank, witness }.to_string();
-        assert_eq!(standing(true, 0, false), "may hold, and is preferred");
-        assert_eq!(standing(true, 1, false), "may hold after 1 other");
-        assert_eq!(standing(true, 2, false), "may hold after 2 others");
-        assert_eq!(standing(false, 0, false), "cannot hold at the moment");
-        assert_eq!(standing(false, 3, true), "votes, and never holds");
+        assert_eq!(standing(true, 0, false), "is first in line for the VIPs");
+        assert_eq!(standing(true, 1, false), "is a standby behind 1 other director");
+        assert_eq!(standing(true, 2, false), "is a standby behind 2 other directors");
+        assert_eq!(standing(false, 0, false), "is not eligible to hold the VIPs at the moment");
+        assert_eq!(standing(false, 3, true), "is a witness: it votes but never holds the VIPs");
     }
 }

@@ -35,11 +35,11 @@ pub enum Change {
 impl std::fmt::Display for Change {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::AddLearner(id) => write!(f, "node {id} gets the log"),
-            Self::Promote(id) => write!(f, "node {id} gets a vote"),
-            Self::Demote(id) => write!(f, "node {id} loses its vote"),
-            Self::Remove(id) => write!(f, "node {id} is forgotten"),
-            Self::HandOver(id) => write!(f, "node {id} is to lead"),
+            Self::AddLearner(id) => write!(f, "add node {id} as a learner"),
+            Self::Promote(id) => write!(f, "promote node {id} to voter"),
+            Self::Demote(id) => write!(f, "demote node {id} to learner"),
+            Self::Remove(id) => write!(f, "remove node {id}"),
+            Self::HandOver(id) => write!(f, "transfer leadership to node {id}"),
         }
     }
 }

@@ -474,7 +474,7 @@ impl State {
             let same =
                 before.pool(name).and_then(source).is_some_and(|old| old.asks_the_same_as(asked));
             if !same && !discovered.real_servers.is_empty() {
-                let why = "the source is another one and has not answered yet";
+                let why = "the discovery source has changed and has not responded yet";
                 discovered.status = SourceStatus::Stale(why.to_owned());
             }
             same || !discovered.real_servers.is_empty()
@@ -498,8 +498,9 @@ impl State {
                 let found = listed.iter().map(|it| RealServer::new(it.address, it.port, it.weight));
                 let mut real_servers: Vec<RealServer> = found.collect();
                 real_servers.sort_unstable_by_key(RealServer::socket_addr);
-                let status =
-                    SourceStatus::Stale("the source is new and has not answered yet".to_owned());
+                let status = SourceStatus::Stale(
+                    "the discovery source is new and has not responded yet".to_owned(),
+                );
                 let kept = Discovered {
                     pool: pool.name.clone(),
                     status,

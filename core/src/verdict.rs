@@ -162,8 +162,8 @@ impl Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoHolder => f.write_str("nobody holds the VIP"),
-            Self::HolderUnknown => f.write_str("no director that answers holds the VIP"),
+            Self::NoHolder => f.write_str("no director holds the VIP"),
+            Self::HolderUnknown => f.write_str("no reachable director holds the VIP"),
             Self::Unclaimed(why) => write!(f, "the holder cannot claim the VIP: {why}"),
             Self::Silent => f.write_str("the holder does not answer for the VIP"),
             Self::Disconnected => {
@@ -173,7 +173,7 @@ impl fmt::Display for Reason {
             Self::NotInKernel => f.write_str("the holder's kernel refuses the service"),
             Self::NoRealServer => f.write_str("no real server gets traffic"),
             Self::Sorry { pool, because } => write!(f, "on sorry pool {pool}: {because}"),
-            Self::AllFailing => f.write_str("every real server fails its check"),
+            Self::AllFailing => f.write_str("every real server fails its health check"),
             Self::BelowQuorum(shortage) => f.write_str(shortage),
             Self::RealServersDown { down: 1, total } => {
                 write!(f, "1 of {total} real servers is down")

@@ -121,14 +121,12 @@ impl Feature {
                 "url_file and format of webhooks; ca_file, cert_file and key_file for HTTPS; routes, rules, prefix lengths and virtual MACs of VIP groups; checks for single real servers"
             }
             Self::UnhealthyInstances => {
-                "instances that a registry reports as unhealthy are down, not only without weight"
+                "instances that a registry reports as unhealthy count as down"
             }
             Self::FailureEvents => "events for failing discovery, publishing and notifications",
             Self::RenewalAtRotation => "lvsctl ca rotate renews the login of its caller",
             Self::LinkProbes => "status tests the lease port between voters",
-            Self::ItemReadiness => {
-                "a real server's readiness by service, and joining without losing traffic"
-            }
+            Self::ItemReadiness => "readiness per service, and joining without losing traffic",
         })
     }
 }

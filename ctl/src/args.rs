@@ -11,13 +11,13 @@ use crate::options::Options;
 
 const EXIT_CODES: &str = "\
 Exit codes: 0 done or nothing to do, 1 failed, 2 wrong usage, 3 changes pending, 4 not found,
-5 conflict (the desired state moved on), 6 no quorum, 8 timed out, 9 denied";
+5 conflict (the revision has changed), 6 no quorum, 8 timed out, 9 denied";
 
-/// Runs a fleet of Linux Virtual Server machines through any one of its agents.
+/// Manages a fleet of Linux Virtual Server machines through any of its agents.
 #[derive(Debug, Parser)]
 #[command(name = "lvsctl", version = lvsmesh_proto::version::BUILD, after_help = EXIT_CODES, max_term_width = 100)]
 pub(crate) struct Args {
-    #[command(flatten, next_help_heading = "Options of every command")]
+    #[command(flatten, next_help_heading = "Global options")]
     pub(crate) options: Options,
 
     #[command(subcommand)]
@@ -43,7 +43,7 @@ fn advised(mut error: clap::Error) -> clap::Error {
     let (given, usage) = (text(ContextKind::InvalidArg), text(ContextKind::Usage));
     let is_file = !given.starts_with('-') && Path::new(&given).exists();
     if error.kind() == ErrorKind::UnknownArgument && is_file && usage.contains("--file") {
-        let tip = format!("a file stands behind -f: `-f {given}`").into();
+        let tip = format!("pass the file with -f: `-f {given}`").into();
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip]));
     }
     error
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn a_file_without_its_option_is_noticed() {
         let said = |file: &str| Args::read(["lvsctl", "apply", file]).unwrap_err().to_string();
-        assert!(said("Cargo.toml").contains("tip: a file stands behind -f: `-f Cargo.toml`"));
+        assert!(said("Cargo.toml").contains("tip: pass the file with -f: `-f Cargo.toml`"));
         assert!(!said("nowhere.yaml").contains("tip"));
     }
 

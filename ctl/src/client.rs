@@ -174,7 +174,7 @@ impl Client {
 
     fn too_late(&self, who: &str) -> Status {
         let span = self.timeout.as_millis();
-        Status::deadline_exceeded(format!("{who} did not answer within {span} ms"))
+        Status::deadline_exceeded(format!("{who} did not respond within {span} ms"))
     }
 
     /// The agent hung up before it took the call: nothing was done. Because of the certificates, most likely; then it says so when asked.
@@ -187,9 +187,9 @@ impl Client {
         let refusal = match &self.tls {
             _ if is_local(endpoint) => None,
             Some(certificates) => certificates.refusal(endpoint).await,
-            None => tls::is_wanted(endpoint)
-                .await
-                .then(|| "this agent wants certificates, and --insecure shows none".to_owned()),
+            None => tls::is_wanted(endpoint).await.then(|| {
+                "this agent requires a client certificate, but --insecure sends none".to_owned()
+            }),
         };
         if let Some(refusal) = refusal {
             return Some(Failure::new(Exit::Denied, format!("{endpoint}: {refusal}")));
@@ -202,7 +202,7 @@ impl Client {
     fn nobody(&self, unreachable: Vec<Failure>) -> Failure {
         let failure = nobody(unreachable);
         match self.endpoints.iter().all(|endpoint| is_local(endpoint)) {
-            true => failure.hint("does the agent of this machine run? `systemctl status lvs-agent` says it; --endpoint HOST asks another one, with a certificate"),
+            true => failure.hint("check the local agent with `systemctl status lvs-agent`, or use another one with --endpoint HOST and a certificate"),
             false => failure,
         }
     }
@@ -232,7 +232,7 @@ impl Client {
                     ControlClient::new(channel).max_decoding_message_size(LONGEST_ANSWER)
                 })
                 .map_err(failed),
-            Err(_) => Err(unreachable("no answer".into(), Exit::Failed)),
+            Err(_) => Err(unreachable("no response".into(), Exit::Failed)),
         }
     }
 }
@@ -255,9 +255,9 @@ fn nobody(mut unreachable: Vec<Failure>) -> Failure {
     let denied = unreachable.iter().all(|failure| failure.exit == Exit::Denied);
     let exit = if denied { Exit::Denied } else { Exit::Failed };
     let hint = if denied {
-        "check that --ca, --cert and --key belong to this fleet, whose authority may have been replaced: `lvsctl operator create`, as root on a director, makes a new login; if its agents run with --insecure, lvsctl needs --insecure too"
+        "check that --ca, --cert and --key belong to this fleet. After a CA rotation, create a new login with `lvsctl operator create`, as root on a director. If the agents run with --insecure, lvsctl needs --insecure too"
     } else {
-        "check that lvs-agent runs there, and that both it and lvsctl use certificates, or both --insecure; --endpoint HOST asks another agent"
+        "check that lvs-agent is running there, and that it and lvsctl both use certificates or both use --insecure; --endpoint HOST selects another agent"
     };
     let failure = match unreachable.len() {
         1 => {

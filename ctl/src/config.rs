@@ -32,28 +32,26 @@ const HTTP: &str = "http://";
 /// What the command line says about it.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Connection {
-    /// An agent to ask; may be given several times, they are tried in turn. Then LVSCTL_ENDPOINTS
-    /// (separated by commas), then the context, then the agent of this machine:
-    /// without any certificate by its socket, as root, which unix:PATH names elsewhere.
+    /// An agent's address, or unix:PATH. May be repeated; they are tried in order. Default: LVSCTL_ENDPOINTS, then the context, then the local agent.
     #[arg(long, global = true, value_name = "HOST[:PORT]")]
     pub(crate) endpoint: Vec<String>,
 
-    /// The environment's endpoints: an option only so that it shows in the help.
+    /// Agent addresses, separated by commas.
     #[arg(long, hide = true, env = "LVSCTL_ENDPOINTS", value_delimiter = ',', value_name = "LIST")]
     pub(crate) endpoints: Vec<String>,
 
-    /// The fleet to ask, of those in `lvsctl context list`; the one that is in use unless given.
+    /// The context to use, from `lvsctl context list`. Default: the current one.
     #[arg(long, global = true, env = "LVSCTL_CONTEXT", value_name = "NAME", add = Names::Contexts)]
     pub(crate) context: Option<String>,
 
     #[command(flatten)]
     pub(crate) tls: TlsArgs,
 
-    /// Use no certificates: anybody may answer, and who asks is not verified.
+    /// Connect without TLS. Neither side is authenticated.
     #[arg(long, global = true, conflicts_with_all = ["ca", "cert", "key"])]
     pub(crate) insecure: bool,
 
-    /// How long the agent may take to answer.
+    /// Request timeout.
     #[arg(long, global = true, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub(crate) timeout: Duration,
 }
@@ -61,15 +59,15 @@ pub(crate) struct Connection {
 /// An operator's certificate.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct TlsArgs {
-    /// The fleet's certificate authority (PEM).
+    /// The fleet's CA certificate (PEM).
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
 
-    /// Your certificate (PEM).
+    /// Your client certificate (PEM).
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) cert: Option<PathBuf>,
 
-    /// Its key (PEM).
+    /// Its private key (PEM).
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
 }
@@ -109,7 +107,7 @@ pub(crate) fn load(
     let file = match &contexts {
         Some(contexts) => contexts.read(&context)?,
         None if context == contexts::DEFAULT => File::default(),
-        None => return Err(Failure::usage("without HOME there are no contexts")),
+        None => return Err(Failure::usage("contexts are unavailable: HOME is not set")),
     };
     let path = contexts.map(|contexts| contexts.file(&context));
     if says_nothing(connection, &file) && may_be_asked(socket) {
@@ -117,7 +115,7 @@ pub(crate) fn load(
         return Ok(Config { endpoints, security: Security::Local });
     }
     if says_nothing(connection, &file) && is_stopped(socket) {
-        let hint = "`systemctl start lvs-agent` starts it; `lvsctl doctor --local` examines the machine without it";
+        let hint = "start it with `systemctl start lvs-agent`; `lvsctl doctor --local` diagnoses the machine without it";
         return Err(Failure::usage("lvs-agent is not running on this machine").hint(hint));
     }
     let given = given(connection, &file);
@@ -180,13 +178,14 @@ fn given(connection: &Connection, file: &File) -> Vec<String> {
 fn contradiction(text: &str, security: &Security) -> Option<Failure> {
     match security {
         Security::Insecure if text.starts_with(HTTPS) => Some(
-            Failure::usage(format!("endpoint `{text}` is to be asked without certificates"))
-                .hint("leave out `https://`, or --insecure"),
+            Failure::usage(format!("endpoint `{text}` uses TLS, but --insecure is set"))
+                .hint("remove `https://`, or remove --insecure"),
         ),
         Security::Tls { .. } if text.starts_with(HTTP) => Some(
-            Failure::usage(format!("endpoint `{text}` is to be asked with certificates")).hint(
-                "leave out `http://`; --insecure is for a fleet that runs without certificates",
-            ),
+            Failure::usage(format!(
+                "endpoint `{text}` does not use TLS, but certificates are configured"
+            ))
+            .hint("remove `http://`, or use --insecure if the fleet runs without TLS"),
         ),
         Security::Insecure | Security::Tls { .. } | Security::Local => None,
     }
@@ -199,7 +198,7 @@ fn endpoint(text: &str) -> Result<String, Failure> {
         return match path.starts_with('/') {
             true => Ok(text.to_owned()),
             false => {
-                let why = format!("endpoint `{text}` is not unix: and an absolute path");
+                let why = format!("invalid endpoint `{text}`: expected unix: and an absolute path");
                 Err(Failure::usage(why))
             }
         };
@@ -226,7 +225,7 @@ fn endpoint(text: &str) -> Result<String, Failure> {
         Ok(whole)
     } else {
         Err(Failure::usage(format!(
-            "endpoint `{text}` is not HOST, HOST:PORT, [IPv6]:PORT or unix:PATH"
+            "invalid endpoint `{text}`: expected HOST, HOST:PORT, [IPv6]:PORT or unix:PATH"
         )))
     }
 }
@@ -245,10 +244,10 @@ fn security(
         // As the flags refuse it: whoever names certificates does not mean to do without.
         return match (path, file.ca.or(file.cert).or(file.key)) {
             (Some(path), Some(_)) => Err(Failure::usage(format!(
-                "{}: `insecure: true` stands beside `ca`, `cert` or `key`",
+                "{}: `insecure: true` cannot be combined with `ca`, `cert` or `key`",
                 path.display()
             ))
-            .hint("leave one or the other out")),
+            .hint("remove one or the other")),
             (None | Some(_), _) => Ok(Security::Insecure),
         };
     }
@@ -274,8 +273,8 @@ fn security(
                 .into_iter()
                 .filter_map(|(flag, file)| file.is_none().then_some(flag))
                 .collect();
-            Err(Failure::usage(format!("no certificate to show to the agents: {} missing", missing.join(", "))).hint(
-                "root on a machine of the fleet needs none. Elsewhere `lvsctl login FILE` takes what `lvsctl operator create` made there; or name an operator's certificate in these options or in ~/.config/lvsmesh/config.yaml; --insecure is for a fleet that runs without certificates",
+            Err(Failure::usage(format!("no client certificate: {} missing", missing.join(", "))).hint(
+                "root on a node needs none. Elsewhere, run `lvsctl login FILE` with a file from `lvsctl operator create`, or set an operator certificate with these options or in ~/.config/lvsmesh/config.yaml. Use --insecure if the fleet runs without TLS",
             ))
         }
     }
@@ -284,7 +283,7 @@ fn security(
 fn duration(text: &str) -> Result<Duration, String> {
     lvsmesh_core::model::text::parse_duration(text)
         .filter(|span| !span.is_zero())
-        .ok_or_else(|| format!("`{text}` is not a duration; write 10s or 500ms"))
+        .ok_or_else(|| format!("invalid duration `{text}`: expected a value such as 10s or 500ms"))
 }
 
 #[cfg(test)]

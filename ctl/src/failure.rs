@@ -82,8 +82,8 @@ impl Failure {
         /// More are one fault, made by whatever wrote the document.
         const SHOWN: usize = 50;
         let count = match faults.len() {
-            1 => "1 fault".to_owned(),
-            count => format!("{count} faults"),
+            1 => "1 error".to_owned(),
+            count => format!("{count} errors"),
         };
         let mut details: Vec<String> = faults.iter().take(SHOWN).map(ToString::to_string).collect();
         if faults.len() > SHOWN {
@@ -196,14 +196,14 @@ fn since(history: v1::HistoryResponse) -> Vec<String> {
 fn default_hint(exit: Exit) -> Option<String> {
     match exit {
         Exit::Conflict => Some(
-            "`lvsctl get` prints the current state; redo the edit on it, and name its revision with --expected-revision".into(),
+            "run `lvsctl get`, redo the edit on the current document, and pass its revision with --expected-revision".into(),
         ),
         Exit::NoQuorum => Some(
-            "`lvsctl status` shows which nodes can be reached; nothing can be changed until a majority of voters is back".into(),
+            "`lvsctl status` shows which nodes are reachable; nothing can be changed until a majority of voters is back".into(),
         ),
-        Exit::Denied => Some("--ca, --cert and --key must be an operator's certificate of this fleet".into()),
+        Exit::Denied => Some("--ca, --cert and --key must be an operator certificate of this fleet".into()),
         Exit::TimedOut => Some(
-            "if this was a change, it may still be made: look at `lvsctl history` before you repeat it; --timeout sets how long to wait".into(),
+            "a change may still take effect: check `lvsctl history` before you retry; --timeout sets how long to wait".into(),
         ),
         Exit::Done
         | Exit::Failed
@@ -242,7 +242,7 @@ fn text_trailer(status: &Status, name: &'static str) -> Option<String> {
 fn plain(cause: String) -> String {
     let closed = ["tls handshake eof", "(os error 32)", "(os error 104)"];
     if closed.iter().any(|words| cause.contains(words)) {
-        return "the agent closed the connection, as a busy one does".to_owned();
+        return "the agent closed the connection; it may be overloaded".to_owned();
     }
     cause
 }
@@ -263,9 +263,9 @@ pub(crate) fn chain(error: &(dyn std::error::Error + 'static)) -> String {
 
 /// What `openssl x509 -req` makes without extensions, in which a certificate says whose it is.
 const VERSION_1: &str =
-    "the certificate is of X.509 version 1: issue it with extensions, which makes it version 3";
+    "the certificate is X.509 version 1: issue it as version 3, with extensions";
 
-const HUNG_UP: &str = "the agent closed the connection: if its fleet has certificates, leave out --insecure and name yours";
+const HUNG_UP: &str = "the agent closed the connection: if its fleet uses TLS, remove --insecure and use your certificate";
 
 /// What a TLS handshake or an alert in its place said, if that is what went wrong.
 pub(crate) fn tls_refusal(error: &(dyn std::error::Error + 'static)) -> Option<String> {
@@ -281,7 +281,7 @@ pub(crate) fn tls_refusal(error: &(dyn std::error::Error + 'static)) -> Option<S
         if let Some(start) = text.find("received fatal alert") {
             let alert = &text[start..];
             let meaning = match alert.contains("UnknownCA") {
-                true => ": the fleet's authority did not sign this certificate",
+                true => ": this certificate is not signed by the fleet's CA",
                 false => "",
             };
             return Some(format!("{alert}{meaning}"));

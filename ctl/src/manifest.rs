@@ -15,12 +15,15 @@ pub(crate) fn read(path: &Path) -> Result<Document, Failure> {
     if !matches!(parsed, Ok(Value::Map(_)))
         && let Some((whose, command)) = foreign(&text)
     {
-        return Err(Failure::new(Exit::Failed, format!("{name} is no document, but {whose}"))
-            .hint(format!("`lvsctl import {command} FILE` makes a document of it")));
+        return Err(Failure::new(
+            Exit::Failed,
+            format!("{name} is not an lvsmesh document, but {whose}"),
+        )
+        .hint(format!("convert it with `lvsctl import {command} FILE`")));
     }
     let tree = parsed.map_err(|fault| Failure::new(Exit::Failed, fault.of(&name)))?;
     if tree == Value::Null {
-        return Err(Failure::new(Exit::Failed, format!("{name} has no document in it")));
+        return Err(Failure::new(Exit::Failed, format!("{name} contains no document")));
     }
     document::decode(&tree).map_err(|faults| Failure::faults(&name, &faults))
 }
@@ -45,8 +48,8 @@ fn foreign(text: &Text) -> Option<(&'static str, &'static str)> {
         | "vrrp_instance"
         | "vrrp_sync_group"
         | "virtual_server"
-        | "virtual_server_group" => Some(("keepalived's configuration", "keepalived")),
-        "-A" | "--add-service" => Some(("ipvsadm's rules", "ipvsadm")),
+        | "virtual_server_group" => Some(("a keepalived configuration", "keepalived")),
+        "-A" | "--add-service" => Some(("a list of ipvsadm rules", "ipvsadm")),
         _ => None,
     })
 }

@@ -22,7 +22,7 @@ pub(crate) struct Options {
         value_name = "FORMAT",
         value_parser = output,
         add = Names::Forms,
-        help = "Form of the output: table, wide (a table with more in it), json, yaml, or parts of it: jsonpath={.services[*].name}"
+        help = "Output format: table, wide, json, yaml, or jsonpath={.services[*].name}"
     )]
     pub(crate) output: Option<Output>,
 }
@@ -45,8 +45,8 @@ impl Options {
     pub(crate) fn format_of_stream(&self) -> Result<Format, Failure> {
         match &self.output {
             Some(Output::Parts(_)) => {
-                Err(Failure::usage("--watch prints whole answers: jsonpath cannot pick from them")
-                    .hint("-o json prints one answer a line, for a program such as jq"))
+                Err(Failure::usage("--watch cannot be combined with jsonpath")
+                    .hint("-o json prints one object per line, which jq can filter"))
             }
             Some(Output::Whole(_)) | None => Ok(self.format()),
         }
@@ -84,8 +84,8 @@ impl Options {
             [] => vec![format!("{}{}", config::UNIX, config::SOCKET)],
             given if given.iter().all(|endpoint| config::is_local(endpoint)) => given.to_vec(),
             _ => {
-                return Err(Failure::usage("--self asks the agent of this machine, by its socket")
-                    .hint("leave out --endpoint, or name the node in place of --self"));
+                return Err(Failure::usage("--self uses the local agent's socket")
+                    .hint("remove --endpoint, or name the node instead of --self"));
             }
         };
         Client::new(Config { endpoints, security: Security::Local }, self.connection.timeout)

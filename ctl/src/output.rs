@@ -15,13 +15,13 @@ use jsonpath::JsonPath;
 /// Forms of output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Format {
-    /// For people; may change.
+    /// Human-readable; may change between versions.
     Table,
-    /// The same with what it leaves out, where it leaves out anything.
+    /// A table with more columns.
     Wide,
-    /// For programs; names are those of the .proto files.
+    /// Machine-readable, with the field names of the .proto files.
     Json,
-    /// As JSON.
+    /// The same fields as JSON.
     Yaml,
 }
 

@@ -1,4 +1,4 @@
-# Beside a keepalived that cannot use multicast, and is to be replaced: `lvsctl vip take web` when the fleet is ready.
+# Runs next to a unicast keepalived pair that it will replace: run `lvsctl vip take web` when the fleet is ready.
 fleet: { name: reference }
 
 vips:
@@ -16,6 +16,6 @@ vips:
       advert_interval: 500ms
       priority: 1
       coexist: yield
-      # To the other directors, and to the two that are to go.
+      # To the other directors, and to the two keepalived machines.
       peers: unicast
       unicast_peers: [192.168.3.104, 192.168.3.105]

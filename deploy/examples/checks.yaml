@@ -1,5 +1,5 @@
-# Mail servers that must take mail and say that they are well. One that fails keeps its connections and gets no new ones; one that is new waits for its
-# checks, and one that is back gets its share of the work within a minute.
+# Mail servers with several health checks. A failed server keeps its connections and gets no new ones. A new one waits for its first check,
+# and a recovered one ramps up over a minute.
 fleet:
   name: mail
 vips:

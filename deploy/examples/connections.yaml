@@ -1,5 +1,5 @@
-# What every IPVS setting looks like. `connections: keep` without `sync` gives services without a scheduler of their own `mh` with `mh-port`, and
-# lets a new holder take connections in the middle; with `sync` the holder tells the other directors of its connections.
+# All IPVS settings. `connections: keep` lets a new holder accept established connections. Without `sync`, the default scheduler becomes `mh`
+# with `mh-port`; with `sync`, the holder synchronizes its connections to the other directors.
 fleet:
   name: reference
   ipvs:
@@ -28,7 +28,7 @@ pools:
 services:
   # Every port of the VIP, each client on one real server.
   - { name: all, vip: web, port: 0, scheduler: wlc, persistence: 5m, persistence_netmask: 255.255.255.0, pool: web }
-  # Packets that rules of your own have marked.
+  # Packets marked by your own firewall rules.
   - { name: marked, vip: web, fwmark: 7, scheduler: sh, flags: [sh-port, sh-fallback], pool: web }
   # Calls by their Call-ID.
   - { name: sip, vip: web, port: 5060, protocol: udp, scheduler: rr, persistence: 1m, persistence_engine: sip, one_packet: true, pool: sip }

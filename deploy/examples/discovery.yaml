@@ -1,4 +1,4 @@
-# Pools that fill themselves, one from each kind of source. Real servers that a source names no more get no new connections and leave when theirs have ended.
+# One pool for each kind of discovery source. A real server that leaves its source is drained, then removed.
 fleet:
   name: example
 vips:
@@ -8,10 +8,10 @@ vips:
     vrrp:
       vrid: 51
 pools:
-  - name: shop                                          # what passes its checks in Consul; the leader asks the agent on its own machine
+  - name: shop                                          # healthy instances, from the Consul agent on the leader
     discovery:
       consul: { service: shop, tags: [live], token_file: /etc/lvsmesh/secrets/consul }
-    check: { kind: tcp }                                # and here: Consul may be down for an hour
+    check: { kind: tcp }                                # still works while Consul is down
   - name: api                                           # etcdctl put /lvsmesh/api/rs-1 '{"targets": ["192.168.3.3:81"], "weight": 3}'
     discovery:
       etcd: { prefix: /lvsmesh/api/, endpoints: ["https://etcd-1:2379", "https://etcd-2:2379"] }
@@ -21,13 +21,13 @@ pools:
   - name: mail
     discovery:
       dns: { name: _smtp._tcp.example.org, record: srv }
-  - name: news                                          # a page in the form of Prometheus' http_sd
+  - name: news                                          # Prometheus' http_sd format
     discovery:
       http: { url: "https://inventory.example.org/news.json" }
   - name: files
     discovery:
       file: { path: /srv/lvsmesh/files.json }
-      hold_back: 0s                                     # whoever writes it means it
+      hold_back: 0s                                     # accept large removals at once
 services:
   - { name: shop, vip: web, port: 80, pool: shop }
   - { name: api, vip: web, port: 81, pool: api }

@@ -1,5 +1,5 @@
-# Address translation: real servers are in a network of their own, answer on another port, and send their answers back through `inside`, a VIP
-# that moves together with the outside one. The agents on the real servers route only the service's answers that way.
+# NAT: the real servers are in their own network, listen on another port, and route their replies through the VIP `inside`, which moves
+# with the outside one. Their agents route only this service's replies that way.
 fleet: { name: reference }
 vips:
   - name: outside

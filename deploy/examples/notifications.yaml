@@ -1,17 +1,17 @@
-# A web shop that says what happens to it: by mail through a server that wants a password, and to a program.
+# Events by mail, through an SMTP server with authentication, and to a webhook.
 fleet:
   name: example
   notifications:
     mail:
       to: [ops@example.org, night@example.org]
       from: lvsmesh@example.org
-      server: mail.example.org                            # port 587, as servers have it for starttls
+      server: mail.example.org                            # port 587, the default for starttls
       tls: starttls
       user: lvsmesh
       password_file: /etc/lvsmesh/secrets/mail           # on each director; the first line
     webhooks:
       - url: https://alerts.example.org/lvsmesh
-        # token_file: /etc/lvsmesh/secrets/alerts           # goes along as a bearer token
+        # token_file: /etc/lvsmesh/secrets/alerts           # sent as a bearer token
 vips:
   - name: shop
     addresses: [192.168.3.100]

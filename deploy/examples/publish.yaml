@@ -1,4 +1,4 @@
-# Services that others find: in Consul, by DNS, and in an etcd from which CoreDNS serves names. Any one of them is enough.
+# Publishes services in Consul, in DNS, and in etcd for CoreDNS. Each works on its own.
 fleet:
   name: example
   publish:

@@ -1,6 +1,4 @@
-# The classic small cluster: two directors, one of which is also a real server, and one real server more; direct routing, one VIP.
-#
-# What keepalived needs two files and a script on every real server for.
+# A small cluster with one VIP and direct routing: two directors, one of which is also a real server, and one more real server.
 fleet:
   name: reference
 

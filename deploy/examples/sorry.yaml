@@ -1,4 +1,4 @@
-# A web shop on two machines. When neither is up, a spare one takes over; when that is down as well, a page says that the shop is closed.
+# Two web servers, with a spare as their sorry pool, and a maintenance page as the sorry pool of the spare.
 fleet:
   name: example
 vips:

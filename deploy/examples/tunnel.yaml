@@ -1,4 +1,4 @@
-# Real servers behind tunnels: they may be in another network than the directors. The first takes packets in UDP (GUE), the others in GRE.
+# Real servers behind tunnels, which may be in another network than the directors. The first uses GUE, the others GRE.
 fleet: { name: reference }
 vips:
   - name: web

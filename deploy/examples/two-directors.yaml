@@ -1,6 +1,5 @@
-# Two directors and nobody else: the loss of either takes the majority away. Under `vrrp-fallback` the one that is left holds the VIP all the same,
-# as long as the router answers it, nobody else answers for the VIP, and no holder is heard. What that gives up: a segment that is itself split,
-# with the router on both sides, may have a holder on each. A third voter on any machine, such as a real server, needs none of this.
+# Only two directors: losing either loses the quorum. With `vrrp-fallback` the survivor holds the VIP anyway, if it reaches the router and no other
+# host answers for the VIP. The risk is a split brain if the segment is partitioned with the router on both sides. A third voter avoids it.
 fleet:
   name: example
   no_quorum: vrrp-fallback
@@ -13,7 +12,7 @@ vips:
     vrrp:
       vrid: 51
       version: 3
-      advert_interval: 500ms                              # taken after three of these and a little more than 0.6 s, but not before 2 s
+      advert_interval: 500ms                              # takeover after three intervals plus 0.6 s, and at least 2 s
 pools:
   - name: web
     real_servers:

@@ -41,13 +41,13 @@ fn main() -> io::Result<()> {
         files: &[
             (
                 config::PATH,
-                "What the agent must know about this machine. Each key is explained there.",
+                "Configuration of this machine's agent. Each key is explained in the file.",
             ),
             (
                 "/var/lib/lvsmesh",
-                "The machine's identity in its fleet, and the fleet's log. Not to be copied to another machine.",
+                "The node's identity and the Raft log. Do not copy it to another machine.",
             ),
-            ("/run/lvsmesh", "What a restarted agent must know and a rebooted machine need not."),
+            ("/run/lvsmesh", "Runtime state that survives an agent restart, but not a reboot."),
         ],
         see_also: "lvsctl(1), systemctl(1), ipvsadm(8)",
     };
@@ -56,7 +56,7 @@ fn main() -> io::Result<()> {
         section: "1",
         files: &[(
             "~/.config/lvsmesh/config.yaml",
-            "Which agents to ask, and the operator's certificate. As root on a director neither is needed.",
+            "Agent endpoints and the operator's certificate. Not needed as root on a director.",
         )],
         see_also: "lvs-agent(8), ipvsadm(8)",
     };

@@ -35,7 +35,7 @@ if [ "$1" = 0 ]; then
   fi
   # The machine stays in its fleet: it serves again if the package comes back.
   if lvs-agent in-fleet 2>/dev/null && ! lvs-agent withdraw; then
-    echo "lvsmesh has left something in this machine's kernel, which is gone after a reboot" >&2
+    echo "cannot remove all lvsmesh state from the kernel; a reboot clears it" >&2
   fi
 fi
 

@@ -84,7 +84,7 @@ impl Rules {
                 let service = service(&Options::read(words)?)?;
                 let place = self.services.len();
                 if *self.places.entry(whose(&service)).or_insert(place) != place {
-                    return Err("this service was added above".to_owned());
+                    return Err("this service was already added".to_owned());
                 }
                 self.services.push(service);
                 Ok(Added::Service)
@@ -93,13 +93,13 @@ impl Rules {
                 let options = Options::read(words)?;
                 let named = identity(&options)?;
                 let &place =
-                    self.places.get(&whose(&named)).ok_or("its service was not added above")?;
+                    self.places.get(&whose(&named)).ok_or("its service has not been added")?;
                 let service = &mut self.services[place];
                 let destination = destination(&options, service)?;
                 let at = (place, destination.address.clone(), destination.port);
                 let next = service.destinations.len();
                 if *self.servers.entry(at).or_insert(next) != next {
-                    return Err("this real server was added to the service above".to_owned());
+                    return Err("this real server was already added to the service".to_owned());
                 }
                 service.destinations.push(destination);
                 Ok(Added::Server(place))
@@ -183,7 +183,7 @@ impl Options {
             let known = OPTIONS
                 .iter()
                 .find(|(long, short, _)| *long == name || (!short.is_empty() && *short == name));
-            let &(long, _, value) = known.ok_or_else(|| format!("no option `{word}`"))?;
+            let &(long, _, value) = known.ok_or_else(|| format!("unknown option `{word}`"))?;
             let value = match (value, attached) {
                 (Value::None, None) => String::new(),
                 (Value::None, Some(_)) => return Err(format!("{long} takes no value")),
@@ -196,7 +196,7 @@ impl Options {
                     .unwrap_or_default(),
             };
             if options.get(long).is_some() {
-                return Err(format!("{long} comes twice"));
+                return Err(format!("{long} is given twice"));
             }
             options.0.push((long, value));
         }
@@ -224,7 +224,7 @@ impl Options {
     /// Refuses what has no meaning here.
     fn only(&self, allowed: &[&str]) -> Result<(), String> {
         match self.0.iter().find(|(name, _)| !allowed.contains(name)) {
-            Some((name, _)) => Err(format!("{name} has no place in this command")),
+            Some((name, _)) => Err(format!("{name} is not valid in this command")),
             None => Ok(()),
         }
     }
@@ -236,14 +236,14 @@ const IDENTITY: [&str; 5] =
 fn identity(options: &Options) -> Result<IpvsService, String> {
     let mut named = IDENTITY[..4].iter().filter(|name| options.has(name));
     let (Some(&kind), None) = (named.next(), named.next()) else {
-        return Err("a service is named by one of -t, -u, --sctp-service and -f".to_owned());
+        return Err("specify the service with one of -t, -u, --sctp-service and -f".to_owned());
     };
     if kind == "--fwmark-service" {
         let mark = options.number(kind, 1, u32::MAX)?.unwrap_or_default();
         return Ok(IpvsService { mark, ipv6: options.has("--ipv6"), ..IpvsService::default() });
     }
     if options.has("--ipv6") {
-        return Err("-6 is for firewall marks: an address says its family".to_owned());
+        return Err("-6 is only valid with a firewall mark".to_owned());
     }
     let text = options.get(kind).unwrap_or_default();
     let (address, port) = endpoint(text)?;
@@ -323,17 +323,19 @@ fn destination(options: &Options, service: &IpvsService) -> Result<IpvsDestinati
         "--tun-type", "--tun-port", "--tun-nocsum", "--tun-csum", "--tun-remcsum",
     ];
     options.only(&[&IDENTITY[..], &own].concat())?;
-    let text = options.get("--real-server").ok_or("a real server is named by -r")?;
+    let text = options.get("--real-server").ok_or("specify the real server with -r")?;
     let (address, port) = endpoint(text)?;
     let methods = [("--masquerading", 0), ("--ipip", 2), ("--gatewaying", 3)];
     let mut chosen = methods.iter().filter(|(name, _)| options.has(name));
     let method = match (chosen.next(), chosen.next()) {
         (None, _) => 3,
         (Some((_, method)), None) => *method,
-        (Some(_), Some(_)) => return Err("-g, -i and -m exclude each other".to_owned()),
+        (Some(_), Some(_)) => return Err("-g, -i and -m are mutually exclusive".to_owned()),
     };
     if method != 2 && address.is_ipv6() != service.ipv6 {
-        return Err("only a tunnel (-i) leads to another family than the service's".to_owned());
+        return Err(
+            "only a tunnel (-i) can reach a real server of another address family".to_owned()
+        );
     }
     let (tunnel_type, tunnel_port, tunnel_flags) = tunnel(options, method == 2)?;
     Ok(IpvsDestination {
@@ -356,7 +358,7 @@ fn tunnel(options: &Options, is_tunnel: bool) -> Result<(u32, u32, u32), String>
     let mut chosen = checksums.iter().filter(|(name, _)| options.has(name));
     let checksum = match (chosen.next(), chosen.next()) {
         (checksum, None) => checksum.copied(),
-        (_, Some(_)) => return Err("only one of the --tun-…csum options makes sense".to_owned()),
+        (_, Some(_)) => return Err("the --tun-…csum options are mutually exclusive".to_owned()),
     };
     let port = options.number("--tun-port", 1, 65_535)?;
     let name = options.get("--tun-type");
@@ -374,14 +376,15 @@ fn tunnel(options: &Options, is_tunnel: bool) -> Result<(u32, u32, u32), String>
         ("gue", None) => Err("a gue tunnel needs --tun-port".to_owned()),
         ("gre", None) if flags != 2 => Ok((2, 0, flags)),
         ("gre", _) => Err("a gre tunnel has neither port nor remote checksum".to_owned()),
-        (other, _) => Err(format!("--tun-type: `{other}` is none of ipip, gue and gre")),
+        (other, _) => Err(format!("invalid --tun-type `{other}`: expected ipip, gue or gre")),
     }
 }
 
 /// `192.0.2.1:80`, `192.0.2.1`, `[2001:db8::1]:80`.
 fn endpoint(text: &str) -> Result<(IpAddr, Option<u16>), String> {
-    let wrong =
-        || format!("`{text}` is not an address with a port, as 192.0.2.1:80 or [2001:db8::1]:80");
+    let wrong = || {
+        format!("invalid `{text}`: expected ADDRESS:PORT, such as 192.0.2.1:80 or [2001:db8::1]:80")
+    };
     let (address, port) = match text.strip_prefix('[') {
         Some(rest) => {
             let (address, rest) = rest.split_once(']').ok_or_else(wrong)?;

@@ -275,7 +275,7 @@ impl Addresses {
         let closed = || KernelError::Malformed {
             operation,
             object: object.into(),
-            detail: "the netlink connection has ended".into(),
+            detail: "the netlink connection was closed".into(),
         };
         let stream = self.handle.clone().request(message).map_err(|_| closed())?;
         let Ok(answers) = timeout(TIMEOUT, stream.collect::<Vec<_>>()).await else {

@@ -79,7 +79,10 @@ pub fn boot_id() -> io::Result<[u8; 16]> {
 
     let text = fs::read_to_string(PATH)?;
     parse_uuid(text.trim()).ok_or_else(|| {
-        io::Error::new(io::ErrorKind::InvalidData, format!("{PATH} holds no UUID: {text:?}"))
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("{PATH} does not contain a UUID: {text:?}"),
+        )
     })
 }
 

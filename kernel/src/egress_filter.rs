@@ -143,7 +143,7 @@ impl Program {
         let refused = |errno| {
             KernelError::refused(
                 "attach",
-                format!("the gate to the interface with index {ifindex}"),
+                format!("the eBPF filter to the interface with index {ifindex}"),
                 errno,
             )
         };
@@ -170,17 +170,20 @@ impl Gate {
     pub fn load() -> Result<Self, KernelError> {
         let refused =
             |object: &'static str| move |errno| KernelError::refused("load", object, errno);
-        let map =
-            |kind, entries, name| bpf_map(kind, entries, name).map_err(refused("the gate's maps"));
+        let map = |kind, entries, name| {
+            bpf_map(kind, entries, name).map_err(refused("the eBPF filter's maps"))
+        };
         let guarded = map(MapKind::Guarded, MOST_GUARDED, "lvsmesh_guarded")?;
         let slots = map(MapKind::Slots, SLOTS, "lvsmesh_slots")?;
         let code: Vec<[u8; 8]> = program::program(guarded.as_fd(), slots.as_fd())
             .into_iter()
             .map(program::Instruction::bytes)
             .collect();
-        let program = bpf_program(&code, "lvsmesh_gate").map_err(refused("the gate's program"))?;
+        let program =
+            bpf_program(&code, "lvsmesh_gate").map_err(refused("the eBPF filter's program"))?;
         let words = SLOT_LEN / 8 * usize::try_from(SLOTS).unwrap_or(0);
-        let words = share_map(slots.as_fd(), words).map_err(refused("the gate's deadlines"))?;
+        let words =
+            share_map(slots.as_fd(), words).map_err(refused("the eBPF filter's deadlines"))?;
         let program = Arc::new(Program(program));
         Ok(Self { guarded, program, words, free: (0..SLOTS).rev().collect() })
     }

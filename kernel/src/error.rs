@@ -29,10 +29,10 @@ pub enum KernelError {
         errno: Errno,
     },
     /// The kernel has no IPVS.
-    #[error("this kernel has no IPVS: it knows no generic netlink family `IPVS`")]
+    #[error("this kernel has no IPVS: the generic netlink family `IPVS` is not registered")]
     IpvsMissing,
     /// No answer.
-    #[error("cannot {operation} {object}: no answer from the kernel within {after:?}")]
+    #[error("cannot {operation} {object}: no response from the kernel within {after:?}")]
     TimedOut {
         /// What was tried.
         operation: &'static str,
@@ -42,7 +42,7 @@ pub enum KernelError {
         after: Duration,
     },
     /// The answer changed under every attempt to read it whole.
-    #[error("cannot {operation} {object}: it changed during each of {attempts} readings")]
+    #[error("cannot {operation} {object}: it changed during each of {attempts} reads")]
     Unsteady {
         /// What was tried.
         operation: &'static str,
@@ -64,7 +64,7 @@ pub enum KernelError {
         said: String,
     },
     /// An answer that makes no sense.
-    #[error("cannot {operation} {object}: the kernel's answer is not understood: {detail}")]
+    #[error("cannot {operation} {object}: invalid response from the kernel: {detail}")]
     Malformed {
         /// What was tried.
         operation: &'static str,
@@ -126,9 +126,9 @@ impl KernelError {
             Self::Refused { operation, object, errno } => refusal_hint(operation, object, *errno),
             Self::IpvsMissing => Some(modules::remedy(modules::IPVS)),
             Self::TimedOut { .. } => Some(
-                "the kernel may be holding its network lock (RTNL) for a long operation; `dmesg` and `cat /proc/locks` may tell".into(),
+                "a long operation may be holding the kernel's RTNL lock; check `dmesg` and `cat /proc/locks`".into(),
             ),
-            Self::Unsteady { .. } => Some("something else keeps changing it; the next round reads again".into()),
+            Self::Unsteady { .. } => Some("another program keeps changing it; the agent retries".into()),
             Self::Malformed { .. } | Self::Program { .. } => None,
         }
     }
@@ -148,19 +148,23 @@ fn refusal_hint(operation: &str, object: &str, errno: Errno) -> Option<String> {
             .map(|kind| modules::remedy(modules::of_tunnel(kind))),
         Errno::ENOENT if operation == ADD_PORT => Some(modules::remedy("fou")),
         Errno::EADDRINUSE if operation == ADD_PORT => {
-            Some("another program has that UDP port; `ss -lun` shows it".into())
+            Some("another program uses that UDP port; see `ss -lun`".into())
         }
         Errno::EEXIST if operation == ADD_TUNNEL => Some(
-            "another device takes the same packets; `ip -d link show type KIND` shows it".into(),
+            "another tunnel device receives the same packets; see `ip -d link show type KIND`"
+                .into(),
         ),
         Errno::ENETUNREACH | Errno::EHOSTUNREACH if operation == ADD_ROUTE => Some(
-            "the inside VIP, the service's `gateway`, must be an address of a network that this machine is on".into(),
+            "the service's `gateway` VIP must be in a network that this machine is connected to"
+                .into(),
         ),
         Errno::EEXIST | Errno::ESRCH => {
-            Some("somebody else changed it since it was read; the next round reads again".into())
+            Some("another program changed it meanwhile; the agent retries".into())
         }
-        Errno::ENODEV => Some("the interface has gone; `ip link` lists those there are".into()),
-        Errno::EROFS => Some("/proc/sys is mounted read-only, as in an unprivileged container".into()),
+        Errno::ENODEV => Some("the interface no longer exists; see `ip link`".into()),
+        Errno::EROFS => {
+            Some("/proc/sys is mounted read-only, as in an unprivileged container".into())
+        }
         _ => None,
     }
 }

@@ -159,9 +159,7 @@ impl Ipvs {
         let read = |entry: &Attributes| {
             let service = codec::decode_service(entry)?;
             if service.is_none() {
-                tracing::debug!(
-                    "an IPVS service of a protocol that is neither TCP, UDP nor SCTP is left out of the table"
-                );
+                tracing::debug!("ignoring an IPVS service whose protocol is not TCP, UDP or SCTP");
             }
             Ok(service.map(|(key, spec, statistics)| (key, (spec, statistics))))
         };

@@ -35,7 +35,7 @@ pub(crate) async fn observe() -> Result<Seen, KernelError> {
         // ENOENT, as the program words it.
         return Ok(match said.contains("No such file or directory") {
             true => Seen::Absent,
-            false => Seen::Unable(format!("nft says: {said}")),
+            false => Seen::Unable(format!("nft: {said}")),
         });
     }
     let list: Value = serde_json::from_slice(&output.stdout).map_err(|error| {
@@ -101,7 +101,7 @@ async fn run(
 }
 
 fn missing() -> String {
-    "there is no program `nft` in the path (Debian: install nftables)".to_owned()
+    "`nft` not found in PATH (Debian: install nftables)".to_owned()
 }
 
 /// The first line of what the program complained about.

@@ -41,16 +41,16 @@ pub struct Backup {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackupError {
     /// Something else altogether.
-    #[error("it is no snapshot of lvsmesh: it does not begin with `lvsmesh snapshot`")]
+    #[error("not an lvsmesh snapshot: it does not begin with `lvsmesh snapshot`")]
     Foreign,
     /// Of another version.
-    #[error("it has layout {found}, and layout {LAYOUT} is the only one known")]
+    #[error("unsupported snapshot format {found}: expected {LAYOUT}")]
     Layout {
         /// What it says.
         found: u32,
     },
     /// Cut short, or with something behind its end.
-    #[error("it is {} bytes long and must have {expected}: {}", found, if found < expected { "it was cut short" } else { "something follows its end" })]
+    #[error("it is {} bytes long instead of {expected}: {}", found, if found < expected { "it is truncated" } else { "it has trailing data" })]
     Length {
         /// By its own lengths; at least the fixed part.
         expected: u64,
@@ -58,13 +58,13 @@ pub enum BackupError {
         found: u64,
     },
     /// A byte was changed since it was written.
-    #[error("its checksum is wrong: it was changed or damaged since it was written")]
+    #[error("checksum mismatch: it was modified or corrupted")]
     Checksum,
     /// The checksum is right, but this version does not understand it.
-    #[error("its content cannot be read by this version")]
+    #[error("this version cannot read its content")]
     Content(#[from] DecodeError),
     /// Header and state contradict each other: no version writes that.
-    #[error("its header says {field} {header}, its state {state}")]
+    #[error("its header has {field} {header}, but its state has {state}")]
     Contradiction {
         /// `fleet`, `revision`, `index`.
         field: &'static str,
@@ -240,10 +240,10 @@ mod tests {
                 panic!("cut at {length}: {error}")
             };
             assert!(found < expected, "cut at {length}");
-            assert!(error.to_string().ends_with("it was cut short"), "{error}");
+            assert!(error.to_string().ends_with("it is truncated"), "{error}");
         }
         let error = decode(&[whole.as_slice(), b"x"].concat()).unwrap_err();
-        assert!(error.to_string().ends_with("something follows its end"), "{error}");
+        assert!(error.to_string().ends_with("it has trailing data"), "{error}");
     }
 
     #[test]
@@ -274,6 +274,6 @@ mod tests {
         let checksum = Sha256::digest(&file[..end]);
         file[end..].copy_from_slice(&checksum);
         let error = decode(&file).unwrap_err();
-        assert_eq!(error.to_string(), "its header says fleet Web, its state web");
+        assert_eq!(error.to_string(), "its header has fleet Web, but its state has web");
     }
 }

@@ -50,7 +50,7 @@ fn a_program_gives_the_weight_on_every_director() {
         });
     }
     let said = fleet.ctl.run(&["explain", "web", RS_1.0]).out;
-    assert!(said.contains("5, by the exit status of its check"), "{said}");
+    assert!(said.contains("5, from the exit status of its health check"), "{said}");
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn a_vip_that_is_missing_on_lo_is_found_without_an_agent() {
     let late = lost.filter(|request| request.began > deleted + scaled(BOUND * 2));
     assert_eq!(late.count(), 0, "its check has noticed by then");
     let said = fleet.ctl.run(&["status"]).out;
-    assert!(said.contains("through the VIP: http://192.168.3.100:80/: no answer"), "{said}");
+    assert!(said.contains("through the VIP: http://192.168.3.100:80/: no response"), "{said}");
     let back = Instant::now();
     link::add_address(&bare.namespace, "lo", VIP);
     served(&[BARE.0, LVS_2.0]);

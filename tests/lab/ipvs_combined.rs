@@ -282,7 +282,7 @@ fn waiting_for_ready_outlasts_a_changed_check_that_fails() {
         .document(&[RS_1, RS_2], 10)
         .replace("retries: 0", "retries: 2, delay_before_retry: 3s");
     let waited = service.ctl.apply(&closed, &["--confirm-within", "5m", "--wait", "ready"]);
-    assert!(waited.code != 0 && waited.err.contains("no longer in force"), "{waited:?}");
+    assert!(waited.code != 0 && waited.err.contains("was superseded"), "{waited:?}");
 }
 
 #[test]

@@ -74,7 +74,7 @@ fn follows_checks(
 
 fn shows_local_result(cluster: &Cluster, holder: &str) {
     cluster.until(holder, "the status has the local result", |status| {
-        status.services[0].ready == 1 && status.complaints().contains("are local to it")
+        status.services[0].ready == 1 && status.complaints().contains("apply only on this node")
     });
 }
 

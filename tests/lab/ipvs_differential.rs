@@ -132,7 +132,7 @@ virtual_server 192.168.3.100 3306 {
         (Dies(B), A, 0),
         (Returns(B), A, 0),
     ],
-    difference: Some("taken to be the director itself"),
+    difference: Some("assumed to be the director itself"),
     ..DNS
 };
 

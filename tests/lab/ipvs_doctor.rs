@@ -66,7 +66,7 @@ fn a_fleet_that_forwards_is_healthy_until_a_tunnel_is_too_narrow_or_a_scheduler_
         assert!(output.status.success(), "{words}: {}", String::from_utf8_lossy(&output.stderr));
     };
     route("add default via 192.168.3.10");
-    says(&fleet, &["warning: rs-1: clients send packets of up to 1500 bytes", "advmss 1440"], &[]);
+    says(&fleet, &["warning: rs-1: client packets of 1500 bytes", "advmss 1440"], &[]);
     route("change default via 192.168.3.10 advmss 1440");
     says(&fleet, &["3 nodes: "], &["fault: ", "[mtu]"]);
 

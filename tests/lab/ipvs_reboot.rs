@@ -165,9 +165,10 @@ fn a_change_that_drains_first_is_whole_and_loses_no_request_though_its_leaders_a
     let requests = client.requests();
     assert_eq!(failed(&requests[begun..]).len(), 0, "{:?}", failed(&requests[begun..]));
     let history = fleet.ctl.run(&["history"]).succeeded();
-    for told in
-        ["1 real server drains before it leaves", "revision 3 is taken back: nobody confirmed it"]
-    {
+    for told in [
+        "draining 1 real server before its removal",
+        "revision 3 was rolled back: it was not confirmed",
+    ] {
         assert!(history.contains(told), "no {told} in {history}");
     }
 }

@@ -143,7 +143,7 @@ services:
     drop(running.pages.remove(LVS_2.0));
     served_by(running, RS_1.0, OUT);
     let screen = running.fleet.ctl.run(&["status"]);
-    let why = "on sorry pool spare: no real server of pool web takes new connections";
+    let why = "on sorry pool spare: no real server of pool web accepts new connections";
     assert!(screen.code == 3 && screen.out.contains(why), "{screen:?}");
 
     let server = lvsmesh_tests::pages::Pages::serve(running.fleet.lab.node(LVS_2.0), 80);

@@ -183,9 +183,9 @@ fn restored(running: &Reference) {
     assert_eq!((shown.code, shown.err.as_str()), (3, ""), "{}", shown.out);
     assert_ne!(settings(), before, "a dry run does nothing");
     let done = restore(&[]).succeeded();
-    assert!(done.contains("22 added, 3 stood already"), "{done}");
+    assert!(done.contains("22 added, 3 already present"), "{done}");
     assert_eq!(settings(), before);
-    assert!(restore(&[]).succeeded().contains("0 added, 25 stood already"));
+    assert!(restore(&[]).succeeded().contains("0 added, 25 already present"));
 
     // lvsmesh's own service is not for a restore to change.
     let other = whole.replace(&format!("-A -t {VIP}:80 -s wlc"), &format!("-A -t {VIP}:80 -s rr"));
@@ -193,7 +193,9 @@ fn restored(running: &Reference) {
     let refused = restore(&[]);
     assert_eq!(refused.code, 1, "{}", refused.out);
     assert!(
-        refused.err.contains(&format!("tcp {VIP}:80: lvsmesh's own, follows the desired state")),
+        refused
+            .err
+            .contains(&format!("tcp {VIP}:80: managed by lvsmesh, so it follows the document")),
         "{}",
         refused.err
     );
@@ -233,7 +235,7 @@ fn zeroed(running: &Reference) {
     };
     assert!(counted().is_some_and(|connections| connections > 0));
     let said = lvsctl(running, &format!("zero -t {vip}"));
-    assert_eq!(said, format!("counters of node `{}` are zero\n", LVS_1.0));
+    assert_eq!(said, format!("zeroed the counters of node `{}`\n", LVS_1.0));
     assert_eq!(counted(), Some(0));
 
     let nowhere = running.fleet.ctl.run(&["ipvs", "zero", "--node", LVS_1.0, "-f", "99"]);

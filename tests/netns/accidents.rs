@@ -23,7 +23,7 @@ fn survives(name: &str) {
     if cluster.agents.len() > 2 {
         // A member's adverts come from an address that no configuration lists.
         let logged = cluster.agents[accident.survivor].logged();
-        assert!(!logged.contains("no agent of the fleet has sent"), "{logged}");
+        assert!(!logged.contains("VRRP advert from outside the fleet"), "{logged}");
     }
 }
 

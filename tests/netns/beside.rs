@@ -169,5 +169,5 @@ fn a_backup_that_took_the_vip_while_the_fleet_stood_still_is_yielded_to() {
         (backup.states().last().map(String::as_str) != Some("MASTER")).then(|| backup.output())
     });
     let logged = fleet.agent(LVS_1.0).logged();
-    assert!(logged.contains("the lease had run out and is renewed"), "{logged}");
+    assert!(logged.contains("the lease expired and was renewed"), "{logged}");
 }

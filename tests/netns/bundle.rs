@@ -64,7 +64,11 @@ fn no_secret_that_somebody_has_written_is_in_a_bundle() {
     let name = file.to_str().expect("its name is text");
     let made = fleet.ctl.run(&["debug", "bundle", "-f", name]);
     assert_eq!(made.code, 0, "{}{}", made.out, made.err);
-    assert!(made.err.contains(&format!("without {}: its agent does not", RS_1.0)), "{}", made.err);
+    assert!(
+        made.err.contains(&format!("missing: {}: its agent is unreachable", RS_1.0)),
+        "{}",
+        made.err
+    );
     let mode = std::fs::metadata(&file).expect("it is there").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
 
@@ -83,7 +87,7 @@ fn no_secret_that_somebody_has_written_is_in_a_bundle() {
         "/kernels.txt:",
         "/nodes/lvs-1/metrics.txt:lvsmesh_",
         "/nodes/lvs-2/log.txt:",
-        "desired state replaced",
+        "document applied",
         "/nodes/rs-1/doctor.txt:fault",
     ] {
         assert!(all.contains(expected), "{expected} is not in the bundle");

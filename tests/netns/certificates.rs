@@ -29,7 +29,7 @@ fn a_holder_takes_renewed_certificates_and_a_new_log_level_over_and_goes_on_hold
 
     let _soon = fleet.authority.node_for(&directory, LVS_1.0, Duration::from_secs(100 * 3600));
     fleet.until("the status says when the certificate ends", Duration::from_secs(40), |status| {
-        status.complaints().contains("tls.cert ends in 4 days")
+        status.complaints().contains("tls.cert expires in 4 days")
     });
 
     let text = std::fs::read_to_string(holder.config()).unwrap();
@@ -39,8 +39,8 @@ fn a_holder_takes_renewed_certificates_and_a_new_log_level_over_and_goes_on_hold
     holder.process().signal(Signal::SIGHUP);
     eventually("SIGHUP is obeyed", Duration::from_secs(20), || {
         let log = holder.logged();
-        (log.contains("telemetry.log taken over")
-            && log.matches("renewed certificates").count() == 2)
+        (log.contains("telemetry.log reloaded")
+            && log.matches("certificates reloaded").count() == 2)
             .then_some(())
     });
     fleet.until("nothing ends any more", Duration::from_secs(20), |status| {
@@ -74,6 +74,6 @@ fn a_node_changes_nothing_in_an_operators_place_and_once_removed_sees_nothing_ei
         let node = Lvsctl { endpoints: left(&director.1.to_string()), ..node.clone() };
         let refused = node.run(&["get"]);
         assert_ne!(refused.code, 0, "{}", refused.out);
-        assert!(refused.err.contains("no member of the fleet"), "{}", refused.err);
+        assert!(refused.err.contains("is not a fleet member"), "{}", refused.err);
     }
 }

@@ -21,21 +21,25 @@ endless = ["/bin/sh", "-c", "yes"]
 /// Port, what is asked of one machine there, and what its status says then; nothing where all is well. `FILES`: a directory with files.
 const CHECKS: [(u16, &str, &str); 41] = [
     (80, "{ kind: http, path: /up, body: ^all is }", ""),
-    (80, "{ kind: http, path: /up, body: ^none is }", "does not have what `check.body` asks for"),
-    (80, "{ kind: http, path: /down }", "/down answered 503 Service Unavailable"),
+    (80, "{ kind: http, path: /up, body: ^none is }", "does not match `check.body`"),
+    (80, "{ kind: http, path: /down }", "/down returned HTTP 503 Service Unavailable"),
     (80, "{ kind: http, path: /down, status: [500-599] }", ""),
     (88, "{ kind: http, http2: true, path: /up, body: ^all is }", ""),
-    (88, "{ kind: http, http2: true, path: /down }", "/down answered 503"),
-    (80, "{ kind: http, http2: true, path: /up }", "no answer in HTTP/2"),
-    (443, "{ kind: https, http2: true, path: /down, host: lvsmesh }", "/down answered 503"),
+    (88, "{ kind: http, http2: true, path: /down }", "/down returned HTTP 503"),
+    (80, "{ kind: http, http2: true, path: /up }", "no HTTP/2 response"),
+    (443, "{ kind: https, http2: true, path: /down, host: lvsmesh }", "/down returned HTTP 503"),
     (443, "{ kind: https, path: /up, verify: false }", ""),
     (443, "{ kind: https, path: /up, host: lvsmesh }", ""),
     (443, "{ kind: https, path: /up }", "its certificate is for another name"),
     (444, "{ kind: https, path: /up, host: lvsmesh }", "its certificate has expired"),
-    (445, "{ kind: tls, host: lvsmesh }", "not signed by an authority that this machine knows"),
+    (445, "{ kind: tls, host: lvsmesh }", "not signed by a trusted CA"),
     (445, "{ kind: tls, verify: false }", ""),
     (80, "[{ kind: http, path: /up }, { kind: tcp, port: 443 }]", ""),
-    (80, "[{ kind: http, path: /up }, { kind: http, path: /down }]", "check failed: http: http://"),
+    (
+        80,
+        "[{ kind: http, path: /up }, { kind: http, path: /down }]",
+        "health check failed: http: http://",
+    ),
     (443, "{ kind: tls, port: 80, verify: false }", "TLS with 192.168.3.10:80: "),
     (53, "{ kind: dns, name: www.lab.test, record: aaaa }", ""),
     (53, "{ kind: dns, name: nobody.lab.test }", "nobody.lab.test. SOA: Non-Existent Domain"),
@@ -59,9 +63,9 @@ const CHECKS: [(u16, &str, &str); 41] = [
     (1, "{ kind: ping }", ""),
     (80, "{ kind: command, command: well }", ""),
     (80, "{ kind: command, command: ill }", "`ill`: exit status: 3: 192.168.3.10 is ill"),
-    (80, "{ kind: command, command: endless, timeout: 1s }", "`endless`: no answer within 1s"),
+    (80, "{ kind: command, command: endless, timeout: 1s }", "`endless`: no response within 1s"),
     (80, "{ kind: file, file: FILES/in }", ""),
-    (80, "{ kind: file, file: FILES/out }", "/out says 1"),
+    (80, "{ kind: file, file: FILES/out }", "/out contains 1"),
     (25, "{ kind: smtp }", ""),
     (80, "{ kind: smtp }", "SMTP with 192.168.3.10:80: "),
     (80, "{ kind: http, path: /up, body: ^all is, through: vip }", ""),
@@ -147,12 +151,12 @@ fn real_servers_are_up_or_down_for_each_pool_by_what_that_pool_asks() {
 
 /// Who probes, and what is wrong with a page that the real server shows itself alone, at port 81, and with one that it shows all others alone, at port 82.
 const WORDS: [(&str, &str, &str); 3] = [
-    ("director", "http://192.168.3.3:81/ answered 503", ""),
-    ("agent", "", "its agent: http://192.168.3.3:82/ answered 503"),
+    ("director", "http://192.168.3.3:81/ returned HTTP 503", ""),
+    ("agent", "", "its agent: http://192.168.3.3:82/ returned HTTP 503"),
     (
         "both",
-        "http: http://192.168.3.3:81/ answered 503",
-        "http: its agent: http://192.168.3.3:82/ answered 503",
+        "http: http://192.168.3.3:81/ returned HTTP 503",
+        "http: its agent: http://192.168.3.3:82/ returned HTTP 503",
     ),
 ];
 

@@ -184,8 +184,7 @@ impl Shell<'_> {
         let Output { status, stdout, stderr } = output;
         let [out, err] = [stdout, stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
         // How far it is, which is told as often as there is time for.
-        let err =
-            err.split_inclusive('\n').filter(|line| !line.contains(" kernels are as revision "));
+        let err = err.split_inclusive('\n').filter(|line| !line.contains(" applied on "));
         (status.code().unwrap_or(-1), out + &err.collect::<String>())
     }
 

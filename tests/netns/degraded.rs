@@ -60,11 +60,14 @@ fn the_survivor_of_a_pair_checks_mails_and_drains_and_the_log_gets_all_of_it_lat
         |text: &str| eventually(text, Duration::from_secs(90), || (mails(text) > 0).then_some(()));
 
     cluster.power_off(LVS_1.0);
-    cluster.until(LVS_2.0, "it serves without the log", warns("are local to it"));
+    cluster.until(LVS_2.0, "it serves without the log", warns("apply only on this node"));
     drop(listener);
     cluster.until(LVS_2.0, "its check counts", warns("192.168.3.4:80 of pool web is down"));
     let drained = cluster.ctl(LVS_2.0).run(&["drain", BACKEND, "-m", "repair"]);
-    assert!(drained.code == 0 && drained.err.contains("local to the holder lvs-2"), "{drained:?}");
+    assert!(
+        drained.code == 0 && drained.err.contains("applies only on the holder lvs-2"),
+        "{drained:?}"
+    );
     let (moved, down) = ("moved from lvs-1 to lvs-2", "192.168.3.4:80 of pool web is down");
     mailed(moved);
     mailed(down);
@@ -75,7 +78,7 @@ fn the_survivor_of_a_pair_checks_mails_and_drains_and_the_log_gets_all_of_it_lat
     assert!(events.contains(moved) && events.matches(down).count() == 1, "{events}");
     assert!(!events.contains("of pool web is up"), "{events}");
     cluster.until(LVS_1.0, "nothing is local", |status| status.quorum && !warns("local")(status));
-    mailed("lvs-1 answers again");
+    mailed("lvs-1 is reachable again");
     assert_eq!((mails(moved), mails(down)), (1, 1));
 }
 
@@ -95,7 +98,10 @@ fn a_holder_with_a_frozen_disk_hands_over_only_if_another_can_be_elected() {
         warns("192.168.3.4:80 of pool web is down"),
     );
     let drained = cluster.ctl(LVS_2.0).run(&["drain", BACKEND]);
-    assert!(drained.code == 0 && drained.err.contains("local to the holder lvs-1"), "{drained:?}");
+    assert!(
+        drained.code == 0 && drained.err.contains("applies only on the holder lvs-1"),
+        "{drained:?}"
+    );
     // Long enough for the standby to find the backend down too, which the log does not say.
     pace::throughout("the VIP stays", Duration::from_secs(12), || {
         clients.served_by().filter(|by| by != LVS_1.0)
@@ -153,7 +159,7 @@ fn a_director_that_is_cut_off_is_named_and_refused_and_a_dead_network_is_an_outa
     cluster.until(
         LVS_1.0,
         "the adverts are missed",
-        warns("lvs-2 hears no VRRP adverts from lvs-1"),
+        warns("lvs-2 receives no VRRP adverts from lvs-1"),
     );
     let refused = cluster.ctl(LVS_1.0).run(&["failover", "--to", LVS_2.0]);
     assert!(refused.code != 0 && refused.err.contains("neither the gateway"), "{refused:?}");
@@ -173,7 +179,7 @@ fn a_director_that_is_cut_off_is_named_and_refused_and_a_dead_network_is_an_outa
     );
     assert_eq!(cluster.ctl(LVS_1.0).run(&["status"]).code, 3);
     ports("up");
-    cluster.until(LVS_1.0, "all is well again", |status| status.warnings.is_empty());
+    cluster.until(LVS_1.0, "all has recovered", |status| status.warnings.is_empty());
 }
 
 #[test]
@@ -181,7 +187,7 @@ fn a_stopped_director_of_a_strict_pair_gets_its_vote_back() {
     let mut cluster = Cluster::fleet("strict", false);
     cluster.stop(LVS_1.0);
     let status =
-        cluster.until(LVS_2.0, "the status says so", warns("director lvs-1 has no vote while"));
+        cluster.until(LVS_2.0, "the status says so", warns("director lvs-1 gave up its vote when"));
     assert!(status.quorum);
     cluster.start(LVS_1.0);
     cluster.settle();
@@ -206,7 +212,7 @@ fn restore_an_older_image(cluster: &mut Cluster) {
 fn refuses_to_run(cluster: &Cluster, why: &str) {
     let output = cluster.agents[LVS_2.0].once(&["run"]);
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(said.contains("older image") && said.contains(why), "{said}");
+    assert!(said.contains("older disk image") && said.contains(why), "{said}");
     assert!(!output.status.success() && !said.contains("panicked"), "{said}");
 }
 
@@ -224,10 +230,10 @@ fn a_node_restored_from_an_older_image_stops_voting_and_rejoins_under_a_new_id()
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     let old = id(&cluster, LVS_2.0);
     restore_an_older_image(&mut cluster);
-    refuses_to_run(&cluster, "it rejoins under a new id");
+    refuses_to_run(&cluster, "to rejoin under a new ID");
     // The second time no leader has to tell it.
     cluster.stop(LVS_1.0);
-    refuses_to_run(&cluster, "cannot rejoin under a new id: lvs-1");
+    refuses_to_run(&cluster, "cannot rejoin under a new ID: lvs-1");
 
     cluster.start(LVS_1.0);
     cluster.until(LVS_1.0, "there is a leader", |status| status.quorum);
@@ -243,7 +249,7 @@ fn so_does_one_of_two_voters() {
     let mut cluster = Cluster::fleet("auto", false);
     let old = id(&cluster, LVS_2.0);
     restore_an_older_image(&mut cluster);
-    refuses_to_run(&cluster, "it rejoins under a new id");
+    refuses_to_run(&cluster, "to rejoin under a new ID");
     cluster.start(LVS_2.0);
     cluster.settle();
     assert!(id(&cluster, LVS_2.0) > old);
@@ -255,7 +261,7 @@ fn the_dead_director_of_a_pair_is_replaced_while_the_vip_stays_up() {
     let _capture = cluster.lab.capture();
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
     cluster.power_off(LVS_2.0);
-    cluster.until(LVS_1.0, "it holds without a quorum", warns("are local to it"));
+    cluster.until(LVS_1.0, "it holds without a quorum", warns("apply only on this node"));
     let refused = cluster.ctl(LVS_1.0).run(&["node", "remove", LVS_2.0, "--yes"]);
     assert!(refused.code == 6 && refused.err.contains("--force"), "{refused:?}");
 
@@ -272,7 +278,7 @@ fn the_dead_director_of_a_pair_is_replaced_while_the_vip_stays_up() {
     cluster.settle();
     // It went from lease to fallback and back without releasing anything.
     let logged = cluster.agents[LVS_1.0].logged();
-    assert!(!logged.contains("not holding any more"), "{logged}");
+    assert!(!logged.contains("released the VIPs that were held"), "{logged}");
     clients.await_answer_of(LVS_1.0);
     cluster.power_off(LVS_1.0);
     clients.await_answer_of(LVS_2.0);
@@ -292,7 +298,7 @@ fn a_node_joins_again_with_other_roles_and_a_failed_attempt_changes_nothing() {
         (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
     let (joined, said) = join(&cluster, "director,realserver");
-    assert!(!joined && said.contains("an agent runs on"), "{said}");
+    assert!(!joined && said.contains("an agent is running with"), "{said}");
     cluster.stop(LVS_2.0);
     assert!(!join(&cluster, "realserver").0);
     cluster.start(LVS_2.0);
@@ -311,13 +317,13 @@ fn a_node_joins_again_with_other_roles_and_a_failed_attempt_changes_nothing() {
 
 #[test]
 fn join_apply_and_doctor_say_what_a_crash_does_to_a_strict_pair() {
-    const WARNING: &str = "under `strict` nobody then answers for the VIPs";
+    const WARNING: &str = "under `strict` the VIPs then go down";
     let mut cluster = Cluster::fleet("strict", false);
     let changed = Document { attach: "address", ..cluster.document() };
     let applied = cluster.ctl(LVS_1.0).apply(&changed.yaml(), &[]);
     assert!(applied.out.contains(WARNING), "{applied:?}");
     let doctor = cluster.ctl(LVS_1.0).run(&["doctor"]);
-    assert!(doctor.out.contains("two voters have no majority"), "{doctor:?}");
+    assert!(doctor.out.contains("two voters lose quorum"), "{doctor:?}");
     cluster.stop(LVS_2.0);
     let token = cluster.token("director");
     let joined =
@@ -334,7 +340,7 @@ fn a_holder_with_a_fault_stays_if_all_disks_are_frozen() {
     }
     cluster.lab.at_switch("ip link set eth2-lvs-1 down");
     eventually("the move is refused", Duration::from_secs(30), || {
-        cluster.agents[LVS_1.0].logged().contains("it could not be elected").then_some(())
+        cluster.agents[LVS_1.0].logged().contains("it cannot win an election").then_some(())
     });
     clients.await_answer_of(LVS_1.0);
     cluster.thaw();
@@ -364,7 +370,7 @@ fn doctor_names_an_address_that_the_node_has_lost() {
     let cluster = Cluster::fleet("strict", true);
     cluster.lab.on(LVS_2.0, "ip address flush dev eth1; ip address add 10.0.0.202/24 dev eth1");
     let doctor = cluster.ctl(LVS_2.0).run(&["doctor"]);
-    assert!(doctor.out.contains("knows this node as 10.0.0.102"), "{doctor:?}");
+    assert!(doctor.out.contains("is registered with address 10.0.0.102"), "{doctor:?}");
 }
 
 /// The lease thread lists addresses each second, and thousands took longer than a lease.
@@ -414,9 +420,9 @@ fn a_health_check_that_cannot_run_is_a_warning_until_it_is_gone() {
         .ctl(LVS_1.0)
         .apply(&Document { rest, ..cluster.document() }.yaml(), &[])
         .succeeded();
-    cluster.until(LVS_2.0, "the status says so", warns("the health of pool web is unknown"));
+    cluster.until(LVS_2.0, "the status says so", warns("the health check of pool web cannot run"));
     assert!(cluster.ctl(LVS_1.0).run(&["doctor"]).out.contains("absent"));
     let _listener = backend(&cluster);
     apply_pool(&cluster);
-    cluster.until(LVS_2.0, "the warning is gone", |status| !warns("is unknown")(status));
+    cluster.until(LVS_2.0, "the warning is gone", |status| !warns("cannot run")(status));
 }

@@ -77,10 +77,10 @@ fn an_etcd_that_requires_client_certificates_fills_a_pool() {
         fleet.apply(&Document { rest, ..Document::vip_alone() });
     };
     apply("");
-    happens(&fleet, "discovery for pool web fails");
+    happens(&fleet, "discovery for pool web is failing");
     apply(&format!(", cert_file: {files}/own.pem, key_file: {files}/own.key"));
     fleet.until("the pool is filled", PATIENCE, |status| status.pools[0].real_servers == 1);
-    happens(&fleet, "discovery for pool web no longer fails");
+    happens(&fleet, "discovery for pool web has recovered");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn alertmanager_takes_an_alert_and_its_recovery() {
         ..Document::vip_alone()
     });
     let _drained = fleet.ctl.run(&["drain", "10.9.0.1"]).succeeded();
-    happens(&fleet, &format!("notifications to http://{at}:9093 fail"));
+    happens(&fleet, &format!("notifications to http://{at}:9093 are failing"));
 
     std::fs::write(
         directory.join("alerts.yml"),

@@ -45,7 +45,7 @@ fn the_vips_come_back_on_the_survivor_and_the_old_majority_does_not_get_them() {
     for (name, address) in [LVS_1, RS_1] {
         there.endpoints = vec![format!("{address}:7400")];
         eventually(&format!("{name} is told"), Duration::from_secs(20), || {
-            there.run(&["status"]).out.contains("no node of the fleet (superseded)").then_some(())
+            there.run(&["status"]).out.contains("not a fleet member (superseded)").then_some(())
         });
     }
     // Wiped, one of them joins and gets the VIP back.
@@ -93,7 +93,10 @@ fn a_node_whose_disk_is_full_says_so_and_keeps_its_kernel_up_while_the_others_go
         fleet.apply(&bulky(weight));
         let status = fleet.ctl.status()?;
         let node = status.node(RS_1.0)?;
-        node.warnings.iter().any(|line| line.contains("its log failed")).then_some(status)
+        node.warnings
+            .iter()
+            .any(|line| line.contains("its Raft log cannot be written"))
+            .then_some(status)
     });
     assert!(status.quorum, "{:?}", status.warnings);
     let complaint = status.complaints();
@@ -110,14 +113,14 @@ fn a_node_whose_disk_is_full_says_so_and_keeps_its_kernel_up_while_the_others_go
     there.endpoints = vec![format!("{}:7400", RS_1.1)];
     let refused = there.apply(&Document::vip_alone().yaml(), &[]);
     assert_eq!(refused.code, 1, "{}{}", refused.out, refused.err);
-    assert!(refused.err.contains("takes no part in the fleet"), "{}", refused.err);
+    assert!(refused.err.contains("is not taking part in the fleet"), "{}", refused.err);
 
     // With room it catches up, without a restart.
     small.resize(256 * 1024);
     let revision = fleet.ctl.status().map_or(0, |status| status.revision);
     fleet.until("it has caught up", Duration::from_secs(40), |status| {
         let node = status.node(RS_1.0);
-        let failed = |line: &String| line.contains("its log failed");
+        let failed = |line: &String| line.contains("its Raft log cannot be written");
         node.is_some_and(|node| node.revision >= revision && !node.warnings.iter().any(failed))
     });
     assert!(carries());

@@ -191,7 +191,7 @@ fn a_machine_is_examined_without_an_agent_or_a_fleet() {
     let checks = ["capabilities", "port", "sysctl", "space", "open-files", "priority"];
     assert_eq!((found(&run), run.code), (checks.map(name).into(), 3), "{}", run.err);
     let run = locally(&node.namespace, &config, &broken);
-    let process = format!("(process {}) has it", std::process::id());
+    let process = format!("(process {})", std::process::id());
     for part in [&process, "/etc/sysctl.d/60-other.conf:1 sets", "rs-1: 3 faults, 3 warnings\n"] {
         assert!(run.out.contains(part), "{part}: {}{}", run.out, run.err);
     }

@@ -69,7 +69,7 @@ fn immediate_moves_it_back_without_losing_a_datagram() {
     let waiting = waits(&fleet, "fit");
     assert_eq!(waiting.to, LVS_1.0);
     let shown = fleet.ctl.run(&["vip", "status"]).succeeded();
-    assert!(shown.contains("failback to lvs-1 when it can hold"), "{shown}");
+    assert!(shown.contains("failback to lvs-1 when it is eligible"), "{shown}");
     let prober = Prober::start(fleet.client(), VIP);
     eventually("the holder answers", Duration::from_secs(10), || {
         (prober.answering(Duration::from_millis(200))? == LVS_2.0).then_some(())

@@ -187,22 +187,22 @@ fn forms(kind: &Kind) -> Vec<(&'static str, Vec<u8>)> {
 /// Slips of who types a file: of which kind, instead of what, what is typed, and what `lvsctl` says of the cause and the place.
 #[rustfmt::skip]
 const SLIPS: [(&Kind, &str, &str, &str); 16] = [
-    (&KINDS[0], "fleet:",         "Fleet:",            "Fleet: no such key; did you mean \"fleet\"?"),
+    (&KINDS[0], "fleet:",         "Fleet:",            "Fleet: unknown key; did you mean \"fleet\"?"),
     (&KINDS[0], "  name: blue",   "\tname: blue",      "document.yaml:2:"),
-    (&KINDS[0], "protocol: tcp",  "protocol: TCP",     "services[0].protocol: no protocol \"TCP\"; did you mean \"tcp\"?"),
-    (&KINDS[0], "port: 80",       "port:",             "real_servers[0].port: expected a whole number, found nothing"),
-    (&KINDS[0], "port: 80",       "port: \"80\"",      "real_servers[0].port: expected a whole number, found text \"80\"; write it without quotes"),
-    (&KINDS[0], "[192.0.2.100]",  "192.0.2.100",       "vips[0].addresses: expected a list, found text \"192.0.2.100\"; put it in [ ]"),
+    (&KINDS[0], "protocol: tcp",  "protocol: TCP",     "services[0].protocol: invalid protocol \"TCP\"; did you mean \"tcp\"?"),
+    (&KINDS[0], "port: 80",       "port:",             "real_servers[0].port: expected an integer, found nothing"),
+    (&KINDS[0], "port: 80",       "port: \"80\"",      "real_servers[0].port: expected an integer, found the string \"80\"; remove the quotes"),
+    (&KINDS[0], "[192.0.2.100]",  "192.0.2.100",       "vips[0].addresses: expected a list, found the string \"192.0.2.100\"; put it in [ ]"),
     (&KINDS[0], "192.0.2.3",      "192.0.2.3:80",      "real_servers[0].address: \"192.0.2.3:80\" is not an IP address"),
-    (&KINDS[0], "vrid: 51",       "vrid: 051",         "vips[0].vrrp.vrid: 051 begins with a zero; write 51"),
+    (&KINDS[0], "vrid: 51",       "vrid: 051",         "vips[0].vrrp.vrid: 051 has a leading zero; write 51"),
     (&KINDS[0], "weight: 3",      "weight: 3.0",       "real_servers[0].weight: 3.0 has a decimal point; write 3"),
-    (&REPORTED, "interface eth0", "Interface eth0",    "Interface eth0  # keepalived has no such word here; did you mean `interface`?"),
-    (&REPORTED, "interface eth0", "interface = eth0",  "interface = eth0  # `=` is no interface"),
-    (&REPORTED, "interface eth0", "interface “eth0”",  "`“eth0”` is no interface"),
+    (&REPORTED, "interface eth0", "Interface eth0",    "Interface eth0  # unknown keepalived keyword here; did you mean `interface`?"),
+    (&REPORTED, "interface eth0", "interface = eth0",  "interface = eth0  # invalid interface name `=`"),
+    (&REPORTED, "interface eth0", "interface “eth0”",  "invalid interface name `“eth0”`"),
     (&REPORTED, "weight 3",       "weight",            "weight  # no value"),
     (&REPORTED, "weight 3",       "weight: 3",         "did you mean `weight`?"),
-    (&REPORTED, "lb_kind DR",     "lb_kind direct",    "no forwarding method `direct`: NAT, DR or TUN"),
-    (&REPORTED, "192.0.2.3 80",   "192.0.2.3:80",      "`192.0.2.3:80` is no address"),
+    (&REPORTED, "lb_kind DR",     "lb_kind direct",    "unknown forwarding method `direct`: expected NAT, DR or TUN"),
+    (&REPORTED, "192.0.2.3 80",   "192.0.2.3:80",      "invalid address `192.0.2.3:80`"),
 ];
 
 /// As `keepalived.conf`, with the report on its lines.

@@ -42,7 +42,7 @@ fn a_gate_is_where_vips_may_be_held_and_nowhere_else() {
         becomes(&fleet, name, true, 20, "every director has one");
     }
     let text = fleet.ctl.run(&["vip", "status"]).succeeded();
-    assert!(text.contains("the holder's kernel lets no answer"), "{text}");
+    assert!(text.contains("the holder's kernel drops ARP and NDP replies"), "{text}");
 
     // Somebody deletes what it hangs on.
     tc(&fleet, LVS_1.0, &["qdisc", "del", "dev", "eth0", "clsact"]);
@@ -171,8 +171,8 @@ fn without_a_gate_it_is_said_why_and_a_standing_holder_is_ended_sooner() {
     assert!(!vip.gated);
     assert_eq!(vip.ungated_reason, "`beat.gate` is false");
     let text = fleet.ctl.run(&["vip", "status"]).succeeded();
-    assert!(text.contains("no deadline in the packet path: `beat.gate` is false"), "{text}");
-    assert!(text.contains("hang: none promised"), "{text}");
+    assert!(text.contains("the eBPF egress filter is not active: `beat.gate` is false"), "{text}");
+    assert!(text.contains("hang: possible until it is killed"), "{text}");
     assert!(!is_gated(&fleet, &holder));
 
     // Its kernel answers without it, so that its guard has no patience.

@@ -70,7 +70,10 @@ fn grpcurl_takes_a_fleet_through_a_whole_deployment() {
     ];
     assert_eq!(services, expected.into());
     let told = client.run(&[], &["describe", "lvsmesh.v1.Vip"]).unwrap_or_default();
-    assert!(told.contains("// 1 to 15 bytes.\n  string interface = 3;"), "{told}");
+    assert!(
+        told.contains("// The interface on each director. Required.\n  string interface = 3;"),
+        "{told}"
+    );
     let hidden = client.run(&[], &["describe", "lvsmesh.internal.v1.Peer"]);
     assert!(hidden.is_err(), "{hidden:?}");
     let health = client.call("grpc.health.v1.Health/Check", &json!({}));

@@ -36,7 +36,7 @@ fn resigned(watched: &Watched, since: Instant) -> bool {
 }
 
 /// What a voter logs when it is freed.
-const FREED: &str = "a promise is void: its holder has stopped";
+const FREED: &str = "lease promise released: the holder has stopped";
 const BY_A_GUARD: &str = "by_its_guard=true";
 
 fn freed_by_a_guard(watched: &Watched, name: &str) -> bool {
@@ -59,7 +59,7 @@ fn the_guard_of_a_killed_holder_frees_the_voters_and_says_goodbye() {
         });
     }
     let logged = watched.fleet.agent(LVS_2.0).logged();
-    let (freed, won) = (logged.find(BY_A_GUARD), logged.find("the lease is won"));
+    let (freed, won) = (logged.find(BY_A_GUARD), logged.find("lease acquired"));
     assert!(freed.is_some() && freed < won, "freed first, then elected:\n{logged}");
     eventually("the guard is done", Duration::from_secs(10), || {
         guard_of(&watched.fleet, LVS_1.0).is_none().then_some(())
@@ -81,7 +81,8 @@ fn a_holder_that_stands_still_is_killed_by_its_guard_and_replaced() {
     let guarded = || guard_of(&watched.fleet, LVS_1.0).is_none().then_some(());
     eventually("the guard has done its work", Duration::from_secs(20), guarded);
     let logged = watched.fleet.agent(LVS_1.0).logged();
-    let (killed, said) = (logged.find("killing the agent"), logged.find("relinquished for a dead"));
+    let (killed, said) =
+        (logged.find("killing the agent"), logged.find("released the lease of the crashed"));
     assert!(killed.is_some() && killed < said, "killed first, then relinquished:\n{logged}");
     // A stopped process ends of no other signal.
     let status = watched.fleet.agent_mut(LVS_1.0).end(Signal::SIGCONT);
@@ -123,7 +124,7 @@ fn the_guard_of_an_agent_that_stops_cleanly_says_nothing() {
     let at = Instant::now();
     assert!(watched.fleet.agent_mut(LVS_1.0).end(Signal::SIGTERM).success());
     watched.moved(at, Duration::from_secs(2));
-    assert!(!watched.fleet.agent(LVS_1.0).logged().contains("relinquished for a dead"));
+    assert!(!watched.fleet.agent(LVS_1.0).logged().contains("released the lease of the crashed"));
     assert!(!freed_by_a_guard(&watched, LVS_2.0));
     assert!(guard_of(&watched.fleet, LVS_1.0).is_none());
 }
@@ -152,8 +153,8 @@ fn the_guard_of_a_killed_holder_with_many_groups_frees_the_voters_as_soon() {
     fleet.kill(LVS_1.0);
     let logged = eventually("the second director holds", Duration::from_secs(20), || {
         let logged = fleet.agent(LVS_2.0).logged().split_off(before);
-        logged.contains("the lease is won").then_some(logged)
+        logged.contains("lease acquired").then_some(logged)
     });
-    let (freed, won) = (logged.find(BY_A_GUARD), logged.find("the lease is won"));
+    let (freed, won) = (logged.find(BY_A_GUARD), logged.find("lease acquired"));
     assert!(freed.is_some() && freed < won, "freed first, then elected:\n{logged}");
 }

@@ -200,7 +200,7 @@ fn the_desired_state_is_saved_looked_into_and_restored() {
     assert!(std::fs::write(&file, &bytes).is_ok());
     let refused = there.run(&["snapshot", "restore", &file, "--yes"]);
     assert_eq!(refused.code, 1, "{}", refused.out);
-    assert!(refused.err.contains("its checksum is wrong"), "{}", refused.err);
+    assert!(refused.err.contains("checksum mismatch"), "{}", refused.err);
 
     fleet.kill(LVS_1.0);
     fleet.kill(LVS_2.0);
@@ -211,7 +211,7 @@ fn the_desired_state_is_saved_looked_into_and_restored() {
     assert!(stale.err.contains("a newer revision may exist"), "{}", stale.err);
     let shown = there.run(&["snapshot", "inspect", &file]).succeeded();
     assert!(shown.contains(&format!("revision  {} (", first + 2)), "{shown}");
-    assert!(shown.contains("was not asked"), "{shown}");
+    assert!(shown.contains("not confirmed"), "{shown}");
 }
 
 #[test]
@@ -253,7 +253,7 @@ fn a_node_that_was_removed_while_it_was_down_is_told_and_leaves_its_kernel_as_it
     there.endpoints = vec![format!("{}:7400", RS_1.1)];
     let run = eventually("its agent says that it is out", Duration::from_secs(30), || {
         let run = there.run(&["status"]);
-        run.out.contains("no node of the fleet (removed)").then_some(run)
+        run.out.contains("not a fleet member (removed)").then_some(run)
     });
     assert!(run.out.contains("was removed from fleet"), "{}{}", run.out, run.err);
     let list = there.run(&["node", "list"]).succeeded();
@@ -306,7 +306,7 @@ fn a_node_without_which_nothing_could_be_decided_is_not_removed() {
     std::thread::sleep(pace::scaled(Duration::from_secs(4)));
     let refused = fleet.ctl.run(&["node", "remove", LVS_2.0, "--yes"]);
     let wanted =
-        format!("without node `{}` no majority of voters would be left: {} ", LVS_2.0, RS_1.0);
+        format!("removing node `{}` would lose quorum; unreachable voters: {}", LVS_2.0, RS_1.0);
     assert!(refused.err.contains(&wanted), "{}", refused.err);
     assert_eq!(refused.code, 1);
     // The dead one first.
@@ -368,6 +368,6 @@ fn a_realserver_that_leaves_gets_no_new_connections() {
     fleet.until(
         "it stays out",
         Duration::from_secs(20),
-        out("take the real server out of the pool"),
+        out("remove the real server from the pool"),
     );
 }

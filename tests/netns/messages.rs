@@ -43,7 +43,10 @@ fn errors_and_warnings_name_their_cause() {
         )
     };
     let large = document(&format!("pools:\n{}", (0..530).map(pool).collect::<String>()));
-    says(&["lint", "-f", &write("large.yaml", large.yaml().as_bytes())], "agents take up to 8 MiB");
+    says(
+        &["lint", "-f", &write("large.yaml", large.yaml().as_bytes())],
+        "agents accept up to 8 MiB",
+    );
 
     let run = |name: &str, arguments: &[&str]| {
         let mut command = Command::new(program(name));
@@ -86,7 +89,7 @@ fn errors_and_warnings_name_their_cause() {
         "lvs-agent",
         &["init", "--fleet", "other", "--name", "a", "--address", "10.0.0.101", "--config", &latin],
     );
-    assert!(said.contains("fleet started"), "{said}");
+    assert!(said.contains("fleet created"), "{said}");
 
     let _applied = ctl.run(&["apply", "-f", &hashed]);
     says(&["drain", "192.168.3.7"], "dh refuses new clients");
@@ -98,6 +101,6 @@ fn a_node_that_has_not_started_yet_is_no_alarm() {
     cluster.admit(RS_2.0);
     pace::throughout("no event", Duration::from_secs(6), || {
         Some(cluster.ctl(LVS_1.0).run(&["events"]).out)
-            .filter(|all| all.contains("rs-2 does not answer"))
+            .filter(|all| all.contains("rs-2 is unreachable"))
     });
 }

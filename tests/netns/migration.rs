@@ -119,13 +119,17 @@ impl Site {
         };
         self.fleet.until("the status says who has it", Duration::from_secs(30), |status| {
             assert_eq!(attached(), None);
-            status.complaints().contains("answers for 192.168.3.100 and does not advertise it")
+            status.complaints().contains("answers for 192.168.3.100 without VRRP adverts")
         });
         pace::throughout("the fleet claims nothing", Duration::from_secs(seconds), attached);
         let run = self.fleet.ctl.run(&["status"]);
         assert_eq!(run.code, 3, "{}{}", run.out, run.err);
-        assert!(run.err.contains("degraded: VIP group web is held by lvs-"), "{}", run.err);
-        assert!(run.err.contains(" in silence\n"), "{}", run.err);
+        assert!(
+            run.err.contains("degraded: VIP group web is held but not announced by lvs-"),
+            "{}",
+            run.err
+        );
+        assert!(run.err.contains("degraded: "), "{}", run.err);
     }
 
     fn command(&self, arguments: &[&str]) -> Moment {

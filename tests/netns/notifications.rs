@@ -56,7 +56,10 @@ fn a_failed_rack_and_a_failed_director_are_one_mail_each() {
 
     // There is no mail server yet. Nothing else waits for it.
     fleet.until("the status says that mail fails", Duration::from_secs(60), |status| {
-        status.warnings.iter().any(|line| line.contains("`fleet.notifications`: mail is not told"))
+        status
+            .warnings
+            .iter()
+            .any(|line| line.contains("`fleet.notifications`: cannot deliver to mail"))
     });
     let place = format!("{}:9001", RS_1.1);
     let _drained = fleet.ctl.run(&["drain", &place, "-m", "looking"]).succeeded();

@@ -28,9 +28,9 @@ fn a_master_that_drops_our_adverts_is_named_with_the_reason_and_left_alone() {
     fleet.apply(&Document { vrrp: ", coexist: contest".into(), ..Document::vip_alone() });
     fleet.until("the status says why", Duration::from_secs(30), |status| {
         let complaints = status.complaints();
-        complaints.contains("VRRP adverts of 192.168.3.104 do not fit this group: another password")
+        complaints.contains("VRRP adverts from 192.168.3.104 do not match this group's configuration: a different password")
             && complaints
-                .contains("192.168.3.104 does not give way to higher adverts: another password")
+                .contains("192.168.3.104 ignores our higher-priority adverts: a different password")
     });
     // It was contested by adverts alone, and neither gives in: at no moment were there two.
     assert_eq!(fleet.attached(), Vec::<String>::new());
@@ -86,8 +86,8 @@ fn what_came_through_a_router_or_cannot_be_read_changes_nothing_and_is_shown() {
     }
     fleet.until("both are shown", Duration::from_secs(20), |status| {
         let complaints = status.complaints();
-        complaints.contains("VRRP adverts of 192.168.3.104 are dropped: TTL 254 instead of 255")
-            && complaints.contains("VRRP adverts of 192.168.3.104 are dropped: checksum 0x0000")
+        complaints.contains("VRRP adverts from 192.168.3.104 are dropped: TTL 254 instead of 255")
+            && complaints.contains("VRRP adverts from 192.168.3.104 are dropped: checksum 0x0000")
     });
     assert_eq!(fleet.attached(), [LVS_1.0]);
     let page = fleet.metrics(LVS_1.0);

@@ -99,7 +99,7 @@ fn the_package_takes_over_from_programs_installed_by_hand_and_an_upgrade_hands_t
     assert_ne!(first.succeed(state), before, "the new version runs");
     holder(LVS_2.0);
     let log = first.succeed("journalctl --no-pager --unit lvs-agent");
-    assert!(log.contains("the lease is over: it was handed over"), "{log}");
+    assert!(log.contains("lease lost: it was handed over"), "{log}");
     let silence = prober.longest_silence(began).expect("there were answers");
     lvsmesh_tests::pace::note(&format!("an upgrade: the VIP was silent for {:?}", silence.length));
 }
@@ -164,10 +164,10 @@ fn a_real_server_is_drained_while_its_machine_reboots_and_by_nothing_less() {
         let status = site.machine(LVS_1.0).run("lvsctl status").stdout;
         String::from_utf8_lossy(&status).contains(why)
     };
-    let own = "drained by local/rs-1: the machine shuts down";
+    let own = "drained by local/rs-1: the machine is shutting down";
     site.reboot(RS_1.0, |site| assert!(drained(site, own), "while it is down"));
     let known = site.machine(RS_1.0).succeed("cat /root/known");
-    assert!(known.contains("drain rs-1: the machine shuts down"), "{known}");
+    assert!(known.contains("drain rs-1: the machine is shutting down"), "{known}");
     eventually("it is taken back", Duration::from_secs(60), || {
         (!drained(&site, own)).then_some(())
     });

@@ -63,7 +63,7 @@ fn a_browser_follows_a_failover_and_a_drain_and_finds_back() {
     fleet.kill(LVS_1.0);
     fleet.held_by(LVS_2.0);
     browser.says("the VIPs moved from lvs-1 to lvs-2");
-    browser.says("to look at");
+    browser.says("warning");
     let holder = "return document.querySelector('.holds h3')?.textContent";
     eventually("the page shows the new holder", Duration::from_secs(10), || {
         (browser.run(holder) == LVS_2.0).then_some(())

@@ -74,7 +74,7 @@ fn others_find<R: Registry>() {
 
     registry.crash();
     fleet.until("the registry's end is reported", Duration::from_secs(40), |status| {
-        status.complaints().contains("`fleet.publish`: not everything is published")
+        status.complaints().contains("`fleet.publish`: cannot publish all services")
     });
     fleet.apply(&document(&[WEB, MAIL], Some(&target)));
     registry.resume(&fleet);

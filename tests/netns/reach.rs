@@ -67,6 +67,6 @@ fn a_director_that_is_cut_off_from_real_servers_is_noticed_and_gives_the_vips_aw
     eventually("the VIPs move", Duration::from_secs(150), || {
         (fleet.attached() == [second]).then_some(())
     });
-    told(&format!("{second} reaches most real servers, and the holder did not"));
+    told(&format!("{second} reaches most real servers, and the previous holder did not"));
     told("of pool web is up");
 }

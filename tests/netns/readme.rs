@@ -62,7 +62,7 @@ fn a_program_that_hangs_is_killed(site: &Site) {
         systemctl restart lvs-agent"#,
     );
     eventually("its time is over", Duration::from_secs(30), || {
-        director.succeed("journalctl -u lvs-agent").contains("`hangs`: no answer").then_some(())
+        director.succeed("journalctl -u lvs-agent").contains("`hangs`: timed out").then_some(())
     });
     eventually("it is gone", Duration::from_secs(10), || {
         (!director.run("pidof sleep").status.success()).then_some(())

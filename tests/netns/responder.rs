@@ -180,7 +180,7 @@ fn a_fleet_that_stands_still_as_a_whole_has_the_same_holder_afterwards() {
     assert_eq!(epoch(), before, "one tenure");
     watched.only(&[LVS_1.0]);
     let logged = watched.fleet.agent(LVS_1.0).logged();
-    assert!(logged.matches("the lease had run out and is renewed").count() >= 5, "{logged}");
+    assert!(logged.matches("the lease expired and was renewed").count() >= 5, "{logged}");
 }
 
 #[test]

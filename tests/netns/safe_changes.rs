@@ -21,7 +21,7 @@ fn a_plan_leads_with_its_outage_and_an_apply_says_what_it_confirms() {
     let document = Document { rest: rest.into(), ..cluster.document() }.yaml();
     let _tried = ctl.apply(&document, &["--confirm-within", "5m"]).succeeded();
     let again = ctl.apply(&document, &[]).succeeded();
-    assert!(again.contains("nothing changed") && again.contains("is confirmed now"), "{again}");
+    assert!(again.contains("nothing changed") && again.contains("is now confirmed"), "{again}");
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn whoever_rotates_the_ca_keeps_a_login_and_is_told_whose_end() {
     };
     run(&["login", &login("ann")]);
     let rotated = run(&["ca", "rotate", "--wait"]);
-    assert!(rotated.contains("logins end") && rotated.contains("bob"), "{rotated}");
+    assert!(rotated.contains("logins will stop working") && rotated.contains("bob"), "{rotated}");
     let operators = run(&["operator", "list"]);
     assert!(operators.contains("ann") && !operators.contains("bob"), "{operators}");
 }

@@ -41,10 +41,10 @@ fn a_marker_in_every_secret_field_of_any_revision_appears_nowhere() {
         let failures = [
             "pool page is down",
             "pool datagram is down",
-            "pool listed fails",
-            "pool keys fails",
-            ":1 fail",
-            "/url fail",
+            "pool listed is failing",
+            "pool keys is failing",
+            ":1 are failing",
+            "/url are failing",
         ];
         eventually("everything has failed", Duration::from_secs(60), || {
             let events = ctl.run(&["events", "-n", "0"]).out;

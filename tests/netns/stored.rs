@@ -13,6 +13,21 @@ use lvsmesh_tests::document::{CLIENT, LVS_1};
 use lvsmesh_tests::{Lab, eventually, pace};
 use serde_json::Value;
 
+/// Whether `now` starts with the events of `then`, with every field that they had. The agent composes `text`, and the `reason` of a few kinds, in
+/// the wording of its own release; those only have to be present.
+pub(crate) fn events_are_kept(then: &[Value], now: &[Value]) -> bool {
+    let is_kept = |(then, now): (&Value, &Value)| {
+        let composed = ["on-trial", "confirmed", "taken-back", "pool-short"]
+            .iter()
+            .any(|kind| then["kind"] == *kind);
+        then.as_object().expect("an event is an object").iter().all(|(field, value)| {
+            let worded = field == "text" || (field == "reason" && composed);
+            if worded { now[field].is_string() } else { now[field] == *value }
+        })
+    };
+    then.len() <= now.len() && then.iter().zip(now).all(is_kept)
+}
+
 #[test]
 fn the_disk_and_snapshot_of_cc3fc36_open_whole() {
     opens_whole("cc3fc36", 2);
@@ -69,7 +84,7 @@ fn opens_whole(release: &str, cluster_version: u32) {
         let list = |events: Value| events.as_array().cloned().expect("a list of events");
         let (then, now) =
             (list(parse(&text("events.json"))), list(json(&["events", "-n", "1000"])));
-        assert!(!then.is_empty() && now.starts_with(&then), "{now:#?}");
+        assert!(!then.is_empty() && events_are_kept(&then, &now), "{now:#?}");
     }
     assert_eq!(json(&["upgrade", "status"])["cluster_version"], cluster_version);
 

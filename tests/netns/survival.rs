@@ -54,10 +54,10 @@ fn a_healthy_fleet_can_lose_any_node_and_then_no_second() {
 fn a_closed_lease_port_is_named_before_it_matters() {
     let mut cluster = Cluster::fleet("strict", true);
     firewall(&cluster, "udp dport 7401");
-    warns(&cluster, &["from lvs-1 do not arrive on rs-1 at UDP", "a failure of lvs-1 or lvs-2"]);
+    warns(&cluster, &["from lvs-1 do not reach rs-1 at UDP", "a failure of lvs-1 or lvs-2"]);
     assert_eq!(cluster.ctl(LVS_1.0).run(&["status"]).code, 0, "it is a warning");
     let doctor = cluster.ctl(LVS_1.0).run(&["doctor"]).out;
-    assert!(doctor.contains("redundancy") && doctor.contains("do not arrive on rs-1"), "{doctor}");
+    assert!(doctor.contains("redundancy") && doctor.contains("do not reach rs-1"), "{doctor}");
     agrees(&mut cluster, LVS_2.0, None);
 }
 
@@ -86,7 +86,7 @@ fn a_standby_names_the_programs_and_files_that_it_lacks() {
     warns(
         &cluster,
         &[
-            "lvs-1: the health of pool db is unknown",
+            "lvs-1: the health check of pool db cannot run",
             "lvs-2: not ready to take over: `checks.commands` in agent.toml has no `replica`",
             "lvs-2: not ready to take over: /etc/hook",
         ],

@@ -34,7 +34,7 @@ fn a_promise_of_60_ms_is_held_by_and_ends_when_its_holder_falls_silent() {
     let (first, promise) = eventually("somebody holds", LIMIT, || held(&fleet));
     assert_eq!(promise, 60);
     let said = fleet.ctl.run(&["vip", "status"]).succeeded();
-    assert!(said.contains("a silent holder is replaced after promises of 60 ms"), "{said}");
+    assert!(said.contains("an unresponsive holder is replaced after 60 ms"), "{said}");
     let _echoes: Vec<Echo> =
         fleet.names().iter().map(|name| Echo::start(fleet.lab.node(name))).collect();
     let prober = Prober::start(fleet.client(), VIP);
@@ -73,7 +73,7 @@ fn acknowledgements_that_come_late_lengthen_the_promise_of_a_holder_that_may_cho
         held(&fleet).map(|(_, now)| now).filter(|now| *now > promise)
     });
     assert!(longer >= 300, "half as long again: {longer}");
-    let said = "asking for promises of another length";
+    let said = "changing the lease duration";
     assert!(fleet.names().iter().any(|name| fleet.agent(name).logged().contains(said)));
     fleet.converged();
 }

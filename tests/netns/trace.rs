@@ -134,7 +134,7 @@ fn all_signals_arrive(endpoint: String) {
         fleet.client().namespace.inside(|| std::net::TcpStream::connect((FRONT, 4318))).ok()
     });
     fleet.apply(&Document::reference("50s"));
-    for (line, span) in [("desired state replaced", "api.apply"), ("performed", "kernel.perform")] {
+    for (line, span) in [("document applied", "api.apply"), ("performed", "kernel.perform")] {
         eventually(&format!("the line `{line}` of a span {span}"), Duration::from_secs(60), || {
             let spans = receiver.spans().into_iter().filter(|it| it.name == span);
             let traces: BTreeSet<String> = spans.map(|span| span.trace).collect();

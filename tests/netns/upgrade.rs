@@ -121,7 +121,7 @@ impl Upgrade {
         let caught_up = pace::within(Duration::from_secs(20), || {
             self.prober.answers_after(last + 500).first().map(drop)
         });
-        assert!(caught_up.is_some(), "nobody answers for the VIP");
+        assert!(caught_up.is_some(), "the VIPs go down for the VIP");
         let answers = self.prober.answers_after(first);
         (last - first)
             .saturating_sub(answers.iter().filter(|it| it.question <= last).count() as u64)

@@ -70,7 +70,7 @@ impl Site {
 
     /// Nobody says that it has the VIP, and nobody comes to. A client that still knows where it was is served there on, which loses less.
     fn dark(&self) {
-        eventually("nobody answers", Duration::from_secs(20), || {
+        eventually("the VIPs go down", Duration::from_secs(20), || {
             let mark = self.watcher.mark();
             sleep(Duration::from_millis(300));
             self.watcher.since(mark).claims.is_empty().then_some(())
@@ -248,7 +248,10 @@ fn a_split_of_the_control_plane_doubles_nobody() {
     site.goes_on(LVS_2.0);
     site.told(&[LVS_1.0, LVS_2.0]);
     let logged = site.fleet.agent(LVS_1.0).logged();
-    assert!(logged.contains("holding without a quorum"), "it was sticky in between: {logged}");
+    assert!(
+        logged.contains("holding the VIPs without a quorum"),
+        "it was sticky in between: {logged}"
+    );
 
     // And it takes nothing, however long it hears of no majority: it hears the holder's adverts.
     sleep(scaled(PATIENCE));
@@ -298,7 +301,8 @@ fn who_hears_of_no_arbiter_takes_nothing_and_holds_nothing() {
         status.quorum && status.vips.first().is_some_and(|vip| vip.authority == "lease")
     });
     site.fleet.kill(LVS_1.0);
-    let waits = "no quorum; to be taken when nobody answers for it and one of its arbiters does";
+    let waits =
+        "no quorum; will take over if no host answers for the VIP and an arbiter is reachable";
     site.fleet.until("it says what it waits for", Duration::from_secs(40), |status| {
         status.warnings.iter().any(|line| line.contains(waits))
     });

@@ -50,7 +50,7 @@ fn main() -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) => {
-            say("The machine may have been too busy; try again when it does less.");
+            say("The machine may have been too busy; try again when it is less loaded.");
             ExitCode::FAILURE
         }
     }
@@ -101,7 +101,7 @@ fn bring_up() -> Reference {
 }
 
 fn alternate(running: &Reference) {
-    typed(&format!("curl http://{VIP}/    # eight times; each page says who served it"));
+    typed(&format!("curl http://{VIP}/    # eight times; each response names its real server"));
     let pages = running.pages(8);
     say(&pages.join("  "));
     for pair in pages.windows(2) {
@@ -128,7 +128,7 @@ fn report(running: &Reference, window: &Window, requests: &[Request], to: &str) 
         requests.iter().filter(|request| request.overlaps(window.from, window.to)).collect();
     let lost = touched.iter().filter(|request| request.answer.is_err()).count();
     say(&format!(
-        "{to} answers for {VIP}. Nobody did for {}; {lost} of {} requests in that time were lost.",
+        "{to} now holds {VIP}. The outage lasted {}; {lost} of {} requests in that time were lost.",
         milliseconds(window.silence.length),
         touched.len(),
     ));
@@ -144,7 +144,10 @@ fn settle(client: &Client) {
 }
 
 fn crash(running: &mut Reference, prober: &Prober) -> Window {
-    heading(&format!("{} has the VIP. Its agent is killed, while the client asks on", LVS_1.0));
+    heading(&format!(
+        "{} holds the VIP. Its agent is killed while the client keeps sending requests",
+        LVS_1.0
+    ));
     let client = running.client();
     settle(&client);
     let from = running.fleet.kill(LVS_1.0);
@@ -156,7 +159,7 @@ fn crash(running: &mut Reference, prober: &Prober) -> Window {
 }
 
 fn come_back(running: &mut Reference, prober: &Prober) -> Window {
-    heading(&format!("The agent of {} is started again, and gets the VIP back", LVS_1.0));
+    heading(&format!("The agent of {} is restarted, and the VIP is moved back", LVS_1.0));
     running.fleet.agent_mut(LVS_1.0).start();
     running.fleet.converged();
     let client = running.client();
@@ -194,14 +197,12 @@ fn next() {
     say(
         "deploy/quickstart --shell    the same fleet, left up, with a shell on each machine. Try there:",
     );
+    say("    lvsctl status            the holder, and the state of each real server");
     say(
-        "    lvsctl status            who has the VIP, which servers get traffic, and why others do not",
-    );
-    say(
-        "    lvsctl get -o yaml       what was asked for; `lvsctl apply -f FILE` takes it back changed",
+        "    lvsctl get -o yaml       the document; edit it and apply it with `lvsctl apply -f FILE`",
     );
     say("    lvsctl ipvs list         the table as ipvsadm prints it");
     say(
-        "docs/operations.md           a fleet on machines of your own, or in the place of keepalived",
+        "docs/install.md              install a fleet on your own machines; docs/migrate.md replaces keepalived",
     );
 }

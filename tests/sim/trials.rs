@@ -44,7 +44,7 @@ impl Trials {
         }
         self.taken_back += 1;
         let message = state.history().summaries().next_back().map(|last| last.message.as_str());
-        let said = format!("revision {tried} is taken back: ");
+        let said = format!("revision {tried} was rolled back: ");
         let told = message.is_some_and(|message| message.starts_with(&said));
         // Of the time before the first one nothing was written down.
         let before = self.documents.get(&back_to).filter(|_| back_to > 0);

@@ -162,7 +162,7 @@ impl Fleet {
     /// If there is none.
     #[must_use]
     pub fn agent(&self, name: &str) -> &Agent {
-        self.agents.get(name).unwrap_or_else(|| panic!("the fleet has no node {name}"))
+        self.agents.get(name).unwrap_or_else(|| panic!("the fleet has no nodes {name}"))
     }
 
     /// An agent by its node's name.
@@ -171,7 +171,7 @@ impl Fleet {
     ///
     /// If there is none.
     pub fn agent_mut(&mut self, name: &str) -> &mut Agent {
-        self.agents.get_mut(name).unwrap_or_else(|| panic!("the fleet has no node {name}"))
+        self.agents.get_mut(name).unwrap_or_else(|| panic!("the fleet has no nodes {name}"))
     }
 
     /// All agents' node names.

@@ -325,7 +325,7 @@ impl Lab {
     pub fn require_ipvs() {
         assert!(
             Self::has_ipvs(),
-            "this kernel has no IPVS (no module ip_vs): run the test in the virtual machine, tests/vm/boot"
+            "this kernel has no module IPVS (no module ip_vs): run the test in the virtual machine, tests/vm/boot"
         );
     }
 }

@@ -81,7 +81,7 @@ pub(super) fn check_message(message: &str) -> Result<(), CallError> {
         0..=LONGEST_MESSAGE => Ok(()),
         length => Err(CallError::Field {
             field: "message",
-            reason: format!("{length} bytes are above the limit of {LONGEST_MESSAGE}"),
+            reason: format!("{length} bytes exceed the limit of {LONGEST_MESSAGE}"),
         }),
     }
 }
@@ -158,7 +158,7 @@ async fn commit(
     if confirms > 0 && context.level <= UNDECLARED {
         // The `lvsctl` of level 3 matches the beginning of this sentence.
         warnings.push(format!(
-            "revision {confirms} is on trial: a change without --confirm-within confirms it too"
+            "revision {confirms} is awaiting confirmation: a change without --confirm-within also confirms it"
         ));
     }
     if request.dry_run || need.level > state.cluster_version() {
@@ -188,7 +188,7 @@ async fn commit(
                 .state
                 .clone();
             let changes = applied.at(revision).map(|made| made.summary.changes.clone());
-            tracing::info!(revision, author, "desired state replaced");
+            tracing::info!(revision, author, "document applied");
             Ok(v1::ApplyResponse {
                 revision,
                 unchanged: false,

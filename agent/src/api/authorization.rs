@@ -203,7 +203,7 @@ fn local(rpc: Rpc, id: NodeId, name: &str, state: &State) -> Result<Grant, CallE
             return Err(CallError::NoMember(NonMember::removed(id, state.fleet())));
         }
         Err(needed) => Err(CallError::Role {
-            who: format!("root on {name}, a real server,"),
+            who: format!("root on real server {name}"),
             role,
             needed,
             hint: "run it as root on a director, or with an operator's certificate".to_owned(),
@@ -270,7 +270,7 @@ fn node(
 /// Their role is not enough.
 fn lack(who: String, role: OperatorRole, needed: OperatorRole, state: &State) -> CallError {
     let hint = match state.doors().are_unused() {
-        true => format!("it takes a certificate with the URI {}", role_uri(needed)),
+        true => format!("this needs a certificate with the URI {}", role_uri(needed)),
         false => "run it as root on a director".to_owned(),
     };
     CallError::Role { who, role, needed, hint }
@@ -353,7 +353,7 @@ where
         let (caller, grant, rpc) = match decision {
             Ok(decision) => decision,
             Err(refusal) => {
-                tracing::warn!(path = request.uri().path(), %refusal, "call refused");
+                tracing::warn!(path = request.uri().path(), %refusal, "request denied");
                 let mut response = Status::from(refusal).into_http();
                 // gRPC refuses with 200, which Prometheus would take for an empty page.
                 if PAGES.iter().any(|page| page.path == request.uri().path()) {

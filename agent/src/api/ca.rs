@@ -31,11 +31,11 @@ pub(super) async fn list(pki: &Pki) -> v1::ListCertificatesResponse {
         };
         let shown = match answers.get(&member.id) {
             Some(Ok(said)) => {
-                let too_old = || silent("its version does not say it");
+                let too_old = || silent("its version does not report certificates");
                 said.certificate.clone().unwrap_or_else(too_old)
             }
             Some(Err(reason)) => silent(&reason.to_string()),
-            None => silent("it was not asked"),
+            None => silent("it was not queried"),
         };
         v1::NodeCertificate { node: member.name.clone(), ..shown }
     };
@@ -104,7 +104,7 @@ async fn rotate_here(
     if !under_way {
         pki.fleet.remember(context, "ca rotate".to_owned()).await?;
     }
-    tracing::info!(to, under_way, author = context.author, "the fleet's authority is replaced");
+    tracing::info!(to, under_way, author = context.author, "CA rotation requested");
     Ok(v1::RotateAuthorityResponse { to, under_way, tokens, ending, renewed })
 }
 

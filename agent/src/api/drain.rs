@@ -114,7 +114,7 @@ fn harm(state: &State, only: &str, drained: &BTreeSet<SocketAddr>) -> Vec<String
             lines.push(refused_by_dh(name));
         }
         if hashed_alone && view.scheduler == Scheduler::Mh.name() {
-            lines.push(format!("without `fleet.ipvs.sync`, a failover cuts the open connections of service {name} to a drained real server"));
+            lines.push(format!("without `fleet.ipvs.sync`, a failover drops the open connections of service {name} to a drained real server"));
         }
     }
     lines
@@ -250,13 +250,13 @@ fn meant(
         Some(place) if back.is_empty() && !for_reboot => Err(CallError::NotThere {
             what: match (service.as_str(), &place.service) {
                 ("", _) | (_, Some(_)) => {
-                    format!("{what} is not drained by itself, but with its whole address")
+                    format!("{what} is not drained individually; its whole address is drained")
                 }
                 (service, None) => {
-                    format!("{what} is not drained for service {service} alone, but for all")
+                    format!("{what} is drained for all services, not only for service {service}")
                 }
             },
-            hint: format!("`lvsctl undrain {place}` takes that back"),
+            hint: format!("undrain it with `lvsctl undrain {place}`"),
         }),
         Some(_) | None => Ok(back),
     }
@@ -312,18 +312,21 @@ mod tests {
         let one = places(&fleet.state, "192.0.2.9:80").unwrap();
         assert_eq!(one[0].port, Some(80));
         let unknown = places(&fleet.state, "web-9").unwrap_err();
-        assert_eq!(unknown.to_string(), "no node is named `web-9`");
+        assert_eq!(unknown.to_string(), "node `web-9` not found");
 
         let count = |state: &State, what, undo| count(state, &asked(what, undo, false));
         assert_eq!(count(&fleet.state, "web-1", false), Ok(1));
         let unknown = count(&fleet.state, "192.0.2.9:80", false).unwrap_err();
-        assert_eq!(unknown, "no pool has the real server 192.0.2.9:80");
+        assert_eq!(unknown, "real server 192.0.2.9:80 is not in any pool");
         assert_eq!(count(&fleet.state, "web-1", true), Ok(0), "it is not drained");
         let drain = Some(drain("ann", false));
         fleet.run(Command::Drain { places: vec![place], drain });
         assert_eq!(count(&fleet.state, "web-1", true), Ok(1));
         let port = count(&fleet.state, "192.168.3.3:80", true).unwrap_err();
-        assert_eq!(port, "192.168.3.3:80 is not drained by itself, but with its whole address");
+        assert_eq!(
+            port,
+            "192.168.3.3:80 is not drained individually; its whole address is drained"
+        );
     }
 
     #[test]
@@ -336,10 +339,7 @@ mod tests {
         assert_eq!(act(&ask("web", false)), "drain web-1 --service web: trial");
         assert_eq!(act(&ask("web", true)), "undrain web-1 --service web");
         assert_eq!(count(&fleet.state, &ask("web", false)), Ok(1));
-        assert_eq!(
-            count(&fleet.state, &ask("wbe", false)),
-            Err("there is no service `wbe`".into())
-        );
+        assert_eq!(count(&fleet.state, &ask("wbe", false)), Err("service `wbe` not found".into()));
         let elsewhere = v1::DrainRequest { what: "lvs-1".into(), ..ask("web", false) };
         let refused = "service `web` has no real server lvs-1".to_owned();
         assert_eq!(count(&fleet.state, &elsewhere), Err(refused));
@@ -348,7 +348,7 @@ mod tests {
 
         let alone = super::asked(&fleet.state, &ask("web", false)).unwrap();
         let all = places(&fleet.state, "web-1").unwrap();
-        let all_but = "web-1 is not drained for service web alone, but for all".to_owned();
+        let all_but = "web-1 is drained for all services, not only for service web".to_owned();
         #[rustfmt::skip]
         let cases = [
             // drained              taken back for web  taken back
@@ -401,7 +401,7 @@ mod tests {
         let refused = ask(&fleet.state, "lvs-2", false).unwrap_err();
         assert_eq!(
             refused,
-            "node `web-1` may change what belongs to it alone, and 192.168.3.102 does not"
+            "node `web-1` may change only its own real servers, and 192.168.3.102 is not one of them"
         );
         for (author, undone) in [("local/web-1", true), ("operator/ann", false)] {
             let places = places(&fleet.state, "web-1").unwrap();

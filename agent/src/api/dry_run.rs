@@ -25,7 +25,7 @@ const SHOWN: usize = 1000;
 /// An entry that the asking node knows may take so long to get here.
 const LATE: Duration = Duration::from_secs(2);
 
-const DOING: &str = "work out what would change";
+const DOING: &str = "compute the planned changes";
 
 /// Answers another node.
 pub(super) async fn asked(

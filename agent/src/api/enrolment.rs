@@ -219,7 +219,7 @@ pub(super) fn entrust(
     let director = state.member_by_name(&peer.name).filter(|member| member.is_director());
     match director {
         Some(member) if shows_key_of(&state, request, member) => {
-            tracing::info!(node = member.name, "the authority's key goes to a director");
+            tracing::info!(node = member.name, "sending the CA key to a director");
             Ok(EntrustResponse { certificate: issuer.certificate().to_owned(), key: issuer.key() })
         }
         Some(_) | None => Err(CallError::NotEntrusted { peer: peer.clone() }),

@@ -123,7 +123,7 @@ fn chosen(state: &State, service: &str, real_server: &str) -> Result<Vec<PoolCha
         let all = all.iter().flatten().map(String::as_str).filter(|name| !name.is_empty());
         return Err(CallError::NotThere {
             what: format!("service `{service}` has no real server {real_server}"),
-            hint: near(real_server, all.collect(), "its real servers are"),
+            hint: near(real_server, all.collect(), "its real servers:"),
         });
     }
     for pool in &mut pools {
@@ -137,8 +137,8 @@ fn chosen(state: &State, service: &str, real_server: &str) -> Result<Vec<PoolCha
 pub(super) fn no_service(state: &State, service: &str) -> CallError {
     let services = state.document().services.iter().map(|service| service.name.as_str());
     CallError::NotThere {
-        what: format!("there is no service `{service}`"),
-        hint: near(service, services.collect(), "the services are"),
+        what: format!("service `{service}` not found"),
+        hint: near(service, services.collect(), "available services:"),
     }
 }
 
@@ -150,7 +150,7 @@ fn near(given: &str, mut names: Vec<&str>, there_are: &str) -> String {
         return format!("did you mean `{meant}`?");
     }
     match names.len() {
-        0 => "there is none; `lvsctl status` shows what there is".to_owned(),
+        0 => "there are none; see `lvsctl status`".to_owned(),
         1..=NAMES => format!("{there_are} {}", names.join(", ")),
         count => format!("{there_are} {} and {} more", names[..NAMES].join(", "), count - NAMES),
     }
@@ -242,8 +242,8 @@ fn weights(director: &Director, listens: &[ServiceKey], at: SocketAddr) -> Vec<v
         let reason = match (weight, wanted.map(|wanted| wanted.weight)) {
             (None, None) => continue,
             (Some(has), Some(wanted)) if has == wanted => String::new(),
-            (_, Some(wanted)) => format!("is to be {wanted}"),
-            (Some(_), None) => "is not to be there".to_owned(),
+            (_, Some(wanted)) => format!("should be {wanted}"),
+            (Some(_), None) => "should be absent".to_owned(),
         };
         weights.push(v1::KernelWeight {
             director: director.name.clone(),
@@ -259,7 +259,9 @@ fn weights(director: &Director, listens: &[ServiceKey], at: SocketAddr) -> Vec<v
         // Its own `lo` has the VIP while another director holds it.
         let reason = match listens.iter().any(|key| director.wanted.contains_key(key)) {
             true => "",
-            false => "a real server of the same VIP forwards only while it holds that",
+            false => {
+                "a director that is also a real server for this VIP has the service only while it holds the VIP"
+            }
         };
         weights.push(v1::KernelWeight {
             director: director.name.clone(),
@@ -284,11 +286,11 @@ mod tests {
     fn whoever_misspells_a_name_is_told_the_near_ones() {
         #[rustfmt::skip]
         let cases = [
-            ("wbe",  "",                "there is no service `wbe`; did you mean `web`?"),
-            ("mail", "",                "there is no service `mail`; the services are web"),
+            ("wbe",  "",                "service `wbe` not found; did you mean `web`?"),
+            ("mail", "",                "service `mail` not found; available services: web"),
             ("web",  "web-2",           "service `web` has no real server web-2; did you mean `web-1`?"),
             ("web",  "192.168.3.3:81",  "service `web` has no real server 192.168.3.3:81; did you mean `192.168.3.3:80`?"),
-            ("web",  "x",               "service `web` has no real server x; its real servers are 192.168.3.102, 192.168.3.102:80, 192.168.3.3, 192.168.3.3:80, lvs-2, web-1"),
+            ("web",  "x",               "service `web` has no real server x; its real servers: 192.168.3.102, 192.168.3.102:80, 192.168.3.3, 192.168.3.3:80, lvs-2, web-1"),
         ];
         for (service, real_server, expected) in cases {
             assert_eq!(refused(service, real_server), expected);
@@ -353,11 +355,10 @@ mod tests {
             };
             weights.map(told).collect::<Vec<_>>()
         };
-        let standby =
-            "lvs-2 None 0 a real server of the same VIP forwards only while it holds that";
-        assert_eq!(told(3), ["lvs-1 Some(1) 7 is to be 3", standby]);
-        assert_eq!(told(102), ["lvs-1 None 0 is to be 3", standby]);
-        assert_eq!(told(9), ["lvs-1 Some(1) 7 is not to be there", standby]);
+        let standby = "lvs-2 None 0 a director that is also a real server for this VIP has the service only while it holds the VIP";
+        assert_eq!(told(3), ["lvs-1 Some(1) 7 should be 3", standby]);
+        assert_eq!(told(102), ["lvs-1 None 0 should be 3", standby]);
+        assert_eq!(told(9), ["lvs-1 Some(1) 7 should be absent", standby]);
 
         let pools = chosen(&fleet.state, "web", "").unwrap();
         let answer = answer(&fleet.state, "web", "lvs-1".into(), &pools, &directors);

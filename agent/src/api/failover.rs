@@ -20,7 +20,7 @@ pub(super) async fn failover(
         .call(
             &context,
             || async {
-                tracing::info!(to = message.to, author = context.author, "failover asked for");
+                tracing::info!(to = message.to, author = context.author, "failover requested");
                 let wish = Trigger::Operator(&context);
                 let moved = handover::to(handover, &message.to, context.deadline, wish).await?;
                 Ok(v1::FailoverResponse { from: moved.from, to: moved.to, epoch: moved.epoch })

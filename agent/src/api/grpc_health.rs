@@ -60,8 +60,8 @@ impl Health for HealthService {
         let serves = serves(&service, &self.fleet.raft.status.borrow(), non_member.as_ref());
         let Some(serves) = serves else {
             return Err(CallError::NotThere {
-                what: format!("this agent has no service `{service}`"),
-                hint: format!("ask for {CONTROL}, or without a name for the whole agent"),
+                what: format!("unknown gRPC service `{service}`"),
+                hint: format!("use {CONTROL}, or an empty name for the whole agent"),
             }
             .into());
         };

@@ -31,7 +31,7 @@ const PIECES: usize = 4;
 
 /// Timeouts and daemons of this node.
 pub(super) async fn config(fleet: &FleetHandle) -> Result<v1::GetIpvsConfigResponse, CallError> {
-    let failed = |error| failed(fleet, "read the configuration of IPVS", error);
+    let failed = |error| failed(fleet, "read the IPVS configuration", error);
     let mut ipvs = Ipvs::open().await.map_err(failed)?;
     let timeouts = ipvs.timeouts().await.map_err(failed)?;
     let daemons = ipvs.daemons().await.map_err(failed)?;
@@ -73,7 +73,7 @@ pub(super) async fn zero(
         Some(key) if error.errno() == Some(Errno::ESRCH) => {
             CallError::UnknownService { service: key.to_string(), node: node.clone() }
         }
-        Some(_) | None => failed(fleet, "zero the counters of IPVS", error),
+        Some(_) | None => failed(fleet, "zero the IPVS counters", error),
     };
     let mut ipvs = Ipvs::open().await.map_err(failed)?;
     ipvs.zero(service).await.map_err(failed)?;
@@ -104,7 +104,7 @@ pub(super) async fn bring_back(
         if let TableAction::AddDestination(key, ..) = &action
             && refused.contains(key)
         {
-            answer.failed.push(format!("{action}: its service is not there"));
+            answer.failed.push(format!("{action}: its service does not exist"));
             continue;
         }
         if !request.dry_run
@@ -134,14 +134,14 @@ fn saved(services: &[v1::IpvsService]) -> Result<Table, CallError> {
     for (number, wire) in services.iter().enumerate() {
         let wrong = |reason: String| CallError::Field {
             field: "services",
-            reason: format!("number {}: {reason}", number + 1),
+            reason: format!("entry {}: {reason}", number + 1),
         };
         let read = ServiceKey::try_from(wire)
             .and_then(|key| Ok((key, VirtualService::try_from(wire)?)))
             .map_err(|error| wrong(error.to_string()))?;
         let (key, service) = read;
         if table.insert(key, service).is_some() {
-            return Err(wrong(format!("{key} comes twice")));
+            return Err(wrong(format!("{key} is listed twice")));
         }
     }
     Ok(table)
@@ -164,7 +164,7 @@ pub(super) type Pieces =
 
 /// This node's connections; the first piece comes even if there are none.
 pub(super) fn connections(fleet: &FleetHandle) -> Result<Pieces, CallError> {
-    let doing = "read the connections of IPVS";
+    let doing = "read the IPVS connections";
     let connections = Connections::open().map_err(|error| failed(fleet, doing, error))?;
     let (sender, receiver) = mpsc::channel(PIECES);
     let fleet = fleet.clone();

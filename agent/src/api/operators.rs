@@ -41,12 +41,13 @@ impl Wish {
         let wrong = |field, reason: String| CallError::Field { field, reason };
         let v1::CreateOperatorRequest { name, role, lifetime_ms, request } = message;
         if !text::is_name(name) {
-            let reason = format!("`{name}` is no name of 1 to 63 characters of a-z, 0-9 and `-`");
+            let reason =
+                format!("invalid name `{name}`: expected 1 to 63 characters of a-z, 0-9 and `-`");
             return Err(wrong("name", reason));
         }
         let role = OperatorRole::named(role).ok_or_else(|| {
             let roles = OperatorRole::ALL.map(OperatorRole::name).join(", ");
-            wrong("role", format!("no role `{role}`; there are {roles}"))
+            wrong("role", format!("invalid role `{role}`: expected one of {roles}"))
         })?;
         let lifetime = Duration::from_millis(*lifetime_ms);
         if lifetime.is_zero() || lifetime > LONGEST {
@@ -138,7 +139,7 @@ async fn issue(
     let what = format!("operator create {} --role {}", wish.name, wish.role);
     let command = Command::AddOperator { operator: operator.clone(), unix_ms };
     fleet.propose_for(context, what, command).await?;
-    tracing::info!(name = wish.name, role = %wish.role, author = context.author, "operator's certificate made");
+    tracing::info!(name = wish.name, role = %wish.role, author = context.author, "operator certificate issued");
     Ok(v1::CreateOperatorResponse {
         operator: Some((&operator).into()),
         fleet: fleet_name,

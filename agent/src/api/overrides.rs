@@ -94,13 +94,15 @@ fn verdict(request: &v1::SetOverrideRequest) -> Result<Option<Verdict>, CallErro
             (Duration::from_millis(request.lifetime_ms), text::duration(LONGEST));
         return wrong(
             "lifetime_ms",
-            format!("{} is above the limit of {longest}", text::duration(given)),
+            format!("{} exceeds the limit of {longest}", text::duration(given)),
         );
     }
     match (request.weight, request.up) {
-        (Some(_), Some(_)) => wrong("weight", "give a weight, or up or down, not both".to_owned()),
+        (Some(_), Some(_)) => {
+            wrong("weight", "specify either a weight or up/down, not both".to_owned())
+        }
         (Some(weight), None) if !WEIGHT.contains(&weight.into()) => {
-            wrong("weight", format!("{weight} is above the limit of {}", WEIGHT.end()))
+            wrong("weight", format!("{weight} exceeds the limit of {}", WEIGHT.end()))
         }
         (Some(weight), None) => Ok(Some(Verdict::Weight(weight))),
         (None, Some(true)) => Ok(Some(Verdict::Up)),
@@ -149,9 +151,9 @@ mod tests {
             (ask(None, Some(true), 0),          Ok("override rs-1 --up: trial")),
             (ask(None, Some(false), year),      Ok("override rs-1 --down --for 8784h: trial")),
             (ask(None, None, 0),                Ok("override rs-1 --clear: trial")),
-            (ask(None, Some(true), year + 1),   Err("lifetime_ms: 31622400001ms is above the limit of 8784h")),
-            (ask(Some(1 << 31), None, 0),       Err("weight: 2147483648 is above the limit of 2147483647")),
-            (ask(Some(1), Some(true), 0),       Err("weight: give a weight, or up or down, not both")),
+            (ask(None, Some(true), year + 1),   Err("lifetime_ms: 31622400001ms exceeds the limit of 8784h")),
+            (ask(Some(1 << 31), None, 0),       Err("weight: 2147483648 exceeds the limit of 2147483647")),
+            (ask(Some(1), Some(true), 0),       Err("weight: specify either a weight or up/down, not both")),
         ];
         for (said, expected) in cases {
             assert_eq!(said, expected.map(str::to_owned).map_err(str::to_owned));

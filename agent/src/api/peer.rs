@@ -52,12 +52,15 @@ impl PeerService {
             Some(Caller::Certified(peer)) if !context.forwarded && peer.name != candidate.name => {
                 return Err(CallError::Field {
                     field: "candidate.name",
-                    reason: format!("`{}` is not the caller, who is {peer}", candidate.name),
+                    reason: format!(
+                        "`{}` does not match the client certificate of {peer}",
+                        candidate.name
+                    ),
                 });
             }
             Some(Caller::Unverified) | None => tracing::warn!(
                 name = candidate.name,
-                "a machine joins without certificates: the lease key goes to it in clear"
+                "a node is joining without TLS: the lease key is sent to it unencrypted"
             ),
             Some(Caller::Certified(_) | Caller::Local(_) | Caller::Stranger) => {}
         }
@@ -88,13 +91,16 @@ impl PeerService {
         if batch.fleet != identity.fleet {
             return Err(CallError::Field {
                 field: "fleet",
-                reason: format!("`{}` is not this fleet, `{}`", batch.fleet, identity.fleet),
+                reason: format!(
+                    "wrong fleet `{}`: this agent is in fleet `{}`",
+                    batch.fleet, identity.fleet
+                ),
             });
         }
         if batch.to != identity.id.0 {
             return Err(CallError::Field {
                 field: "to",
-                reason: format!("{} is not this node, {}", batch.to, identity.id),
+                reason: format!("wrong node ID {}: this is node {}", batch.to, identity.id),
             });
         }
         self.handles.fleet.check_sender(caller, batch.from)?;
@@ -136,7 +142,7 @@ impl PeerService {
 fn compared(request: &wire::CompareRequest) -> Result<BTreeSet<u64>, CallError> {
     let count = request.digests.len();
     if count > SAMPLE {
-        let reason = format!("{count} are above the limit of {SAMPLE}");
+        let reason = format!("{count} items exceed the limit of {SAMPLE}");
         return Err(CallError::Field { field: "digests", reason });
     }
     Ok(request.digests.iter().copied().collect())
@@ -225,7 +231,7 @@ impl Peer for PeerService {
         let wire::GreetRequest { fleet, id, incarnation, epoch } = request.into_inner();
         let own = &self.handles.fleet.identity.fleet;
         if fleet != *own {
-            let reason = format!("`{fleet}` is not this fleet, `{own}`");
+            let reason = format!("wrong fleet `{fleet}`: this agent is in fleet `{own}`");
             return Err(CallError::Field { field: "fleet", reason }.into());
         }
         self.handles.fleet.check_sender(caller.as_ref(), id)?;
@@ -363,7 +369,7 @@ impl Peer for PeerService {
         request: Request<wire::CompareRequest>,
     ) -> Result<Response<wire::CompareResponse>, Status> {
         let digests = compared(request.get_ref())?;
-        let doing = "compare the connections of IPVS";
+        let doing = "compare the IPVS connections";
         let answer = failback::compare(digests).await;
         Ok(Response::new(answer.map_err(|error| failed(&self.handles.fleet, doing, error))?))
     }

@@ -98,7 +98,7 @@ async fn ask(
                 answer.map_err(|status| fault(&status))
             };
             let answer = timeout_at(until, asked).await;
-            let answer = answer.unwrap_or_else(|_| Err("no answer in time".to_owned()));
+            let answer = answer.unwrap_or_else(|_| Err("request timed out".to_owned()));
             let answer = answer.unwrap_or_else(|fault| v1::PlannedNode {
                 node: member.name.clone(),
                 fault,
@@ -114,5 +114,5 @@ async fn ask(
 
 fn fault(status: &Status) -> String {
     let old = status.code() == Code::Unimplemented;
-    if old { "its version cannot look ahead".to_owned() } else { one_line(status) }
+    if old { "its version does not support `lvsctl plan`".to_owned() } else { one_line(status) }
 }

@@ -72,7 +72,7 @@ pub(super) fn get(state: &State, revision: u64, client: u32) -> Result<v1::GetRe
     let mut standing = if wanted == current { standing(state) } else { Vec::new() };
     let hidden = needs(&document).into_iter().filter(|need| need.level > client);
     standing.extend(
-        hidden.map(|need| format!("{} is left out: this client is too old for it", need.path)),
+        hidden.map(|need| format!("{} is omitted: this client is too old to show it", need.path)),
     );
     let document = Some((&for_client(&document, client)).into());
     Ok(v1::GetResponse { revision: wanted, document, stale: false, standing })

@@ -81,7 +81,7 @@ pub(super) async fn exclude(fleet: &FleetHandle, member: &Member) -> bool {
     if excluded {
         tracing::warn!(
             node = member.name,
-            "the other voter has lost its vote; this node is the only voter"
+            "removed the other voter; this node is now the only voter"
         );
     }
     excluded

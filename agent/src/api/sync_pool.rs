@@ -64,7 +64,7 @@ pub(super) async fn sync(
     };
     let pool = fills(&pools.fleet, &first.pool)?;
     let found = read(&pool, &first)?;
-    tracing::info!(%pool, author = context.author, "a client fills the pool");
+    tracing::info!(%pool, author = context.author, "a SyncPool client connected");
     let client = Client::of(pools.pushed.of(&pool));
     client.say(Some(found));
     let (answers, receiver) = mpsc::channel(WAITING);
@@ -75,7 +75,7 @@ pub(super) async fn sync(
             // Whoever asked is gone.
             () = answers.closed() => return,
         };
-        tracing::info!(%pool, "the client has ended; the pool keeps what it has");
+        tracing::info!(%pool, "the SyncPool client disconnected; the pool keeps its real servers");
         if let Err(status) = ended {
             // Nobody may be there to hear it.
             let _heard = answers.send(Err(status)).await;
@@ -105,13 +105,13 @@ async fn follow(
             }
             more = client.taken(taken) => {
                 let Some(more) = more else {
-                    return Err(Status::aborted(format!("another client fills pool `{pool}` now")));
+                    return Err(Status::aborted(format!("another SyncPool client took over pool `{pool}`")));
                 };
                 taken = more;
                 let _heard = answers.send(Ok(answer(fleet, pool))).await;
             }
             () = deposed(&mut status) => {
-                return Err(Status::unavailable("this node no longer leads: call again"));
+                return Err(Status::unavailable("this node is no longer the leader; reconnect"));
             }
         }
     }
@@ -130,10 +130,10 @@ fn fills(fleet: &FleetHandle, name: &str) -> Result<String, CallError> {
         Some(_) => Err(wrong(
             "pool",
             format!(
-                "`{name}` has another source: the document must say `discovery: {{ push: {{}} }}`"
+                "pool `{name}` has another discovery source; set `discovery: {{ push: {{}} }}` in the document"
             ),
         )),
-        None => Err(wrong("pool", format!("there is no pool `{name}`"))),
+        None => Err(wrong("pool", format!("pool `{name}` not found"))),
     }
 }
 
@@ -142,7 +142,7 @@ fn read(pool: &str, message: &SyncPoolRequest) -> Result<Vec<RealServer>, CallEr
         let count = message.real_servers.len();
         return Err(wrong(
             "real_servers",
-            format!("{count} for pool `{pool}` are above the limit of {MOST}"),
+            format!("{count} real servers for pool `{pool}` exceed the limit of {MOST}"),
         ));
     }
     let one = |(index, server): (usize, &FoundServer)| {
@@ -156,15 +156,11 @@ fn read(pool: &str, message: &SyncPoolRequest) -> Result<Vec<RealServer>, CallEr
             }
             Some(_) => Err(wrong(
                 "real_servers",
-                format!("number {}: weight {weight} is outside 0 to 65535", index + 1),
+                format!("entry {}: invalid weight {weight}: expected 0 to 65535", index + 1),
             )),
             None => Err(wrong(
                 "real_servers",
-                format!(
-                    "number {}: {address:?} port {} is no address with a port",
-                    index + 1,
-                    server.port
-                ),
+                format!("entry {}: invalid address {address:?} or port {}", index + 1, server.port),
             )),
         }
     };

@@ -71,7 +71,7 @@ async fn issue(
     let signer = fleet.applied().authorities().signer().map(|one| one.pin.into());
     let pin = signer.map_or_else(|| pin(keys), Ok)?;
     let ticket = JoinToken::draw(pin).map_err(|error| CallError::Internal {
-        doing: "draw a token",
+        doing: "generate a token",
         reason: error.to_string(),
     })?;
     let unix_ms = unix_ms();
@@ -85,7 +85,7 @@ async fn issue(
     let command = Command::CreateToken { token: token.clone(), unix_ms };
     let what = format!("token create {}: {}", token.id, purpose(&token));
     fleet.propose_for(context, what, command).await?;
-    tracing::info!(token = token.id, author = token.author, "token made");
+    tracing::info!(token = token.id, author = token.author, "join token created");
     Ok((token, ticket))
 }
 
@@ -120,7 +120,7 @@ fn pin(keys: &KeyStore) -> Result<Pin, CallError> {
     let file = keys.files().ca;
     let read = std::fs::read_to_string(&file).ok().and_then(|pem| pin_of(&pem));
     read.ok_or_else(|| CallError::Internal {
-        doing: "read the authority's certificate",
+        doing: "read the CA certificate",
         reason: file.display().to_string(),
     })
 }
@@ -144,24 +144,24 @@ fn wish(message: &v1::CreateTokenRequest) -> Result<Token, CallError> {
             "director" => Role::Director,
             "realserver" => Role::RealServer,
             _ => {
-                let reason = format!("no role `{word}`; there are `director` and `realserver`");
+                let reason = format!("invalid role `{word}`: expected `director` or `realserver`");
                 return wrong("roles", reason);
             }
         });
     }
     if roles.is_empty() {
-        return wrong("roles", "at least one is needed".to_owned());
+        return wrong("roles", "at least one role is required".to_owned());
     }
     if message.uses == 0 {
-        return wrong("uses", "0 is no number of machines".to_owned());
+        return wrong("uses", "expected at least 1 use".to_owned());
     }
     if message.lifetime_ms == 0 || u128::from(message.lifetime_ms) > LONGEST.as_millis() {
-        return wrong("lifetime_ms", "a token lives for up to 366 days".to_owned());
+        return wrong("lifetime_ms", "a token is valid for at most 366 days".to_owned());
     }
     let legal = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-' || c == '*';
     if message.names.len() > LONGEST_PATTERN || !message.names.chars().all(legal) {
         let reason = format!(
-            "`{}` is no pattern for names: up to {LONGEST_PATTERN} characters of a-z, 0-9, `-` and `*`",
+            "invalid name pattern `{}`: expected up to {LONGEST_PATTERN} characters of a-z, 0-9, `-` and `*`",
             message.names
         );
         return wrong("names", reason);
@@ -171,7 +171,12 @@ fn wish(message: &v1::CreateTokenRequest) -> Result<Token, CallError> {
         text => match network(text) {
             Some(network) => Some(network),
             None => {
-                return wrong("from", format!("`{text}` is no network, such as 192.0.2.0/24"));
+                return wrong(
+                    "from",
+                    format!(
+                        "invalid network `{text}`: expected CIDR notation, such as 192.0.2.0/24"
+                    ),
+                );
             }
         },
     };

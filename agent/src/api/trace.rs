@@ -70,11 +70,8 @@ pub(super) async fn trace(
             }
         };
         let silent = answer.steps.is_empty();
-        let fault = if silent {
-            "it does not remember: its agent was started since, or was away"
-        } else {
-            ""
-        };
+        let fault =
+            if silent { "no trace: its agent was restarted since, or was offline" } else { "" };
         steps.extend(answer.steps.into_iter().map(|step| corrected(&node, step, offset)));
         if trace_id.is_empty() {
             trace_id = answer.trace_id;
@@ -89,8 +86,8 @@ pub(super) async fn trace(
     let story = story(steps, revision);
     let Some(begun) = story.iter().map(|(_, step)| step.begun_us).min() else {
         return Err(CallError::NotThere {
-            what: format!("no node that answers remembers how revision {revision} came about"),
-            hint: "agents remember the last 200 changes since they were started; `lvsctl history` shows who made it".to_owned(),
+            what: format!("no reachable node has a trace of revision {revision}"),
+            hint: "agents keep traces of the last 200 changes since they started; `lvsctl history` shows the author".to_owned(),
         });
     };
     let steps = story.into_iter().map(|(depth, step)| v1::TraceStep {
@@ -152,7 +149,7 @@ async fn ask(
                     Ok((answer, offset))
                 }
                 Ok(Err(status)) => Err(fault(&status)),
-                Err(_) => Err("no answer in time".to_owned()),
+                Err(_) => Err("request timed out".to_owned()),
             };
             Heard { member, answer }
         });
@@ -164,5 +161,5 @@ async fn ask(
 
 fn fault(status: &Status) -> String {
     let old = status.code() == Code::Unimplemented;
-    if old { "its version remembers no changes".to_owned() } else { one_line(status) }
+    if old { "its version keeps no traces".to_owned() } else { one_line(status) }
 }

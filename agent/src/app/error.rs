@@ -45,7 +45,7 @@ pub enum AppError {
         source: io::Error,
     },
     /// A task or thread ended that runs until the agent is asked to stop.
-    #[error("{part} ended unexpectedly")]
+    #[error("{part} stopped unexpectedly")]
     Ended { part: &'static str },
 }
 

@@ -15,7 +15,7 @@ use crate::doctor::disk::is_in_memory;
 pub(super) async fn warn_without_ipvs() {
     if let Err(error) = Ipvs::open().await {
         let hint = error.hint().unwrap_or_default();
-        tracing::warn!(error = chain(&error), hint, "this director cannot forward");
+        tracing::warn!(error = chain(&error), hint, "this director cannot forward traffic");
     }
 }
 
@@ -26,7 +26,7 @@ pub(super) fn open_files() -> u64 {
     match raise_open_files() {
         Ok(files) => files,
         Err(error) => {
-            tracing::warn!(%error, "the limit of open files cannot be read");
+            tracing::warn!(%error, "cannot read the open file limit");
             USUAL
         }
     }
@@ -38,7 +38,7 @@ pub(super) fn make_run_dir(run_dir: &Path) -> Result<(), AppError> {
         .recursive(true)
         .mode(0o755)
         .create(run_dir)
-        .map_err(system(format!("make run_dir {}", run_dir.display())))?;
+        .map_err(system(format!("create run_dir {}", run_dir.display())))?;
     if !is_in_memory(run_dir) {
         tracing::warn!("{}", run_dir_on_disk(&run_dir.display().to_string()));
     }

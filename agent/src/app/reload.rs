@@ -38,7 +38,7 @@ impl Reloader {
             };
             if asked {
                 let path = self.path.display();
-                tracing::info!(%path, "SIGHUP: reading the configuration again");
+                tracing::info!(%path, "SIGHUP: reloading the configuration");
                 self.read_configuration();
                 self.said = None;
             }
@@ -53,7 +53,7 @@ impl Reloader {
         let renewed = tokio::task::spawn_blocking(move || looked.renew()).await;
         let news = match renewed {
             Ok(renewed) => news(renewed, credentials.warning(SystemTime::now())),
-            Err(error) => Some(format!("the certificates cannot be looked at: {error}")),
+            Err(error) => Some(format!("cannot check the certificate files: {error}")),
         };
         if news != self.said {
             if let Some(news) = &news {
@@ -69,7 +69,7 @@ impl Reloader {
             Err(error) => {
                 tracing::error!(
                     error = chain(&error),
-                    "nothing of the configuration was taken over"
+                    "cannot reload the configuration; keeping the previous one"
                 );
                 return;
             }
@@ -77,8 +77,8 @@ impl Reloader {
         if fresh.telemetry.log != self.config.telemetry.log {
             let log = &fresh.telemetry.log;
             match self.log.replace(log) {
-                Ok(()) => tracing::info!(log, "telemetry.log taken over"),
-                Err(error) => tracing::error!(%error, log, "telemetry.log was not taken over"),
+                Ok(()) => tracing::info!(log, "telemetry.log reloaded"),
+                Err(error) => tracing::error!(%error, log, "cannot reload telemetry.log"),
             }
         }
         let waiting = waiting(&self.config, &fresh);
@@ -86,7 +86,7 @@ impl Reloader {
             let keys = waiting.join(", ");
             tracing::warn!(
                 keys,
-                "these changes need a restart of the agent, which leaves the kernel as it is"
+                "these changes need an agent restart, which does not affect the kernel state"
             );
         }
         self.config.telemetry.log = fresh.telemetry.log;
@@ -97,14 +97,14 @@ impl Reloader {
 fn news(renewed: Result<bool, TlsError>, ending: Option<String>) -> Option<String> {
     match renewed {
         Ok(true) => {
-            tracing::info!("renewed certificates taken over; open connections go on");
+            tracing::info!("certificates reloaded; open connections are not affected");
             ending
         }
         Ok(false) => ending,
         Err(error) => {
             let ending = ending.map(|ending| format!("; {ending}")).unwrap_or_default();
             Some(format!(
-                "the certificates on disk are not taken over, those read before stay in use: {}{ending}",
+                "cannot reload the certificates; keeping the previous ones: {}{ending}",
                 chain(&error)
             ))
         }
@@ -169,12 +169,12 @@ mod tests {
     #[test]
     fn a_file_that_cannot_be_used_is_said_with_the_end_that_it_was_to_prevent() {
         let error = || TlsError::Unusable { reason: "the key is another one's".into() };
-        let ending = || Some("tls.cert ends in 3 days".to_owned());
+        let ending = || Some("tls.cert expires in 3 days".to_owned());
         assert_eq!(news(Ok(false), None), None);
         assert_eq!(news(Ok(true), ending()), ending());
         let said = news(Err(error()), ending()).unwrap();
         assert!(
-            said.contains("another one's") && said.ends_with("; tls.cert ends in 3 days"),
+            said.contains("another one's") && said.ends_with("; tls.cert expires in 3 days"),
             "{said}"
         );
     }

@@ -15,7 +15,7 @@ pub(super) struct Signals {
 
 impl Signals {
     pub(super) fn register() -> Result<Self, AppError> {
-        let register = |kind| signal(kind).map_err(system("listen for signals"));
+        let register = |kind| signal(kind).map_err(system("register signal handlers"));
         Ok(Self {
             terminate: register(SignalKind::terminate())?,
             interrupt: register(SignalKind::interrupt())?,
@@ -60,7 +60,7 @@ pub(super) async fn watchdog(turns: impl Fn() -> u64, shutdown: CancellationToke
             _ = interval.tick() => if progress.since_last(turns()) {
                 notify(&[NotifyState::Watchdog]);
             } else {
-                tracing::error!("the lease thread has not gone through its loop; not feeding the watchdog");
+                tracing::error!("the lease thread is stalled; not notifying the systemd watchdog");
             },
         }
     }
@@ -78,7 +78,7 @@ impl Progress {
 
 pub(super) fn notify(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
-        tracing::warn!(%error, "systemd cannot be told");
+        tracing::warn!(%error, "cannot notify systemd");
     }
 }
 

@@ -68,7 +68,7 @@ pub(super) fn why_ended(ended: Option<Result<Ended, JoinError>>) -> AppError {
         Some(Ok((_, Err(error)))) => error,
         Some(Ok((part, Ok(())))) => AppError::Ended { part },
         Some(Err(error)) => AppError::System {
-            doing: "go on after a panic".to_owned(),
+            doing: "continue after a panic".to_owned(),
             source: io::Error::other(error),
         },
         None => AppError::Ended { part: "everything" },

@@ -20,7 +20,7 @@ pub(super) fn sessions(
     let Some(listen) = config.listen.page else { return Ok(None) };
     let dir = config.data_dir.join(PAGE);
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir);
-    made.map_err(system(format!("make {}", dir.display())))?;
+    made.map_err(system(format!("create {}", dir.display())))?;
     let shown = match &config.page.files {
         _ if !certified => None,
         Some((cert, key)) => {
@@ -30,7 +30,8 @@ pub(super) fn sessions(
     };
     let scheme = if certified { "https" } else { "http" };
     let origin = format!("{scheme}://{}", host(config, listen));
-    let failed = |error: io::Error| system(format!("keep a secret in {}", dir.display()))(error);
+    let failed =
+        |error: io::Error| system(format!("store the session key in {}", dir.display()))(error);
     Sessions::open(fleet, &dir.join("secret"), origin, shown.map(Arc::new))
         .map(Some)
         .map_err(failed)

@@ -40,9 +40,7 @@ impl DeliveryFailures {
     pub(crate) fn untold(&self) -> Vec<String> {
         let line = |(target, reason): (&String, &String)| {
             let target = redacted(target);
-            format!(
-                "`fleet.notifications`: {target} is not told what happens, trying again: {reason}"
-            )
+            format!("`fleet.notifications`: cannot deliver to {target}, retrying: {reason}")
         };
         self.lock().iter().map(line).collect()
     }
@@ -52,7 +50,7 @@ impl DeliveryFailures {
         let line = |(place, reason): (&String, &String)| {
             // Most reasons begin with the place.
             let place = if reason.starts_with(place) { "" } else { &format!("{place}: ") };
-            format!("`fleet.publish`: not everything is published, trying again: {place}{reason}")
+            format!("`fleet.publish`: cannot publish all services, retrying: {place}{reason}")
         };
         self.lock().iter().map(line).collect()
     }

@@ -101,7 +101,7 @@ pub struct Encryption {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unencrypted {
     /// Nobody could be believed.
-    #[error("this machine knows no certificate authorities: install ca-certificates")]
+    #[error("no system CA certificates found: install ca-certificates")]
     NoAuthorities,
     /// The other end is not believed, or does not speak TLS.
     #[error("TLS with {target}: {reason}")]
@@ -135,7 +135,7 @@ impl Encryption {
         let failed = |reason: String| Unencrypted::Refused { target, reason };
         let name = match &self.host {
             Some(host) => ServerName::try_from(host.clone())
-                .map_err(|_| failed(format!("`{host}` is no name for a certificate")))?,
+                .map_err(|_| failed(format!("invalid TLS server name `{host}`")))?,
             None => ServerName::IpAddress(target.ip().into()),
         };
         TlsConnector::from(config).connect(name, connection).await.map_err(|error| {
@@ -144,7 +144,7 @@ impl Encryption {
                 Some(Error::InvalidCertificate(
                     CertificateError::NotValidForName
                     | CertificateError::NotValidForNameContext { .. },
-                )) => "; `check.host` says which one is asked for",
+                )) => "; set the expected name with `check.host`",
                 Some(Error::AlertReceived(
                     AlertDescription::HandshakeFailure
                     | AlertDescription::InsufficientSecurity
@@ -184,7 +184,7 @@ pub(crate) fn reason(error: &Error) -> String {
             "its certificate is not valid yet".to_owned()
         }
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "its certificate is not signed by an authority that this machine knows".to_owned()
+            "its certificate is not signed by a trusted CA".to_owned()
         }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             "its certificate is for another name".to_owned()
@@ -277,8 +277,8 @@ mod tests {
         assert_eq!(shake(at, Some(roots.clone()), name).await, Ok(()));
         #[rustfmt::skip]
         let cases = [
-            (at,  Some(roots),        "mail.example.org", "its certificate is for another name; `check.host` says which one is asked for"),
-            (at,  Some(olds.clone()), name, "its certificate is not signed by an authority that this machine knows"),
+            (at,  Some(roots),        "mail.example.org", "its certificate is for another name; set the expected name with `check.host`"),
+            (at,  Some(olds.clone()), name, "its certificate is not signed by a trusted CA"),
             (old, Some(olds),         name, "its certificate has expired"),
         ];
         for (at, roots, host, fault) in cases {

@@ -30,7 +30,10 @@ pub(super) fn read(mut section: Section<'_>) -> Checks {
     let programs = programs(&mut section);
     let scripts = script::each(&mut section, "script", |one| script::read(one, script::OF_CHECK));
     for name in scripts.keys().filter(|name| programs.commands.contains_key(*name)) {
-        section.fault(&format!("script.{name}"), "`checks.commands` has this name, too".to_owned());
+        section.fault(
+            &format!("script.{name}"),
+            "this name is also used in `checks.commands`".to_owned(),
+        );
     }
     section.finish();
     Checks { scripts, ..programs }
@@ -45,7 +48,7 @@ pub(super) fn programs(section: &mut Section<'_>) -> Checks {
 
 fn commands(value: toml::Value) -> Result<BTreeMap<String, Vec<String>>, String> {
     let toml::Value::Table(table) = value else {
-        return Err(format!("expected names with their programs, found {}", value.type_str()));
+        return Err(format!("expected a table of names and commands, found {}", value.type_str()));
     };
     let read = |(key, value): (String, toml::Value)| {
         let program = command(value).map_err(|fault| format!("{key}: {fault}"))?;

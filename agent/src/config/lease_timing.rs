@@ -38,7 +38,7 @@ pub(super) fn read(mut section: Section<'_>) -> Option<Beat> {
             let mut chosen = true;
             for (key, _) in given.filter(|(_, value)| value.is_some()) {
                 let message = format!(
-                    "the profile `{ADAPTIVE}` chooses it; leave it out, or choose another profile"
+                    "the profile `{ADAPTIVE}` sets this automatically; remove the key, or choose another profile"
                 );
                 section.fault(key, message);
                 chosen = false;
@@ -136,9 +136,9 @@ mod tests {
         assert_eq!(timing.span, Profile::Default.span());
         let error = read("profile = \"adaptive\"\npromise_ms = 60\nbeat_ms = 7").unwrap_err();
         insta::assert_snapshot!(error, @r"
-        agent.toml has 2 faults:
-          beat.promise_ms: the profile `adaptive` chooses it; leave it out, or choose another profile
-          beat.beat_ms: the profile `adaptive` chooses it; leave it out, or choose another profile
+        agent.toml has 2 errors:
+          beat.promise_ms: the profile `adaptive` sets this automatically; remove the key, or choose another profile
+          beat.beat_ms: the profile `adaptive` sets this automatically; remove the key, or choose another profile
         ");
     }
 
@@ -146,19 +146,19 @@ mod tests {
     fn a_combination_that_breaks_a_rule_is_refused_with_the_rule() {
         let error = |beat: &str| read(beat).unwrap_err();
         insta::assert_snapshot!(error("promise_ms = 50"), @r"
-        agent.toml has 1 fault:
-          beat.promise_ms: a promise of 50ms is out of range: 60ms to 2s, because no voter promises for longer and a shorter one leaves no time for three beats and the removal of an address
+        agent.toml has 1 error:
+          beat.promise_ms: invalid promise 50ms: expected 60ms to 2s; voters promise no longer, and a shorter one leaves no time for three heartbeats and the removal of an address
         ");
         insta::assert_snapshot!(error("profile = \"fast\"\nlease_ms = 95"), @r"
-        agent.toml has 1 fault:
-          beat.lease_ms: a lease of 95ms could outlive a promise of 100ms: with clocks 2 % apart each way and emissions 10ms late it may be at most 86ms
+        agent.toml has 1 error:
+          beat.lease_ms: a lease of 95ms could outlive a promise of 100ms: with 2 % clock drift and a send delay of 10ms, the maximum is 86ms
         ");
         insta::assert_snapshot!(error("promise_ms = 60\nbeat_ms = 25"), @r"
-        agent.toml has 1 fault:
-          beat.beat_ms: a beat of 25ms is too slow for a lease of 44ms: three in a row may be lost before the release begins, 10ms before the lease ends, so at most 8ms
+        agent.toml has 1 error:
+          beat.beat_ms: a heartbeat interval of 25ms is too long for a lease of 44ms: three may be lost before the release starts, 10ms before expiry, so the maximum is 8ms
         ");
         insta::assert_snapshot!(error("promise_ms = -1\nlease_ms = 900"), @r"
-        agent.toml has 1 fault:
+        agent.toml has 1 error:
           beat.promise_ms: -1 is out of range: 0 to 2000
         ");
     }

@@ -36,7 +36,7 @@ pub(super) fn directives(value: toml::Value) -> Result<String, String> {
     };
     match EnvFilter::try_new(&directives) {
         Ok(_) => Ok(directives),
-        Err(error) => Err(format!("`{given}` is no log directive: {error}")),
+        Err(error) => Err(format!("invalid log filter `{given}`: {error}")),
     }
 }
 
@@ -77,6 +77,6 @@ mod tests {
         for (given, expected) in cases {
             assert_eq!(directives(given.into()).as_deref(), Ok(expected), "{given}");
         }
-        assert!(directives("a=b=c".into()).unwrap_err().starts_with("`a=b=c` is no log directive"));
+        assert!(directives("a=b=c".into()).unwrap_err().starts_with("invalid log filter `a=b=c`"));
     }
 }

@@ -83,7 +83,10 @@ fn endpoint(value: toml::Value) -> Result<String, String> {
 /// By VIP group, the name that scripts know it by.
 pub(super) fn instances(value: toml::Value) -> Result<BTreeMap<String, String>, String> {
     let toml::Value::Table(table) = value else {
-        return Err(format!("expected VIP groups with their names, found {}", value.type_str()));
+        return Err(format!(
+            "expected a table of VIP groups and instance names, found {}",
+            value.type_str()
+        ));
     };
     let read = |(group, value): (String, toml::Value)| {
         let instance = text(value)?;

@@ -8,10 +8,10 @@ use super::toml_reader::text;
 
 pub(super) fn list(value: toml::Value) -> Result<Vec<String>, String> {
     let toml::Value::Array(values) = value else {
-        return Err(format!("expected a list of texts, found {}", value.type_str()));
+        return Err(format!("expected a list of strings, found {}", value.type_str()));
     };
     if values.is_empty() {
-        return Err("the list is empty; at least one is needed".to_owned());
+        return Err("the list is empty: expected at least one item".to_owned());
     }
     values.into_iter().map(text).collect()
 }
@@ -33,7 +33,7 @@ pub(super) fn command(value: toml::Value) -> Result<Vec<String>, String> {
     let words = list(value)?;
     match words.first() {
         Some(program) if !Path::new(program).is_absolute() => Err(format!(
-            "`{program}` is no absolute path of a program; its arguments are texts of their own"
+            "invalid program `{program}`: expected an absolute path, with each argument as a separate string"
         )),
         Some(_) | None => Ok(words),
     }
@@ -43,7 +43,7 @@ pub(super) fn absolute(value: toml::Value) -> Result<PathBuf, String> {
     let path = PathBuf::from(text(value)?);
     match path.is_absolute() {
         true => Ok(path),
-        false => Err(format!("`{}` is no absolute path", path.display())),
+        false => Err(format!("`{}` is not an absolute path", path.display())),
     }
 }
 

@@ -46,7 +46,8 @@ pub(super) fn read(mut section: Section<'_>) -> Option<Telemetry> {
 
 fn endpoint(value: toml::Value) -> Result<String, String> {
     let text = text(value)?;
-    let uri = text.parse::<http::Uri>().map_err(|error| format!("`{text}` is no URL: {error}"))?;
+    let uri =
+        text.parse::<http::Uri>().map_err(|error| format!("invalid URL `{text}`: {error}"))?;
     match (uri.scheme_str(), uri.authority()) {
         (Some("http" | "https"), Some(_)) => Ok(text),
         _ => Err(format!("`{text}` is not of the form http://HOST:PORT")),
@@ -55,7 +56,7 @@ fn endpoint(value: toml::Value) -> Result<String, String> {
 
 fn count(value: toml::Value) -> Result<usize, String> {
     let count = value.as_integer().and_then(|count| usize::try_from(count).ok());
-    count.ok_or_else(|| format!("expected a number from 0 on, found {value}"))
+    count.ok_or_else(|| format!("expected a non-negative number, found {value}"))
 }
 
 fn log_format(value: toml::Value) -> Result<LogFormat, String> {

@@ -107,7 +107,7 @@ fn the_file_shows_every_key() {
     let known = faults
         .iter()
         .filter_map(|fault| {
-            let (_, known) = fault.message.split_once("there are ")?;
+            let (_, known) = fault.message.split_once("expected one of ")?;
             let section = fault.key.strip_suffix("x")?;
             Some(known.split(", ").map(move |key| format!("{section}{key}")))
         })
@@ -148,23 +148,23 @@ fn all_faults_are_told_each_with_key_value_and_limit() {
     .unwrap_err();
     let error = ConfigError::Faults { path: "agent.toml".into(), faults };
     insta::assert_snapshot!(error, @r#"
-    agent.toml has 16 faults:
+    agent.toml has 16 errors:
       name: `Node 1` has characters other than [a-z0-9-]
-      roles: no role `boss`; there are "director" and "realserver"
-      addresses: `192.0.2.1/24` is no address (an address has no port or prefix length)
-      data_dir: `var` is no absolute path
-      listen.grpc: `7400` is no ADDRESS:PORT, such as 0.0.0.0:7400 or [::]:7400
-      listen.lease: `0.0.0.0:0` has port 0; 1 to 65535 are allowed, since peers must know it
-      listen.metrics: expected text in quotes, found integer
+      roles: invalid role `boss`: expected "director" or "realserver"
+      addresses: invalid address `192.0.2.1/24`: expected an IP address without port or prefix length
+      data_dir: `var` is not an absolute path
+      listen.grpc: invalid address `7400`: expected ADDRESS:PORT, such as 0.0.0.0:7400 or [::]:7400
+      listen.lease: invalid port 0 in `0.0.0.0:0`: expected 1 to 65535, because peers must know the port
+      listen.metrics: expected a quoted string, found integer
       advertise.grpc: `0.0.0.0:7400` cannot be reached from another machine
       tls.cert: is missing
       tls.key: is missing
       beat.profile: `quick` is not one of fast, default, relaxed, wan, adaptive
       beat.realtime: expected true or false, found string
       telemetry.otlp_endpoint: `collector:4317` is not of the form http://HOST:PORT
-      telemetry.log: `a=b=c` is no log directive: error parsing level filter: expected one of "off", "error", "warn", "info", "debug", "trace", or a number 0-5
+      telemetry.log: invalid log filter `a=b=c`: error parsing level filter: expected one of "off", "error", "warn", "info", "debug", "trace", or a number 0-5
       telemetry.log_format: `xml` is not one of text, json
-      nmae: no such key; did you mean `name`?
+      nmae: unknown key; did you mean `name`?
     "#);
 }
 

@@ -91,8 +91,8 @@ impl<'a> Section<'a> {
         let known = self.taken.join(", ");
         for key in self.table.keys() {
             let message = match nearest(key, self.taken.iter().copied()) {
-                Some(meant) => format!("no such key; did you mean `{meant}`?"),
-                None => format!("no such key; there are {known}"),
+                Some(meant) => format!("unknown key; did you mean `{meant}`?"),
+                None => format!("unknown key; expected one of {known}"),
             };
             self.faults.push(Fault { key: format!("{}{key}", self.prefix), message });
         }
@@ -116,7 +116,7 @@ fn table(value: toml::Value) -> Result<toml::Table, String> {
 
 pub(super) fn text(value: toml::Value) -> Result<String, String> {
     let found = value.type_str();
-    value.try_into().map_err(|_| format!("expected text in quotes, found {found}"))
+    value.try_into().map_err(|_| format!("expected a quoted string, found {found}"))
 }
 
 pub(super) fn boolean(value: toml::Value) -> Result<bool, String> {

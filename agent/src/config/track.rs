@@ -102,7 +102,7 @@ pub(super) fn read(mut section: Section<'_>) -> Track {
             if items.insert(name.clone(), tracker).is_some() {
                 section.fault(
                     &format!("{kind}.{name}"),
-                    "something else in `track` has this name".to_owned(),
+                    "this name is already used in `track`".to_owned(),
                 );
             }
         }
@@ -148,7 +148,9 @@ fn span(value: toml::Value) -> Result<Duration, String> {
     let text = text(value)?;
     let allowed = Duration::from_millis(100)..=Duration::from_secs(3600);
     let span = parse_duration(&text).filter(|span| allowed.contains(span));
-    span.ok_or_else(|| format!("`{text}` is not a duration from 100ms to 1h; write 2s or 500ms"))
+    span.ok_or_else(|| {
+        format!("invalid duration `{text}`: expected 100ms to 1h, such as 2s or 500ms")
+    })
 }
 
 fn within<T: TryFrom<i64>>(

@@ -21,17 +21,17 @@ pub(super) fn read(mut section: Section<'_>, listens: bool) -> Option<PageNames>
     let key = section.optional("key", absolute);
     let set = if name.is_some() { "name" } else { "cert" };
     if !listens && (name.is_some() || cert.is_some() || key.is_some()) {
-        section.fault(set, "there is no page as long as listen.page is not set".to_owned());
+        section.fault(set, "has no effect unless listen.page enables the web UI".to_owned());
     }
     let files = match (cert, key) {
         (Some(cert), Some(key)) => Some((cert, key)),
         (None, None) => None,
         (Some(_), None) => {
-            section.fault("key", "missing: the certificate in page.cert needs its key".to_owned());
+            section.fault("key", "required with page.cert".to_owned());
             None
         }
         (None, Some(_)) => {
-            section.fault("cert", "missing: page.key is the key of a certificate".to_owned());
+            section.fault("cert", "required with page.key".to_owned());
             None
         }
     };
@@ -47,6 +47,8 @@ fn host(value: toml::Value) -> Result<String, String> {
     };
     match text.len() <= 253 && text.split('.').all(label) {
         true => Ok(text),
-        false => Err(format!("`{text}` is no host name, such as lvs-1.example.org")),
+        false => {
+            Err(format!("invalid host name `{text}`: expected a name such as lvs-1.example.org"))
+        }
     }
 }

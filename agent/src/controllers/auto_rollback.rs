@@ -49,9 +49,9 @@ async fn keep<P: Proposer>(
         if let Some(due) = due.filter(|_| leads) {
             let fate = due.fate(format!("node/{node}"), unix_ms());
             let revision = applied.revision();
-            tracing::info!(revision, ?fate, "a change is on trial");
+            tracing::info!(revision, ?fate, "a change is awaiting confirmation");
             if let Err(error) = proposer.propose(Command::Trial { revision, fate }).await {
-                tracing::debug!(%error, "what becomes of a change on trial is not committed, trying again");
+                tracing::debug!(%error, "cannot commit the progress of an unconfirmed change, retrying");
             }
         }
         if let Some(trial) = applied.trial() {
@@ -210,7 +210,7 @@ mod tests {
         node.clock.fetch_add(nanos(GRACE), Ordering::SeqCst);
         assert_eq!(
             node.back().await.message,
-            "revision 2 is taken back: service web has no real server that gets traffic"
+            "revision 2 was rolled back: service web has no real server that gets traffic"
         );
     }
 }

@@ -126,7 +126,7 @@ async fn tell(fleet: &FleetHandle, mut facts: Vec<Fact>) {
         }
     }
     if let Err(error) = fleet.serving.submit(Command::Seen(facts)).await {
-        tracing::debug!(%error, "what this leader sees was not committed, trying again");
+        tracing::debug!(%error, "cannot commit events, retrying");
     }
 }
 
@@ -199,9 +199,9 @@ async fn why_unheld(fleet: &FleetHandle, state: &State) -> String {
 async fn trouble(fleet: &FleetHandle, director: &Member) -> Option<String> {
     let name = &director.name;
     match fleet.ask(director).await {
-        Err(reason) => Some(format!("{name} does not answer: {reason}")),
+        Err(reason) => Some(format!("{name} is unreachable: {reason}")),
         Ok(SelfResponse { eligible: false, ineligible_reason, .. }) => {
-            Some(format!("{name} cannot hold them: {ineligible_reason}"))
+            Some(format!("{name} is not eligible: {ineligible_reason}"))
         }
         Ok(_) => None,
     }

@@ -142,21 +142,17 @@ impl Guide {
 
     async fn give(&mut self, handover: &Handover, to: &Member) {
         let name = &to.name;
-        tracing::info!(to = name, "moving the VIPs back");
+        tracing::info!(to = name, "starting failback to the preferred director");
         let moving =
             FailbackStatus { to: name.clone(), waits_for: "move".into(), ..Default::default() };
         handover.failback.show(Some(moving));
         match handover::to(handover, name, Instant::now() + MOVE, Trigger::Failback).await {
             Ok(moved) => {
-                tracing::info!(to = name, epoch = moved.epoch, "the VIPs are back");
+                tracing::info!(to = name, epoch = moved.epoch, "failback complete");
                 self.machine.moved(to.id, raw_now());
             }
             Err(error) => {
-                tracing::warn!(
-                    to = name,
-                    error = chain(&error),
-                    "the VIPs could not be moved back"
-                );
+                tracing::warn!(to = name, error = chain(&error), "failback failed");
                 self.machine.failed(to.id, raw_now());
             }
         }
@@ -205,7 +201,7 @@ impl Seen {
         let revision = state.revision();
         let said = self.answer.as_ref().ok().and_then(|answer| answer.status.as_ref());
         let converged = said.is_some_and(|said| said.converged && said.revision >= revision);
-        (!converged).then(|| format!("its kernel is not as revision {revision} has it"))
+        (!converged).then(|| format!("it has not applied revision {revision} to its kernel"))
     }
 }
 
@@ -214,18 +210,18 @@ async fn knows(fleet: &FleetHandle, with: &Member) -> Result<(), String> {
     let digests = tokio::task::spawn_blocking(established)
         .await
         .map_err(|error| error.to_string())?
-        .map_err(|error| format!("the holder's connections cannot be read: {}", chain(&error)))?;
+        .map_err(|error| format!("cannot read the holder's connections: {}", chain(&error)))?;
     let asked = digests.len();
     let mut peer = fleet.channels.peer(with.grpc);
     let answer = match timeout(COMPARISON, peer.compare(CompareRequest { digests })).await {
         Ok(Ok(answer)) => answer.into_inner(),
         Ok(Err(status)) => {
-            return Err(format!("its connections cannot be compared: {}", one_line(&status)));
+            return Err(format!("cannot compare its connections: {}", one_line(&status)));
         }
-        Err(_) => return Err("its connections cannot be compared: no answer in time".to_owned()),
+        Err(_) => return Err("cannot compare its connections: request timed out".to_owned()),
     };
     if !answer.receiving {
-        return Err("no synchronisation daemon receives there".to_owned());
+        return Err("its IPVS sync daemon is not running".to_owned());
     }
     core::enough(usize::try_from(answer.known).unwrap_or(usize::MAX), asked)
 }

@@ -98,7 +98,7 @@ async fn verify_scripts(task: &Prober) {
     loop {
         let mut scripts = Vec::from_iter(prerequisites::notify_command(config));
         if config.scripts().next().is_some() {
-            let stuck = |_| Some("the script runner does not answer".to_owned());
+            let stuck = |_| Some("the script runner is unreachable".to_owned());
             scripts.extend(timeout(LOOK, runner.fault()).await.unwrap_or_else(stuck));
         }
         task.survival.send_modify(|found| found.scripts = scripts);

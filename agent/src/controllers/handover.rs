@@ -84,9 +84,11 @@ impl Trigger<'_> {
     /// In one line, for everybody to be told.
     fn why(self, target: &str) -> String {
         match self {
-            Self::Operator(context) => format!("{} asked for it", context.author),
-            Self::Failback => format!("{target} is back, and `fleet.failback` prefers it"),
-            Self::Reach => format!("{target} reaches most real servers, and the holder did not"),
+            Self::Operator(context) => format!("requested by {}", context.author),
+            Self::Failback => format!("failback to {target}, as set by `fleet.failback`"),
+            Self::Reach => {
+                format!("{target} reaches most real servers, and the previous holder did not")
+            }
             Self::Ranking(why) => why.to_owned(),
         }
     }
@@ -154,7 +156,7 @@ pub async fn before_stop(handover: &Handover, deadline: Instant) {
         Ok(Err(_)) | Err(_) => voter(&handover.fleet),
     };
     let Some(successor) = successor else { return };
-    tracing::info!(to = successor.name, "handing over before stopping");
+    tracing::info!(to = successor.name, "handing over leadership before stopping");
     let held = !handover.report.borrow().vips_attached.is_empty();
     let name = &handover.fleet.identity.name;
     let explained = explain(&handover.fleet, format!("the agent of {name} was stopped"));
@@ -221,8 +223,7 @@ async fn electable(fleet: &FleetHandle, target: &Member, until: Instant) -> Resu
             return Ok(());
         }
     }
-    let reason =
-        "it could not be elected: it and a majority of the voters must be able to write their logs";
+    let reason = "it cannot win an election: it and a majority of the voters must be able to write their Raft logs";
     Err(CallError::Unfit { name: target.name.clone(), reason: reason.to_owned() })
 }
 
@@ -233,7 +234,7 @@ pub(crate) async fn stand_down(fleet: &FleetHandle, successor: NodeId) {
     let mut tenure = fleet.lease.tenure.clone();
     let silent = tenure.wait_for(|tenure| *tenure == Tenure::None);
     if timeout_at(Instant::now() + ABDICATION, silent).await.is_err() {
-        tracing::warn!("the lease was not given up in time; it runs out by itself");
+        tracing::warn!("the lease was not released in time; it will expire");
     }
 }
 
@@ -251,12 +252,12 @@ async fn announce(handover: &Handover, target: &Member, wish: Trigger<'_>) {
     let reason = match told {
         Ok(Ok(_)) => return,
         Ok(Err(status)) => one_line(&status),
-        Err(_) => "no answer in time".to_owned(),
+        Err(_) => "request timed out".to_owned(),
     };
     tracing::warn!(
         to = target.name,
         reason,
-        "the target was not told that an operator asked for the move"
+        "cannot tell the target that an operator requested this failover"
     );
 }
 
@@ -298,7 +299,11 @@ async fn best(fleet: &FleetHandle) -> Result<Member, CallError> {
         Some(format!("{}: {}", member.name, answer.as_ref().err()?))
     });
     let reasons: Vec<String> = reasons.collect();
-    let reason = if reasons.is_empty() { "there is none".to_owned() } else { reasons.join("; ") };
+    let reason = if reasons.is_empty() {
+        "there is no other director".to_owned()
+    } else {
+        reasons.join("; ")
+    };
     Err(CallError::NobodyFit { reason })
 }
 
@@ -327,13 +332,13 @@ fn voter(fleet: &FleetHandle) -> Option<Member> {
 /// Why it could not.
 pub(crate) async fn fit(fleet: &FleetHandle, member: &Member) -> Result<SelfResponse, String> {
     if !member.is_director() {
-        return Err("it is no director".to_owned());
+        return Err("it is not a director".to_owned());
     }
     if !fleet.raft.status.borrow().voters.contains(&member.id) {
-        return Err("it does not vote (yet)".to_owned());
+        return Err("it is not a voter (yet)".to_owned());
     }
     let answer =
-        fleet.ask(member).await.map_err(|reason| format!("it does not answer: {reason}"))?;
+        fleet.ask(member).await.map_err(|reason| format!("it is unreachable: {reason}"))?;
     match answer {
         SelfResponse { eligible: true, .. } => Ok(answer),
         SelfResponse { ineligible_reason, .. } => Err(ineligible_reason),
@@ -400,7 +405,7 @@ async fn arrived(
             continue;
         }
         let holder = match timeout_at(deadline - WAY_BACK, fleet.answers()).await {
-            Err(_) => "nobody has said in time that it holds them".to_owned(),
+            Err(_) => "no node reported holding them in time".to_owned(),
             Ok(answers) => {
                 let mut holders = answers.iter().filter_map(|(id, answer)| {
                     let said = answer.as_ref().ok().filter(|answer| answer.holding)?;
@@ -412,7 +417,7 @@ async fn arrived(
                     Some((id, epoch)) if id == target.id => return Ok(moved(epoch)),
                     other => other
                         .and_then(|(id, _)| state.member(id))
-                        .map_or("nobody holds them".to_owned(), |member| {
+                        .map_or("no node holds them".to_owned(), |member| {
                             format!("`{}` holds them", member.name)
                         }),
                 }

@@ -43,7 +43,7 @@ pub async fn run(task: HashOrder, out: mpsc::Sender<PutBack>, shutdown: Cancella
         loop {
             sleep(PAUSE).await;
             if let Err(fault) = compare(&task, &out).await {
-                tracing::warn!(%fault, "the order of real servers cannot be compared with the holder's; a failover may move some connections");
+                tracing::warn!(%fault, "cannot compare the order of real servers with the holder's; a failover may remap some connections");
             }
         }
     };

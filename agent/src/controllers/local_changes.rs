@@ -87,7 +87,7 @@ async fn offer(
         entry: encode_entry_at(unix_ms, &command, "", 0, 0),
     };
     let answer = timeout(fleet.timeouts.leader, fleet.channels.peer(address).merge(request)).await;
-    answer.map_err(|_| "no answer")?.map(drop).map_err(|status| one_line(&status))
+    answer.map_err(|_| "no response")?.map(drop).map_err(|status| one_line(&status))
 }
 
 /// Commits a drain or an override that a former holder has taken.

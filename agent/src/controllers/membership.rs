@@ -101,7 +101,7 @@ async fn forget_returned(task: &Membership) {
 }
 
 async fn perform(fleet: &FleetHandle, change: Change) -> bool {
-    tracing::info!(%change, "changing voters and learners");
+    tracing::info!(%change, "changing the Raft membership");
     if let Change::HandOver(successor) = change {
         // A leader that is to be removed gives up the lease first.
         handover::stand_down(fleet, successor).await;
@@ -116,7 +116,7 @@ async fn perform(fleet: &FleetHandle, change: Change) -> bool {
             true
         }
         Err(error) => {
-            tracing::warn!(%change, error = chain(&error), "the change was not made, trying again");
+            tracing::warn!(%change, error = chain(&error), "cannot change the Raft membership, retrying");
             false
         }
     }

@@ -48,7 +48,7 @@ async fn lead<P: Proposer>(
                 match proposer.propose(Command::Asked { act, command }).await {
                     Ok(()) => continue,
                     Err(error) => {
-                        tracing::debug!(%error, "the end of an override is not committed, trying again");
+                        tracing::debug!(%error, "cannot commit the expiry of an override, retrying");
                         Some(AGAIN)
                     }
                 }
@@ -139,7 +139,7 @@ mod tests {
         assert_eq!(act.author, "node/lvs-1");
         assert_eq!(
             act.what,
-            "end of an override: 192.168.3.3, held up by operator/ann until 2024-02-29T12:34:56Z"
+            "end of an override: 192.168.3.3, forced up by operator/ann until 2024-02-29T12:34:56Z"
         );
         duty.abort();
     }

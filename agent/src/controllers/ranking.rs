@@ -94,11 +94,7 @@ async fn give(handover: &Handover, to: &Member, deficit: &Deficit) {
             handover::stand_down(&handover.fleet, to.id).await;
         }
         Err(error) => {
-            tracing::warn!(
-                to = to.name,
-                error = chain(&error),
-                "the VIPs could not be handed over"
-            );
+            tracing::warn!(to = to.name, error = chain(&error), "cannot hand over the VIPs");
         }
     }
 }

@@ -112,10 +112,10 @@ async fn send(fleet: &FleetHandle, readiness: &Readiness) -> bool {
         Ok(()) => {
             match &readiness.fault {
                 None => {
-                    tracing::info!("the leader knows that this machine is ready as a real server");
+                    tracing::info!("reported to the leader: this real server is ready");
                 }
                 Some(fault) => {
-                    tracing::info!(%fault, "the leader knows that this machine is no real server yet");
+                    tracing::info!(%fault, "reported to the leader: this real server is not ready");
                 }
             }
             true
@@ -125,7 +125,7 @@ async fn send(fleet: &FleetHandle, readiness: &Readiness) -> bool {
         Err(error) => {
             tracing::warn!(
                 error = chain(&error),
-                "the readiness report was not taken, trying again"
+                "cannot report readiness to the leader, retrying"
             );
             false
         }

@@ -106,7 +106,7 @@ impl Consul {
         let index = index.and_then(|index| index.to_str().ok()?.parse().ok());
         let page = answer.page().map_err(|error| failed(error.into()))?;
         let instances: Vec<Instance> = serde_json::from_slice(&page)
-            .map_err(|error| failed(format!("this is no answer of a Consul: {error}")))?;
+            .map_err(|error| failed(format!("invalid response from Consul: {error}")))?;
         let found = targets(&instances);
         match found.ignored.first() {
             Some(why) if found.real_servers.is_empty() => Err(failed(why.clone())),
@@ -156,9 +156,7 @@ fn targets(instances: &[Instance]) -> Targets {
         let at =
             address.parse::<IpAddr>().ok().zip(u16::try_from(*port).ok().filter(|&port| port > 0));
         let Some((address, port)) = at else {
-            targets
-                .ignored
-                .push(format!("instance {id}: {address}:{port} is no address with a port"));
+            targets.ignored.push(format!("instance {id}: invalid address {address}:{port}"));
             continue;
         };
         let weight = weights.as_ref().map_or(1, |it| if warns { it.warning } else { it.passing });
@@ -203,8 +201,8 @@ mod tests {
         assert_eq!(
             found.ignored,
             [
-                "instance e: web.example:80 is no address with a port",
-                "instance f: 10.0.0.4:0 is no address with a port"
+                "instance e: invalid address web.example:80",
+                "instance f: invalid address 10.0.0.4:0"
             ]
         );
     }

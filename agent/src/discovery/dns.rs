@@ -53,7 +53,7 @@ impl Dns {
         let found = match self.source.record {
             DnsRecord::Srv => services(servers, &name).await?,
             DnsRecord::A | DnsRecord::Aaaa => {
-                let port = self.source.port.ok_or("port: A and AAAA records carry none")?;
+                let port = self.source.port.ok_or("port: required for A and AAAA records")?;
                 addresses_of(servers, &name, self.source.record == DnsRecord::Aaaa)
                     .await?
                     .into_iter()
@@ -76,7 +76,7 @@ impl Source for Dns {
     async fn snapshot(&mut self) -> Result<Targets, String> {
         let answer = timeout(SNAPSHOT, self.ask())
             .await
-            .unwrap_or_else(|_| Err(format!("no answer within {SNAPSHOT:?}")));
+            .unwrap_or_else(|_| Err(format!("no response within {SNAPSHOT:?}")));
         if answer.is_err() {
             // Other connections may do better.
             self.servers = None;

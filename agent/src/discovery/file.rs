@@ -70,7 +70,7 @@ impl File {
         match started {
             Ok(watcher) => self.watcher = Some(watcher),
             Err(error) => {
-                tracing::debug!(path = %self.path.display(), %error, "file cannot be watched, reading it at its interval");
+                tracing::debug!(path = %self.path.display(), %error, "cannot watch the discovery file; polling it instead");
             }
         }
     }
@@ -111,7 +111,11 @@ fn read(path: &Path) -> Result<Targets, String> {
     let parse = match extension.to_ascii_lowercase().as_str() {
         "json" => text::json,
         "yaml" | "yml" => text::yaml,
-        _ => return Err(format!("{name}: the name ends in none of .json, .yaml and .yml")),
+        _ => {
+            return Err(format!(
+                "{name}: unsupported file extension: expected .json, .yaml or .yml"
+            ));
+        }
     };
     let text = text::file(path).map_err(|error| match sandbox_paths::why(path) {
         Some(why) => format!("{name}: {error}; {why}"),
@@ -171,17 +175,17 @@ mod tests {
     fn what_is_wrong_is_named() {
         #[rustfmt::skip]
         let cases = [
-            ("x.toml", "[]",                                            "x.toml: the name ends in none of .json, .yaml and .yml"),
+            ("x.toml", "[]",                                            "x.toml: unsupported file extension: expected .json, .yaml or .yml"),
             ("x.json", "",                                              "x.json:1: not valid JSON: EOF while parsing a value"),
             ("x.json", "[\n{\"targets\": [}]",                          "x.json:2:14: not valid JSON: expected value"),
             ("x.json", r#"{"targets": []}"#,                            "x.json: expected a list, found a map"),
             ("x.json", r#"[{"targets": ["web"]}]"#,                     "x.json: [0].targets[0]: `web` is not ADDRESS:PORT"),
-            ("x.yaml", "a secret",                                      "x.yaml: expected a list, found text \"…\"; put it in [ ]"),
+            ("x.yaml", "a secret",                                      "x.yaml: expected a list, found the string \"…\"; put it in [ ]"),
             ("x.yaml", "- targets: [10.0.0.1:0]\n",                     "x.yaml: [0].targets[0]: `10.0.0.1:0` is not ADDRESS:PORT"),
             (
                 "x.json",
                 r#"[{"targets": ["10.0.0.1:80"]}, {"targets": ["10.0.0.1:80"], "labels": {"weight": "2"}}]"#,
-                "x.json: [1].targets[0]: 10.0.0.1:80 has weight 2 here and 1 before",
+                "x.json: [1].targets[0]: 10.0.0.1:80 is listed with two weights, 2 and 1",
             ),
         ];
         for (name, text, expected) in cases {

@@ -45,10 +45,10 @@ impl Http {
         let HttpResponse { status, body, whole, .. } =
             async { request?.answer(MOST).await }.await.map_err(|error| failed(error.into()))?;
         if status != StatusCode::OK {
-            return Err(failed(format!("answered {status}")));
+            return Err(failed(format!("HTTP {status}")));
         }
         if !whole {
-            return Err(failed(format!("is longer than {} MiB", MOST >> 20)));
+            return Err(failed(format!("the response is larger than {} MiB", MOST >> 20)));
         }
         let text = Text::decode(body).map_err(|error| failed(error.to_string()))?;
         let tree = text::json(&text).map_err(|fault| fault.of(shown))?;
@@ -62,7 +62,7 @@ impl Source for Http {
     }
 
     async fn snapshot(&mut self) -> Result<Targets, String> {
-        let late = |_| format!("{}: no answer within {PATIENCE:?}", self.shown());
+        let late = |_| format!("{}: no response within {PATIENCE:?}", self.shown());
         timeout(PATIENCE, self.fetch()).await.map_err(late)?
     }
 }
@@ -110,12 +110,12 @@ mod tests {
         };
         let found = lvsmesh_core::model::RealServer::new([10, 0, 0, 1].into(), 80, 3);
         assert_eq!(ask("/web", Some("open\n")).await, Ok(vec![found]));
-        let refused = Err(format!("http://{at}/web: answered 401 Unauthorized"));
+        let refused = Err(format!("http://{at}/web: HTTP 401 Unauthorized"));
         assert_eq!(ask("/web", Some("shut")).await, refused);
         assert_eq!(ask("/web", None).await, refused);
         assert_eq!(
             ask("/web", Some("")).await,
-            Err(format!("http://{at}/web: {}: its first line is empty", file.display()))
+            Err(format!("http://{at}/web: {}: the first line is empty", file.display()))
         );
         let wrong = ask("/no", None).await.unwrap_err();
         assert_eq!(wrong, format!("http://{at}/no: expected a list, found a map"));

@@ -83,7 +83,7 @@ impl Source for Kubernetes {
     async fn due(&mut self) {
         let Some(slices) = &mut self.slices else { return sleep(REST).await };
         if let Err(Lost { reason, for_good }) = change(&self.api, slices, &mut self.watch).await {
-            tracing::debug!(reason, "endpoint slices are listed again");
+            tracing::debug!(reason, "relisting EndpointSlices");
             (self.slices, self.watch) = (None, None);
             sleep(if for_good { REST } else { PAUSE }).await;
         }

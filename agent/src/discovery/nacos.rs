@@ -79,7 +79,7 @@ impl Nacos {
         let List { hosts, protects } = read(answer)?;
         let mut found = targets(hosts, &self.source.clusters);
         if protects && !found.real_servers.is_empty() {
-            found.ignored.push("the instances' health: Nacos has reached its protection threshold, and reports all as healthy".to_owned());
+            found.ignored.push("instance health: Nacos has reached its protection threshold and reports all instances as healthy".to_owned());
         }
         match found.ignored.first() {
             Some(why) if found.real_servers.is_empty() => Err(why.clone()),
@@ -90,13 +90,13 @@ impl Nacos {
     async fn log_in(&mut self) -> Result<(), String> {
         self.token = None;
         let (Some(user), Some(file)) = (&self.source.user, &self.source.password_file) else {
-            return Err("wants a login: give the source `user` and `password_file`".to_owned());
+            return Err("authentication required: set `user` and `password_file`".to_owned());
         };
         let password = self.secrets.read(file)?;
         let form = format!("username={}&password={}", encoded(user), encoded(password.expose()));
         let answer = self.ask(LOGIN, "", Some(form)).await?;
         if is_refusal(&answer) {
-            return Err(format!("refuses `user` with the password in {file}"));
+            return Err(format!("login failed for `user` with the password in {file}"));
         }
         self.token = Some(read::<Login>(answer)?.access_token.into());
         Ok(())
@@ -127,7 +127,7 @@ impl Nacos {
                 return Ok(answer);
             }
         }
-        Err("has no API there; `url` usually ends in /nacos".to_owned())
+        Err("API not found; `url` usually ends in /nacos".to_owned())
     }
 }
 
@@ -138,7 +138,7 @@ impl Source for Nacos {
 
     async fn snapshot(&mut self) -> Result<Targets, String> {
         let found = timeout(PATIENCE, self.fetch()).await;
-        let found = found.unwrap_or_else(|_| Err(format!("no answer within {PATIENCE:?}")));
+        let found = found.unwrap_or_else(|_| Err(format!("no response within {PATIENCE:?}")));
         found.map_err(|reason| format!("nacos at {}: {reason}", self.source.url))
     }
 }
@@ -150,10 +150,10 @@ fn is_refusal(answer: &HttpResponse) -> bool {
 fn read<T: DeserializeOwned>(answer: HttpResponse) -> Result<T, String> {
     // Its own words for a failure have the time in them, and each new reason is an entry of the log.
     if answer.status != StatusCode::OK {
-        return Err(format!("answered {}", answer.status));
+        return Err(format!("HTTP {}", answer.status));
     }
     serde_json::from_slice(&answer.page()?)
-        .map_err(|error| format!("this is no answer of a Nacos: {error}"))
+        .map_err(|error| format!("invalid response from Nacos: {error}"))
 }
 
 /// Instances that can be real servers. If any weight has a fraction, all are counted in hundredths.
@@ -175,9 +175,7 @@ fn targets(mut instances: Vec<Instance>, clusters: &[String]) -> Targets {
                     hundredths(weight) / unit,
                 ));
             }
-            _ => targets
-                .ignored
-                .push(format!("instance {ip:?}, port {port}: no address with a port")),
+            _ => targets.ignored.push(format!("invalid instance address {ip:?}, port {port}")),
         }
     }
     // It lists them in any order.
@@ -262,7 +260,8 @@ mod tests {
         };
         let mut nacos = Nacos::new(&source, &Secrets::below(directory.path()));
         std::fs::write(&file, "wrong\n").unwrap();
-        let refused = format!("nacos at {url}: refuses `user` with the password in {file}");
+        let refused =
+            format!("nacos at {url}: login failed for `user` with the password in {file}");
         assert_eq!(nacos.snapshot().await.unwrap_err(), refused);
         std::fs::write(&file, "a&b\n").unwrap();
         nacos.token = Some("ended".into());

@@ -33,7 +33,7 @@ impl Source for Push {
     async fn snapshot(&mut self) -> Result<Targets, String> {
         let said = self.said.borrow().clone();
         self.count = said.count;
-        let real_servers = said.real_servers.ok_or("no client fills it with SyncPool")?;
+        let real_servers = said.real_servers.ok_or("no SyncPool client is connected")?;
         Ok(Targets { real_servers, ignored: Vec::new(), unhealthy: [].into() })
     }
 }

@@ -41,9 +41,9 @@ impl SourceWarnings {
         let line = |(pool, lines): (&String, &Vec<String>)| {
             let first = lines.first()?;
             Some(match lines.len() - 1 {
-                0 => format!("pool `{pool}`: not used of what its source says: {first}"),
+                0 => format!("pool `{pool}`: ignored in the discovery result: {first}"),
                 more => format!(
-                    "pool `{pool}`: not used of what its source says: {first}; and {more} more: see the log"
+                    "pool `{pool}`: ignored in the discovery result: {first}; and {more} more: see the log"
                 ),
             })
         };
@@ -65,7 +65,7 @@ mod tests {
         assert!(remarks.say("web", &one) && !remarks.say("web", &one));
         assert!(remarks.say("mail", &vec!["[0].port".to_owned(); 9]));
         let shown = remarks.shown();
-        assert_eq!(shown[1], "pool `web`: not used of what its source says: [0].colour");
+        assert_eq!(shown[1], "pool `web`: ignored in the discovery result: [0].colour");
         assert!(shown[0].ends_with("[0].port; and 8 more: see the log"), "{shown:?}");
         assert!(remarks.say("mail", &[]));
         remarks.retain(|pool| pool != "web");

@@ -70,15 +70,15 @@ impl Doctor {
         findings.extend(credentials.and_then(|files| files.finding(SystemTime::now())));
         findings.extend(self.differences.iter().map(|difference| {
             let remedy =
-                "change it back in agent.toml, or stop the agent and run `lvs-agent join ADDRESS --replace`";
+                "revert the change in agent.toml, or stop the agent and run `lvs-agent join ADDRESS --replace`";
             Finding::warning(Check::Configuration, difference, remedy)
         }));
         findings.extend(self.fleet.membership.non_member().map(|non_member| {
             Finding::fault(Check::Membership, non_member.reason.clone(), non_member.hint())
         }));
         findings.extend(self.fleet.raft.fault().map(|fault| {
-            let what = format!("the log failed, and this node takes no part in the fleet: {fault}");
-            Finding::fault(Check::Log, what, "check the disk; the agent recovers by itself")
+            let what = format!("the Raft log cannot be written, so this node does not take part in the fleet: {fault}");
+            Finding::fault(Check::Log, what, "check the disk; the agent recovers automatically")
         }));
         // Whatever else it is: where the status has a complaint, a doctor has one, too.
         let unfit = [
@@ -88,7 +88,7 @@ impl Doctor {
         let known = findings.iter().any(|finding| finding.severity == Severity::Fault);
         for (concerned, doing, reason) in unfit {
             if let Some(reason) = reason.filter(|_| concerned && !known) {
-                let remedy = "the agent looks again each second; its log says since when: `journalctl -u lvs-agent`";
+                let remedy = "the agent retries every second; see `journalctl -u lvs-agent`";
                 let what = format!("this node cannot {doing}: {reason}");
                 findings.push(Finding::fault(Check::Kernel, what, remedy));
             }
@@ -107,7 +107,7 @@ impl Doctor {
     fn unready(&self) -> Vec<Finding> {
         let checks = self.observer.checks.borrow().clone();
         let lines = [checks.warnings(), self.survival.borrow().warnings(&checks)].concat();
-        let remedy = "give every director what the document names, or change the document";
+        let remedy = "install what the document needs on every director, or change the document";
         lines.into_iter().map(|what| Finding::warning(Check::Configuration, what, remedy)).collect()
     }
 
@@ -124,7 +124,7 @@ impl Doctor {
             Finding::warning(
                 Check::Port,
                 what,
-                "open both ports between all voters, in both directions",
+                "open the gRPC and lease ports between all voters, in both directions",
             )
         });
         let points = risks.warnings().into_iter().filter(|_| self.strict_pair(state).is_none());
@@ -132,7 +132,7 @@ impl Doctor {
             Finding::warning(
                 Check::Redundancy,
                 what,
-                "repair what `lvsctl status` warns of before any maintenance",
+                "fix the warnings in `lvsctl status` before any maintenance",
             )
         });
         links.chain(points).collect()
@@ -165,11 +165,11 @@ impl Doctor {
                 Finding::fault(
                     Check::Interface,
                     why,
-                    "`ip address` shows the interface; the other VIP groups are not affected",
+                    "check the interface with `ip address`; other VIP groups are not affected",
                 )
             });
         let silent = fitness.connected.iter().filter(|(_, connected)| !**connected).map(|(group, _)| {
-            let remedy = "check the switch port and its VLAN; if the gateway is down for all directors, nothing moves";
+            let remedy = "check the switch port and its VLAN; if no director reaches the gateway, the VIPs do not move";
             Finding::warning(Check::Interface, disconnected(group), remedy)
         });
         unclaimable.chain(silent).collect()
@@ -221,10 +221,10 @@ fn missing_addresses(member: &Member) -> Vec<Finding> {
     };
     let present: BTreeSet<IpAddr> = listed.filter_map(|entry| inet(entry.address?)).collect();
     let missing = member.addresses.iter().filter(|it| !it.is_loopback() && !present.contains(it));
-    let remedy = "put it back, or change `addresses` in agent.toml, stop the agent and run `lvs-agent join ADDRESS --replace`";
+    let remedy = "restore the address, or change `addresses` in agent.toml, stop the agent and run `lvs-agent join ADDRESS --replace`";
     let finding = |address| {
         let what = format!(
-            "the fleet knows this node as {address}, and this machine does not have that address"
+            "this node is registered with address {address}, which this machine does not have"
         );
         Finding::warning(Check::Configuration, what, remedy)
     };

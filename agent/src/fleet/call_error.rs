@@ -22,32 +22,32 @@ use crate::transport::trailers::{
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// No RPC has that path.
-    #[error("there is no call {path}")]
+    #[error("unknown gRPC method {path}")]
     NoSuchCall {
         /// As it came.
         path: String,
     },
     /// The caller showed no certificate.
-    #[error("a certificate is needed")]
+    #[error("a client certificate is required")]
     NoCertificate,
     /// The caller's certificate names nobody.
-    #[error("the caller's certificate names nobody")]
+    #[error("the client certificate has no valid SPIFFE URI")]
     Nobody(#[source] PeerError),
     /// The caller is of another fleet.
-    #[error("{peer} is of fleet `{}`, this agent is of fleet `{fleet}`", peer.fleet)]
+    #[error("{peer} belongs to fleet `{}`, but this agent belongs to fleet `{fleet}`", peer.fleet)]
     OtherFleet {
         /// This fleet.
         fleet: String,
         peer: Peer,
     },
     /// The caller's role is not enough.
-    #[error("{peer} may not call {path}: it is for nodes alone")]
+    #[error("{peer} may not call {path}: only nodes may")]
     Denied { path: String, peer: Peer },
     /// The caller's node is not in the fleet.
-    #[error("{peer} is no member of the fleet")]
+    #[error("{peer} is not a fleet member")]
     Stranger { peer: Peer },
     /// A node asks for what only an operator may.
-    #[error("{peer} may not do that by itself: only operators may")]
+    #[error("{peer} may not do this: only operators may")]
     NoOperator { peer: Peer },
     /// Whoever calls may not do that much.
     #[error("{who} has the role {role}, and this needs the role {needed}")]
@@ -61,7 +61,7 @@ pub enum CallError {
         hint: String,
     },
     /// A machine that asks for itself means another one.
-    #[error("node `{node}` may change what belongs to it alone, and {what} does not")]
+    #[error("node `{node}` may change only its own real servers, and {what} is not one of them")]
     NotOwn { node: String, what: String },
     /// A machine that asks for itself would undo what an operator did.
     #[error("{what} was {drain}")]
@@ -71,43 +71,43 @@ pub enum CallError {
         drain: String,
     },
     /// The fleet's certificates come from files, or it has none.
-    #[error("this fleet does not make its own certificates, and has no tokens")]
+    #[error("this fleet does not use the built-in CA, so it has no join tokens")]
     NoAuthority,
     /// As above, for whoever wants another authority.
-    #[error(
-        "this fleet does not make its own certificates, so that it cannot replace their authority"
-    )]
+    #[error("this fleet does not use the built-in CA, so lvsmesh cannot rotate its CA")]
     NotItsOwn,
     /// This node does not have that key of lease datagrams.
     #[error("this node does not have lease key {id}")]
     NoLeaseKey { id: u32 },
     /// The same, of operators.
-    #[error("this fleet does not make its own certificates, nor those of operators")]
+    #[error(
+        "this fleet does not use the built-in CA, so lvsmesh cannot issue operator certificates"
+    )]
     NoOperators,
     /// The certificate of an operator is not on record.
-    #[error("the certificate of {peer} was withdrawn")]
+    #[error("the certificate of {peer} was revoked")]
     Withdrawn { peer: Peer },
     /// This node does not have the key that signs.
-    #[error("this node does not have the key of the fleet's authority")]
+    #[error("this node does not have the fleet's CA key")]
     NoAuthorityKey,
     /// A machine asks to join as those do whose certificates come from files.
-    #[error("a token is needed: this fleet makes its own certificates")]
+    #[error("a join token is required: this fleet uses the built-in CA")]
     NeedsToken,
     /// No member has that id and that key.
-    #[error("node {id} is no member of the fleet, or its key is another one")]
+    #[error("node {id} is not a fleet member, or its key does not match")]
     UnknownKey { id: u64 },
     /// Only directors get the authority's key.
-    #[error("{peer} is no director of this fleet, or its key is another one")]
+    #[error("{peer} is not a director of this fleet, or its key does not match")]
     NotEntrusted { peer: Peer },
     /// Somebody may be guessing.
-    #[error("too many wrong tokens from {source_address}")]
+    #[error("too many invalid tokens from {source_address}")]
     TooManyTries {
         source_address: std::net::IpAddr,
         /// For how long no other try is heard.
         seconds: u64,
     },
     /// Another machine runs under that name.
-    #[error("node `{name}` runs already, at {address}")]
+    #[error("node `{name}` is already running at {address}")]
     NameTaken { name: String, address: std::net::SocketAddr },
     /// A field of the request is not what it must be.
     #[error("{field}: {reason}")]
@@ -118,13 +118,13 @@ pub enum CallError {
         reason: String,
     },
     /// The document is wrong.
-    #[error("the document has {} {}", .0.faults.len(), if .0.faults.len() == 1 { "fault" } else { "faults" })]
+    #[error("the document has {} {}", .0.faults.len(), if .0.faults.len() == 1 { "error" } else { "errors" })]
     Document(v1::Faults),
     /// The command was committed, and every node refused it: nothing changed.
     #[error(transparent)]
     Rejected(#[from] Rejection),
     /// There is nothing to confirm.
-    #[error("no change waits to be confirmed")]
+    #[error("no change is awaiting confirmation")]
     NoTrial,
     /// No majority of voters can be reached, or it has not elected a leader in time.
     #[error("no quorum: no leader was found within {waited_ms} ms")]
@@ -133,10 +133,10 @@ pub enum CallError {
         waited_ms: u128,
     },
     /// The call was passed on to this agent as to the leader, which it is not.
-    #[error("this agent does not lead the fleet")]
+    #[error("this agent is not the leader")]
     NotLeader,
     /// The change was proposed, and then the leader or its majority was lost.
-    #[error("the change was proposed but not confirmed; it may or may not be made")]
+    #[error("the change was proposed but not committed in time; it may or may not take effect")]
     Unconfirmed {
         /// There is a leader with a majority now.
         quorum: bool,
@@ -145,10 +145,10 @@ pub enum CallError {
     #[error("the agent is stopping")]
     Stopping,
     /// No such member.
-    #[error("no node is named `{name}`")]
+    #[error("node `{name}` not found")]
     UnknownNode { name: String },
     /// No such real server.
-    #[error("no pool has the real server {what}")]
+    #[error("real server {what} is not in any pool")]
     UnknownRealServer { what: String },
     /// No such service.
     #[error("node `{node}` has no IPVS service {service}")]
@@ -162,7 +162,7 @@ pub enum CallError {
     },
     /// No such revision.
     #[error(
-        "revision {revision} is not kept: the current one is {current}, the oldest kept {oldest}"
+        "revision {revision} is not in the history: the current one is {current}, the oldest {oldest}"
     )]
     UnknownRevision {
         revision: u64,
@@ -172,13 +172,13 @@ pub enum CallError {
         oldest: u64,
     },
     /// No token has that id.
-    #[error("there is no token `{id}`")]
+    #[error("join token `{id}` not found")]
     UnknownToken { id: String },
     /// A node cannot take the VIPs.
     #[error("node `{name}` cannot hold the VIPs: {reason}")]
     Unfit { name: String, reason: String },
     /// Without this node, the voters that can be heard are no majority.
-    #[error("without node `{name}` no majority of voters would be left: {silent} cannot be heard")]
+    #[error("removing node `{name}` would lose quorum; unreachable voters: {silent}")]
     Needed {
         /// The node that was to go.
         name: String,
@@ -186,7 +186,7 @@ pub enum CallError {
         silent: String,
     },
     /// The document uses a word that a node's version does not know.
-    #[error("{path}: `{word}` cannot be used while node `{node}` may not know it: {reason}")]
+    #[error("{path}: `{word}` cannot be used because node `{node}` may not support it: {reason}")]
     TooNew {
         /// Where it stands.
         path: String,
@@ -216,7 +216,7 @@ pub enum CallError {
         holder: String,
     },
     /// Another node does not answer.
-    #[error("node `{name}` at {address} does not answer: {reason}")]
+    #[error("node `{name}` at {address} is unreachable: {reason}")]
     Unreachable {
         name: String,
         address: std::net::SocketAddr,
@@ -232,7 +232,7 @@ pub enum CallError {
         hint: Option<String>,
     },
     /// No page is served: by that node, or by any that answers.
-    #[error("the web UI is not enabled on {}", name.as_ref().map_or_else(|| "any node that answers".to_owned(), |name| format!("node `{name}`")))]
+    #[error("the web UI is not enabled on {}", name.as_ref().map_or_else(|| "any reachable node".to_owned(), |name| format!("node `{name}`")))]
     NoPage { name: Option<String> },
     /// A step failed that should not be able to.
     #[error("cannot {doing}: {reason}")]
@@ -241,7 +241,7 @@ pub enum CallError {
     #[error("{0}")]
     NoMember(NonMember),
     /// This agent's log failed: it takes no part in the fleet.
-    #[error("this node takes no part in the fleet: {fault}")]
+    #[error("this node is not taking part in the fleet: {fault}")]
     NoLog { fault: String },
     /// Another agent's refusal, passed on as it came.
     #[error("{}", .0.message())]
@@ -321,80 +321,80 @@ impl CallError {
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
-            Self::NoCertificate => Some("give the client a certificate that the fleet's authority signed".to_owned()),
-            Self::Nobody(_) => Some("issue it with the URI spiffe://FLEET/operator/NAME, and for less than everything with another one, such as lvsmesh:role/viewer".to_owned()),
-            Self::Document(_) => Some("correct the document; nothing was changed".to_owned()),
+            Self::NoCertificate => Some("use a client certificate signed by the fleet's CA".to_owned()),
+            Self::Nobody(_) => Some("issue it with the URI spiffe://FLEET/operator/NAME; to restrict it, add a role URI such as lvsmesh:role/viewer".to_owned()),
+            Self::Document(_) => Some("fix the document; nothing was changed".to_owned()),
             Self::Rejected(Rejection::Stale { .. }) => Some(
                 "run `lvsctl get` and redo the edit on the current revision; `lvsctl history` shows who changed what".to_owned(),
             ),
             Self::Rejected(Rejection::LastVoter { .. }) => {
-                Some("join another node before this one is removed".to_owned())
+                Some("add another node before removing this one".to_owned())
             }
             Self::NoQuorum { .. } => Some(
-                "`lvsctl status` shows which nodes answer; the fleet is read-only until a majority of voters is back. If one of two voters is dead, `lvsctl node remove NODE --force` on the other removes it".to_owned(),
+                "`lvsctl status` shows which nodes are reachable; the fleet is read-only until a majority of voters is back. If one of two voters is dead, run `lvsctl node remove NODE --force` on the other".to_owned(),
             ),
-            Self::Unconfirmed { .. } => Some("`lvsctl history` shows whether it was made".to_owned()),
+            Self::Unconfirmed { .. } => Some("`lvsctl history` shows whether it was committed".to_owned()),
             Self::NotLeader | Self::Stopping => Some("try again".to_owned()),
             Self::UnknownNode { .. } | Self::Rejected(Rejection::UnknownNode { .. }) => {
-                Some("`lvsctl node list` names the nodes".to_owned())
+                Some("`lvsctl node list` lists the nodes".to_owned())
             }
             Self::UnknownRealServer { .. } => {
-                Some("`lvsctl status` shows the real servers; a node is named as in `lvsctl node list`".to_owned())
+                Some("`lvsctl status` lists the real servers, and `lvsctl node list` the nodes".to_owned())
             }
             Self::UnknownService { .. } => {
                 Some("`lvsctl ipvs list` shows the services of a node".to_owned())
             }
             Self::NoTrial | Self::Rejected(Rejection::NotOnTrial { .. }) => Some(
-                "`lvsctl events` shows whether it was confirmed or taken back".to_owned(),
+                "`lvsctl events` shows whether it was confirmed or rolled back".to_owned(),
             ),
             Self::UnknownRevision { .. } => {
-                Some("`lvsctl history` lists the revisions that are kept".to_owned())
+                Some("`lvsctl history` lists the available revisions".to_owned())
             }
             Self::UnknownToken { .. } => Some(
-                "`lvsctl token list` shows them; each is forgotten a week after its end".to_owned(),
+                "`lvsctl token list` lists them; a token is deleted a week after it expires".to_owned(),
             ),
             Self::NotMoved { .. } | Self::Unfit { .. } | Self::NobodyFit { .. } => {
                 Some("`lvsctl status` shows the warnings of each node".to_owned())
             }
             Self::TooNew { .. } => Some(
-                "upgrade lvs-agent on every node first, see `lvsctl upgrade status`; `lvsctl node remove` takes out one that is gone for good".to_owned(),
+                "upgrade lvs-agent on every node first, see `lvsctl upgrade status`; `lvsctl node remove` removes a node that is permanently gone".to_owned(),
             ),
-            Self::Outdated { .. } => Some("install the version there that the fleet's nodes have; `lvsctl version` shows it".to_owned()),
+            Self::Outdated { .. } => Some("install the same version as on the fleet's nodes; `lvsctl version` shows it".to_owned()),
             Self::Needed { .. } => Some(
-                "start those agents again, or remove their nodes first, or join others; nothing was changed".to_owned(),
+                "restart those agents, remove their nodes first, or add other nodes; nothing was changed".to_owned(),
             ),
             Self::Unreachable { .. } => {
-                Some("is its agent running, and is the way there open?".to_owned())
+                Some("check that its agent is running and that its gRPC port is reachable".to_owned())
             }
-            Self::NoSuchCall { .. } => Some("the client and the agent are of different versions; `lvsctl version` shows both".to_owned()),
+            Self::NoSuchCall { .. } => Some("the client and the agent have different versions; `lvsctl version` shows both".to_owned()),
             Self::NoOperator { .. } => Some(
-                "call with an operator's certificate; a fleet that makes its own takes it at directors alone".to_owned(),
+                "use an operator certificate; with the built-in CA, only directors accept it".to_owned(),
             ),
             Self::NoAuthority => Some(
-                "a machine joins with a certificate that the fleet's authority signed: [tls] in its agent.toml".to_owned(),
+                "join with a certificate signed by the fleet's CA: set [tls] in agent.toml".to_owned(),
             ),
             Self::NotItsOwn => Some(
-                "put the new authority into each node's tls.ca beside the old one, then replace the certificates, then take the old one out; `lvsctl ca status` shows how far each node is".to_owned(),
+                "add the new CA to each node's tls.ca, replace the certificates, then remove the old CA; `lvsctl ca status` shows the progress".to_owned(),
             ),
             Self::NoPage { .. } => Some(
-                "set `listen.page = \"0.0.0.0:7403\"` in agent.toml of a node that is to serve it, and restart its agent".to_owned(),
+                "set `listen.page = \"0.0.0.0:7403\"` in a node's agent.toml, and restart its agent".to_owned(),
             ),
             Self::NoOperators => Some(
-                "issue them as those of the machines, with the URIs spiffe://FLEET/operator/NAME and lvsmesh:role/ROLE".to_owned(),
+                "issue them with your own CA, with the URIs spiffe://FLEET/operator/NAME and lvsmesh:role/ROLE".to_owned(),
             ),
             Self::Withdrawn { .. } => Some(
-                "`lvsctl operator create`, as root on a director, makes another one; if this one is new, try again in a moment".to_owned(),
+                "create another with `lvsctl operator create`, as root on a director; if this one is new, try again in a moment".to_owned(),
             ),
             Self::Rejected(Rejection::UnknownOperator { .. } | Rejection::TooManyOperators) => {
-                Some("`lvsctl operator list` shows them; `lvsctl operator revoke` withdraws one".to_owned())
+                Some("`lvsctl operator list` lists them; `lvsctl operator revoke` revokes one".to_owned())
             }
             Self::Rejected(Rejection::Token(
                 TokenRefusal::Secret { .. } | TokenRefusal::Unknown { .. },
             )) => Some(
-                "check it for a typing error, or make a new one: `lvsctl token create`, as root on a director".to_owned(),
+                "check it for typos, or create a new one with `lvsctl token create`, as root on a director".to_owned(),
             ),
             Self::NeedsToken | Self::Rejected(Rejection::Token(_)) => Some(
-                "`lvsctl token create`, as root on a director, prints the command with a new token".to_owned(),
+                "`lvsctl token create`, as root on a director, prints a join command with a new token".to_owned(),
             ),
             Self::UnknownKey { .. } => Some(
                 "stop the agent there, run `lvs-agent leave`, and join again with a token from `lvsctl token create`".to_owned(),
@@ -404,16 +404,16 @@ impl CallError {
                 "give this machine another name: --name, or `name` in its agent.toml".to_owned(),
             ),
             Self::Rejected(Rejection::TooManyTokens) => {
-                Some("`lvsctl token revoke` takes one back that is not needed".to_owned())
+                Some("revoke an unused token with `lvsctl token revoke`".to_owned())
             }
             Self::NotOwn { .. } | Self::DrainedByOthers { .. } => Some(
                 "run it as root on a director, or with an operator's certificate".to_owned(),
             ),
             Self::Role { hint, .. } => {
-                Some(format!("{hint}; `lvsctl auth can-i --list` shows what yours allows"))
+                Some(format!("{hint}; `lvsctl auth can-i --list` shows your permissions"))
             }
             Self::Stranger { .. } => Some(
-                "it was removed, or has not joined yet: `lvs-agent join` on that machine".to_owned(),
+                "it was removed, or has not joined yet: run `lvs-agent join` on that machine".to_owned(),
             ),
             Self::OtherFleet { .. }
             | Self::Denied { .. }
@@ -428,7 +428,7 @@ impl CallError {
             Self::NoIpvs { hint, .. } => hint.clone(),
             Self::NoMember(non_member) => Some(non_member.hint().to_owned()),
             Self::NoLog { .. } => Some(
-                "ask another agent with --endpoint; check the disk here: this agent recovers by itself".to_owned(),
+                "use another agent with --endpoint, and check the disk here; this agent recovers automatically".to_owned(),
             ),
         }
     }

@@ -120,7 +120,7 @@ fn all_read(state: &State, answers: &Answers, need: &Need) -> Result<(), CallErr
                 format!("its version {version} has feature level {has}; level {needed} is required")
             }
             Some(Err(reason)) => format!("it does not report its version: {reason}"),
-            None => "it was not asked for its version".to_owned(),
+            None => "its version was not queried".to_owned(),
         };
         let Need { path, word, .. } = need.clone();
         return Err(CallError::TooNew { path, word, node: member.name.clone(), reason });

@@ -71,7 +71,7 @@ impl FleetHandle {
             reason: error.to_string(),
         })?;
         let name = &self.identity.name;
-        Ok(local.then(|| format!("the log cannot commit, so this is local to the holder {name} until it can; a restart of that agent before then loses it")))
+        Ok(local.then(|| format!("the Raft log cannot commit, so for now this applies only on the holder {name}; it is lost if that agent restarts first")))
     }
 }
 

@@ -60,7 +60,7 @@ impl<'a> Risks<'a> {
             });
         let leases = self.fleet.no_lease.iter().filter_map(members).map(|(from, to)| {
             format!(
-                "lease datagrams from {} do not arrive on {} at UDP {}",
+                "lease heartbeats from {} do not reach {} at UDP {}",
                 from.name, to.name, to.lease
             )
         });
@@ -123,7 +123,7 @@ pub(crate) fn indispensable(state: &State, services: &[ServiceView]) -> BTreeMap
             nodes.entry(node.clone()).or_insert_with(|| match alone {
                 true => format!("it is the last real server of service {name}"),
                 false => format!(
-                    "it gets traffic of service {name}, which has no health check; drain it first"
+                    "it gets traffic for service {name}, which has no health check; drain it first"
                 ),
             });
         }

@@ -60,7 +60,7 @@ impl NonMember {
     #[must_use]
     pub fn copy(id: NodeId, original: SocketAddr) -> Self {
         let reason = format!(
-            "node {id} runs at {original}; a second machine with its identity has a copy of its disk"
+            "node {id} is running at {original}; a second machine with the same identity has a copy of its disk"
         );
         Self { kind: NonMemberKind::Copy, reason }
     }
@@ -69,7 +69,7 @@ impl NonMember {
     #[must_use]
     pub fn superseded(id: NodeId, fleet: &str, epoch: u64, current: u64) -> Self {
         let reason = format!(
-            "fleet `{fleet}` was started anew from a survivor: it is in epoch {current}, node {id} is of epoch {epoch}"
+            "fleet `{fleet}` was recovered from a surviving node: it is in epoch {current}, and node {id} is from epoch {epoch}"
         );
         Self { kind: NonMemberKind::Superseded, reason }
     }
@@ -89,13 +89,13 @@ impl NonMember {
     pub const fn hint(&self) -> &'static str {
         match self.kind {
             NonMemberKind::Removed => {
-                "the kernel there is left as it is: stop the agent, run `lvs-agent leave`, and `lvs-agent join ADDRESS` if the machine is to be a node again"
+                "its kernel state is unchanged: stop the agent and run `lvs-agent leave`, then `lvs-agent join ADDRESS` to rejoin"
             }
             NonMemberKind::Copy => {
-                "stop the agent on the machine with the copy, run `lvs-agent leave` there, give it a name of its own in agent.toml, then `lvs-agent join ADDRESS`"
+                "on the cloned machine, stop the agent, run `lvs-agent leave`, set a unique name in agent.toml, and run `lvs-agent join ADDRESS`"
             }
             NonMemberKind::Superseded => {
-                "wipe and rejoin: stop the agent there, run `lvs-agent leave`, then `lvs-agent join ADDRESS` with the address of a node of the new epoch"
+                "wipe and rejoin: stop the agent there, run `lvs-agent leave`, then `lvs-agent join ADDRESS` with the address of a node in the new epoch"
             }
         }
     }
@@ -144,7 +144,7 @@ impl MembershipState {
             tracing::error!(
                 reason = non_member.reason,
                 hint = non_member.hint(),
-                "this machine is not a fleet member: it does not campaign, refuses writes, and leaves its kernel as it is"
+                "this machine is not a fleet member: it does not campaign, refuses writes, and leaves its kernel state unchanged"
             );
         }
     }
@@ -245,7 +245,7 @@ async fn ask(inquiry: &MembershipCheck) -> Option<NonMember> {
                 worst = Some(non_member)
             }
             Ok(non_member) => worst = worst.or(non_member),
-            Err(error) => tracing::error!(%error, "greeting a node panicked"),
+            Err(error) => tracing::error!(%error, "the membership check panicked"),
         }
     }
     worst
@@ -268,7 +268,10 @@ async fn greet(inquiry: &MembershipCheck, member: &Member) -> Option<NonMember> 
         Verdict::Superseded => NonMemberKind::Superseded,
         Verdict::Unspecified | Verdict::Member => return None,
     };
-    Some(NonMember { kind, reason: format!("{}, says node `{}`", answer.reason, member.name) })
+    Some(NonMember {
+        kind,
+        reason: format!("{}, according to node `{}`", answer.reason, member.name),
+    })
 }
 
 /// Checks before this node takes part in anything whether another machine runs as this node at the address that the fleet knows. In a fleet of one

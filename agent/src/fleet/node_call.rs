@@ -43,7 +43,7 @@ impl FleetHandle {
         let asked = there(self.channels.control(member.grpc), member.name.clone());
         let answer = timeout_at(context.deadline, asked)
             .await
-            .unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")));
+            .unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")));
         answer.map(Response::into_inner).map_err(|status| match status.code() {
             // The other agent's own refusal: the transport makes up none with these codes.
             Code::NotFound

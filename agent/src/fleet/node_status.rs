@@ -75,7 +75,7 @@ impl FleetHandle {
                 Ok((id, answer)) => {
                     answers.insert(id, answer);
                 }
-                Err(error) => tracing::error!(%error, "asking a node for its status panicked"),
+                Err(error) => tracing::error!(%error, "a node status request panicked"),
             }
         }
         // Standbys compare their health checks with the log, which may be behind the holder.

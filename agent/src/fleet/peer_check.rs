@@ -74,7 +74,7 @@ impl FleetHandle {
         match found {
             Some(found) if found == incarnation => Claimant::Original,
             Some(_) => {
-                tracing::warn!(node = member.name, original = %member.grpc, "a machine with a copy of a node's disk is refused");
+                tracing::warn!(node = member.name, original = %member.grpc, "refusing a cloned machine that uses a node's identity");
                 Claimant::Copy(member.grpc)
             }
             None => Claimant::Unknown,

@@ -217,7 +217,7 @@ pub(crate) fn uncommitted(commands: &[Command]) -> String {
             changes.push("weights from health checks".to_owned());
         }
     }
-    let line = "its log commits nothing, so health checks, drains and overrides are local to it";
+    let line = "its Raft log cannot commit, so health checks, drains and overrides apply only on this node";
     match changes.len() {
         0 => line.to_owned(),
         1..=LISTED => format!("{line}: {}", changes.join("; ")),

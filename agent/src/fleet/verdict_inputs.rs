@@ -26,7 +26,7 @@ impl CheckProgress {
     pub(crate) fn warnings(&self) -> Vec<String> {
         let line = |(pool, (_, why)): (&String, &(usize, String))| {
             format!(
-                "the health of pool {pool} is unknown and its last results stand, because its check cannot run: {why}"
+                "the health check of pool {pool} cannot run, so its last results are kept: {why}"
             )
         };
         self.unchecked.iter().map(line).collect()

@@ -36,9 +36,9 @@ impl FleetHandle {
             async |channels, address| channels.peer(address).resign(context.request(request)).await,
         );
         match call.await {
-            Ok(_) => tracing::info!("this node has given up its vote until it is back"),
+            Ok(_) => tracing::info!("this node gave up its vote until it restarts"),
             Err(error) => {
-                tracing::warn!(%error, "this node stops with its vote: the other voter has no majority");
+                tracing::warn!(%error, "cannot give up this node's vote before stopping; the other voter will have no quorum");
             }
         }
     }

@@ -31,7 +31,7 @@ pub(super) fn take_lock(run_dir: &Path, patience: Duration) -> io::Result<Flock<
             Err((_, Errno::EWOULDBLOCK)) => {
                 return Err(io::Error::new(
                     ErrorKind::TimedOut,
-                    format!("another guard still has it after {patience:?}"),
+                    format!("another guard process still holds the lock after {patience:?}"),
                 ));
             }
             Err((_, error)) => return Err(error.into()),

@@ -43,22 +43,22 @@ const PAUSE: Duration = Duration::from_millis(2);
 #[derive(Debug, thiserror::Error)]
 pub enum GuardFault {
     /// The lock.
-    #[error("taking {LOCK} failed")]
+    #[error("cannot lock {LOCK}")]
     Lock(#[source] io::Error),
     /// What the agent tells it.
-    #[error("opening the agent's pipe failed")]
+    #[error("cannot open the pipe from the agent")]
     Pipe(#[source] io::Error),
     /// The page that it shares with the agent.
-    #[error("opening the page that is shared with the agent failed")]
+    #[error("cannot open the memory shared with the agent")]
     Page(#[source] io::Error),
     /// The socket that removes addresses.
-    #[error("opening a netlink socket failed")]
+    #[error("cannot open a netlink socket")]
     Socket(#[source] Errno),
     /// Waiting for the agent.
-    #[error("waiting for the agent failed")]
+    #[error("cannot wait for the agent")]
     Wait(#[source] Errno),
     /// Something is still in the kernel.
-    #[error("{0} objects of a dead agent could not be removed")]
+    #[error("cannot remove {0} kernel objects of the crashed agent")]
     Left(usize),
 }
 
@@ -82,7 +82,7 @@ pub fn main(run_dir: &Path) -> Result<(), GuardFault> {
     }
     // Its work is urgent when the agent dies.
     if let Err(error) = favour() {
-        tracing::debug!(%error, "the guard is as likely to wait for the processor as any other process");
+        tracing::debug!(%error, "cannot raise the CPU priority of the guard process");
     }
     // Held until this process has ended, and not only until this function returns: the next agent waits for it.
     let _lock = ManuallyDrop::new(take_lock(run_dir, PATIENCE).map_err(GuardFault::Lock)?);
@@ -99,7 +99,7 @@ pub fn main(run_dir: &Path) -> Result<(), GuardFault> {
     tracing::warn!(
         vips = held.vips.len(),
         services = held.services.len(),
-        "the agent died; removing what it held"
+        "the agent died; removing its VIPs"
     );
     let mut left = remove_vips(&held, &mut routes);
     say_goodbye(&held);
@@ -254,10 +254,10 @@ impl Watcher {
         let Some(agent) = &self.agent else { return };
         tracing::error!(
             answers_without_it = self.held.is_answered_for(),
-            "the agent holds the VIPs and its lease thread stands still; killing the agent"
+            "the agent holds the VIPs and its lease thread is stalled; killing the agent"
         );
         if let Err(error) = agent.kill() {
-            tracing::error!(%error, "the agent cannot be killed");
+            tracing::error!(%error, "cannot kill the agent");
         }
         self.killed = true;
         remove_vips(&self.held, routes);
@@ -271,7 +271,7 @@ impl Watcher {
             Ok(length) => length,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return None,
             Err(error) => {
-                tracing::warn!(%error, "reading from the agent failed");
+                tracing::warn!(%error, "cannot read from the agent");
                 return Some(Outcome::Died);
             }
         };
@@ -283,7 +283,7 @@ impl Watcher {
                 Ok(Line::Done) => return Some(Outcome::Released),
                 Ok(line) => self.heed(line),
                 Err(_) => {
-                    tracing::warn!("the guard was told something that it does not understand");
+                    tracing::warn!("the guard process received an invalid message");
                 }
             }
         }
@@ -349,7 +349,7 @@ fn has_more(pipe: &impl AsFd) -> Result<bool, GuardFault> {
 /// Starts a thread that waits for the end of the agent's life; the stream ends with it. Without one, there is still the end of the process.
 fn follow(run_dir: PathBuf, realtime: bool) -> Option<UnixStream> {
     let (seen, said) = UnixStream::pair()
-        .map_err(|error| tracing::warn!(%error, "the guard follows the agent's process alone"))
+        .map_err(|error| tracing::warn!(%error, "the guard process monitors only its own agent"))
         .ok()?;
     let wait = move || {
         if realtime {
@@ -359,7 +359,7 @@ fn follow(run_dir: PathBuf, realtime: bool) -> Option<UnixStream> {
             // The lock stays this process's.
             Ok(life) => std::mem::forget(life),
             Err(error) => {
-                tracing::warn!(%error, "the guard follows the agent's process alone");
+                tracing::warn!(%error, "the guard process monitors only its own agent");
                 // Nobody is to take this for the agent's end.
                 std::mem::forget(said);
                 return;
@@ -370,7 +370,7 @@ fn follow(run_dir: PathBuf, realtime: bool) -> Option<UnixStream> {
     match std::thread::Builder::new().name("life".to_owned()).spawn(wait) {
         Ok(_) => Some(seen),
         Err(error) => {
-            tracing::warn!(%error, "the guard follows the agent's process alone");
+            tracing::warn!(%error, "the guard process monitors only its own agent");
             None
         }
     }
@@ -386,7 +386,7 @@ fn open_parent(pid: u32) -> Option<ProcessHandle> {
     match handle {
         Ok(handle) => Some(handle),
         Err(error) => {
-            tracing::error!(%error, "the agent cannot be followed; a hung one is not ended");
+            tracing::error!(%error, "cannot monitor the agent process; it will not be killed if it hangs");
             None
         }
     }
@@ -399,10 +399,10 @@ fn ask_for_realtime() {
     const LIMIT: Duration = Duration::from_secs(5);
 
     if let Err(error) = real_time(PRIORITY, LIMIT, LIMIT) {
-        tracing::warn!(%error, "no real-time priority for the guard");
+        tracing::warn!(%error, "cannot set real-time priority for the guard process");
     }
     if let Err(error) = lock_memory() {
-        tracing::warn!(%error, "memory of the guard may be swapped out");
+        tracing::warn!(%error, "cannot lock the guard process's memory; it may be swapped out");
     }
 }
 
@@ -423,7 +423,7 @@ fn remove_vips(held: &Held, routes: &mut RouteSocket) -> usize {
 fn remove_gates(held: &Held, routes: &mut RouteSocket) {
     for &ifindex in &held.gates {
         if let Err(error) = Program::detach(routes, ifindex) {
-            tracing::error!(ifindex, %error, "the guard could not remove a gate");
+            tracing::error!(ifindex, %error, "the guard could not remove an eBPF filter");
         }
     }
 }
@@ -449,9 +449,11 @@ fn say_goodbye(held: &Held) {
         };
         match sent {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::debug!(vip = group, %error, "the goodbye was not sent"),
+            Ok(Err(error)) => {
+                tracing::debug!(vip = group, %error, "cannot send the priority-0 VRRP advert")
+            }
             Err(error) => {
-                tracing::debug!(vip = group, error = %chain(&error), "the goodbye was not sent");
+                tracing::debug!(vip = group, error = %chain(&error), "cannot send the priority-0 VRRP advert");
             }
         }
     }
@@ -490,11 +492,16 @@ fn relinquish(held: &Held, page: &SharedMemory) {
                 Err(error) => Err(error.kind().into()),
             };
             if let Err(error) = sent {
-                tracing::debug!(%peer, %error, "a voter was not told");
+                tracing::debug!(%peer, %error, "cannot notify a voter that the lease is released");
             }
         }
     }
-    tracing::warn!(term, last_seq, voters = held.peers.len(), "relinquished for a dead agent");
+    tracing::warn!(
+        term,
+        last_seq,
+        voters = held.peers.len(),
+        "released the lease of the crashed agent"
+    );
 }
 
 /// Returns how many routes, rules and devices are left.

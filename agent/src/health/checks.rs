@@ -163,12 +163,12 @@ impl Checks {
                     match prober {
                         None => tracing::error!(
                             reason,
-                            "this machine cannot probe real servers; what was known of them stands"
+                            "cannot run health checks on this machine; keeping the last results"
                         ),
                         Some(agent) => tracing::warn!(
                             %agent,
                             reason,
-                            "an agent does not probe its real server; what was known of it stands"
+                            "an agent cannot run the health check of its real server; keeping the last result"
                         ),
                     }
                     self.trouble.insert(prober, reason);
@@ -180,9 +180,9 @@ impl Checks {
         self.progress.record(query, None);
         if let Some(reason) = self.trouble.remove(&prober) {
             match prober {
-                None => tracing::info!(reason, "real servers can be probed again"),
+                None => tracing::info!(reason, "health checks are running again"),
                 Some(agent) => {
-                    tracing::info!(%agent, reason, "the agent probes its real server again");
+                    tracing::info!(%agent, reason, "the agent runs the health check of its real server again");
                 }
             }
         }

@@ -85,8 +85,10 @@ impl AllowedPrograms {
     /// The first line of a file that a document names.
     pub(super) fn secret(&self, file: &str) -> Result<Secret, ProbeResult> {
         let secrets = self.secrets.as_ref();
-        let read =
-            secrets.map_or_else(|| Err(format!("{file}: is not read")), |it| Ok(it.read(file)?));
+        let read = secrets.map_or_else(
+            || Err(format!("{file}: secret files are not available here")),
+            |it| Ok(it.read(file)?),
+        );
         read.map_err(ProbeResult::Unasked)
     }
 
@@ -191,7 +193,7 @@ mod tests {
         std::fs::set_permissions(directory.path(), open).unwrap();
         let script = format!("flock -s {} sleep 60 & wait", lock.display());
         let found = asked(&script, Duration::from_millis(300)).await;
-        assert_eq!(found, ProbeResult::Failed("`own`: no answer within 300ms".into()));
+        assert_eq!(found, ProbeResult::Failed("`own`: no response within 300ms".into()));
         let free = std::process::Command::new("flock")
             .args(["-w", "10", "-x"])
             .args([lock.as_os_str(), "true".as_ref()])

@@ -33,7 +33,7 @@ impl InFlight {
             biased;
             Some(probed) = self.tasks.join_next() => match probed {
                 Ok((query, found)) => changes = checks.record(&query, found),
-                Err(error) => tracing::error!(%error, "a probe died"),
+                Err(error) => tracing::error!(%error, "a health check task panicked"),
             },
             () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {
                 self.collect(checks, &mut changes);

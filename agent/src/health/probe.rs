@@ -161,7 +161,7 @@ impl Probe {
                 ProbeResult::Well
             }
             Err(_) => ProbeResult::Failed(format!(
-                "{}: no answer within {patience:?}",
+                "{}: no response within {patience:?}",
                 how.what(target.at)
             )),
         };
@@ -194,7 +194,7 @@ async fn timely(patience: Duration, probing: impl Future<Output = ProbeResult>) 
     let found = probing.await;
     if matches!(found, ProbeResult::Failed(_)) && started.elapsed() > patience * 2 {
         return ProbeResult::Unasked(
-            "this machine had no processor time for its probes".to_owned(),
+            "this machine had no CPU time for its health checks".to_owned(),
         );
     }
     found

@@ -25,7 +25,7 @@ pub async fn answer(
     let state = fleet.applied();
     let own = state.member(fleet.identity.id).map_or(&[][..], |own| &own.addresses);
     if !own.contains(&real_server.address) {
-        return Err(wrong(format!("{} is no address of this node", real_server.address)));
+        return Err(wrong(format!("{} is not an address of this node", real_server.address)));
     }
     let probe = Probe {
         how: ProbeKind::of(&check, allowed),
@@ -55,7 +55,7 @@ fn read(fleet: &str, request: ProbeRequest) -> Result<(Check, RealServer), CallE
         Some(([check], PoolSource::Listed(listed))) if let [real_server] = listed.as_slice() => {
             Ok((check.clone(), *real_server))
         }
-        _ => Err(wrong("one check and one real server are needed".to_owned())),
+        _ => Err(wrong("expected one health check and one real server".to_owned())),
     }
 }
 

@@ -31,7 +31,7 @@ impl RemoteProbe {
 
     /// What is found if nobody answers in time.
     pub(super) fn unanswered(&self, patience: Duration) -> ProbeResult {
-        silence(self.delegate, format!("its agent does not answer within {patience:?}"))
+        silence(self.delegate, format!("its agent did not respond within {patience:?}"))
     }
 
     pub(super) async fn run(&self) -> ProbeResult {
@@ -45,7 +45,7 @@ impl RemoteProbe {
             matches!(error.kind(), HostUnreachable | NetworkUnreachable | TimedOut)
         });
         match dead {
-            true => silence(self.delegate, "its agent cannot be reached".to_owned()),
+            true => silence(self.delegate, "its agent is unreachable".to_owned()),
             // Its machine lives, and the agent may be back in a moment.
             false => ProbeResult::Unasked(one_line(&status)),
         }

@@ -36,7 +36,7 @@ async fn lead<P: Proposer>(proposer: P, mut state: watch::Receiver<Applied>) {
             }
             () = sleep_until(due.unwrap_or(origin)), if due.is_some() => {
                 if let Err(error) = proposer.propose(Command::Shares(easing.take(now()))).await {
-                    tracing::debug!(%error, "slow start: a step was not committed, trying again");
+                    tracing::debug!(%error, "cannot commit a slow start step, retrying");
                 }
             }
         }

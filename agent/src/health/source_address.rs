@@ -23,7 +23,7 @@ impl ProbeSource {
         let network = check.source.filter(|source| source.addr().is_ipv4() == target.is_ipv4());
         let from = network.map(|network| {
             let found = own.iter().copied().find(|address| network.contains(address));
-            found.ok_or_else(|| format!("`addresses` in agent.toml has none in {network}, from which `check.source` wants probes"))
+            found.ok_or_else(|| format!("`check.source` needs an address in {network}, but `addresses` in agent.toml has none"))
         });
         Ok(Self { from: from.transpose()?, mark: check.fwmark })
     }

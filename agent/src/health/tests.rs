@@ -188,7 +188,7 @@ async fn a_silent_real_server_fails_at_its_deadline() {
             }
         }
     };
-    let expected = format!("connecting to {at}: no answer within 50ms");
+    let expected = format!("connecting to {at}: no response within 50ms");
     assert_eq!(fault, ProbeResult::Failed(expected));
 }
 

@@ -82,7 +82,7 @@ impl Follower<'_> {
             check.start();
             let result = timeout(patience, self.look()).await;
             check.record(
-                result.unwrap_or_else(|_| Err(format!("`{name}`: no answer within {patience:?}"))),
+                result.unwrap_or_else(|_| Err(format!("`{name}`: timed out after {patience:?}"))),
                 raw_now(),
             );
             let reading = if check.fault() == Some(&unprobed) {
@@ -161,11 +161,9 @@ impl Follower<'_> {
                     .await
                     .unwrap_or_default();
                 let count = u32::try_from(self.pids.len()).unwrap_or(u32::MAX);
-                wanted
-                    .quorum
-                    .contains(&count)
-                    .then_some(())
-                    .ok_or_else(|| format!("`{name}`: {count} processes `{}` run", wanted.name))
+                wanted.quorum.contains(&count).then_some(()).ok_or_else(|| {
+                    format!("`{name}`: {count} `{}` processes are running", wanted.name)
+                })
             }
             Target::File(path) => {
                 let (value, weight) =
@@ -174,7 +172,7 @@ impl Follower<'_> {
                     value.saturating_mul(weight.into()).clamp(LOWEST.into(), (-LOWEST).into());
                 self.number = i32::try_from(product).unwrap_or_default();
                 let fails = if weight == 0 { value != 0 } else { self.number == LOWEST };
-                if fails { Err(format!("{} says {value}", path.display())) } else { Ok(()) }
+                if fails { Err(format!("{} contains {value}", path.display())) } else { Ok(()) }
             }
             Target::Interface(interface) => match self.links.borrow().get(interface) {
                 Some(link) if link.usable() => Ok(()),

@@ -106,10 +106,10 @@ impl Mismatches {
             let fate = match reason {
                 Reason::Malformed | Reason::Ttl => "are dropped",
                 Reason::Version | Reason::Authentication | Reason::Interval | Reason::Addresses => {
-                    "do not fit this group"
+                    "do not match this group's configuration"
                 }
             };
-            format!("vips/{group}: VRRP adverts of {source} {fate}: {}", oddity.text)
+            format!("vips/{group}: VRRP adverts from {source} {fate}: {}", oddity.text)
         })
     }
 }
@@ -130,8 +130,8 @@ mod tests {
         assert_eq!(
             lines(&oddities, at(3)),
             [
-                "vips/web: VRRP adverts of 192.0.2.1 are dropped: TTL 254 instead of 255",
-                "vips/web: VRRP adverts of 192.0.2.2 do not fit this group: addresses A instead of B",
+                "vips/web: VRRP adverts from 192.0.2.1 are dropped: TTL 254 instead of 255",
+                "vips/web: VRRP adverts from 192.0.2.2 do not match this group's configuration: addresses A instead of B",
             ]
         );
         assert_eq!(oddities.of(other), Some("addresses A instead of B"));

@@ -43,16 +43,16 @@ pub struct LeaseThreadConfig {
 #[derive(Debug, thiserror::Error)]
 pub enum LeaseStartError {
     /// The UDP socket.
-    #[error("opening the lease socket on {address} failed")]
+    #[error("cannot open the lease socket on {address}")]
     Bind {
         /// `listen.lease`.
         address: SocketAddr,
         source: std::io::Error,
     },
     /// The promise record.
-    #[error("opening the promise record {} failed", path.display())]
+    #[error("cannot open the lease promise file {}", path.display())]
     Promise { path: PathBuf, source: std::io::Error },
     /// Clocks, netlink socket or thread.
-    #[error("starting the lease thread failed: {what}")]
+    #[error("cannot start the lease thread: {what}")]
     System { what: &'static str, source: std::io::Error },
 }

@@ -75,7 +75,7 @@ impl Gates {
             }
         };
         if let (true, Err(fault)) = (wanted, &gate) {
-            tracing::warn!(%fault, "no deadline in the packet path; {GATE}");
+            tracing::warn!(%fault, "the eBPF egress filter is not active; {GATE}");
         }
         Self {
             gate,
@@ -93,7 +93,7 @@ impl Gates {
         if let Some((errands, _)) = &self.errands
             && errands.send(context).is_err()
         {
-            tracing::error!("the thread that attaches the gate has ended");
+            tracing::error!("the thread that attaches the eBPF filter has stopped");
         }
     }
 
@@ -130,7 +130,10 @@ impl Gates {
             Ok(()) => {
                 self.faults.remove(&ifindex);
                 if self.attached.insert(ifindex) {
-                    tracing::info!(ifindex, "the kernel keeps the lease's end on this interface");
+                    tracing::info!(
+                        ifindex,
+                        "the eBPF egress filter now enforces lease expiry on this interface"
+                    );
                 }
             }
             Err(fault) => {
@@ -139,7 +142,7 @@ impl Gates {
                     guard.ungate(ifindex);
                 }
                 if self.faults.get(&ifindex) != Some(&fault) {
-                    tracing::warn!(ifindex, fault, "no deadline in the packet path");
+                    tracing::warn!(ifindex, fault, "the eBPF egress filter is not active");
                 }
                 self.faults.insert(ifindex, fault);
             }
@@ -161,7 +164,11 @@ impl Gates {
             guard.ungate(ifindex);
         }
         if self.unarmed.get(&ifindex) != Some(&fault) {
-            tracing::warn!(ifindex, fault, "a VIP group has no deadline in the packet path");
+            tracing::warn!(
+                ifindex,
+                fault,
+                "a VIP group is not protected by the eBPF egress filter"
+            );
         }
         self.unarmed.insert(ifindex, fault);
     }
@@ -201,7 +208,7 @@ impl Gates {
         if let Some((errands, thread)) = self.errands.take() {
             drop(errands);
             if thread.join().is_err() {
-                tracing::error!("the thread that attaches the gate panicked");
+                tracing::error!("the thread that attaches the eBPF filter panicked");
             }
         }
     }
@@ -235,7 +242,11 @@ impl Gates {
             None => match gate.take() {
                 Some(slot) => Armed { slot, things: BTreeSet::new() },
                 None => {
-                    self.fail(ifindex, "all 256 deadlines are taken".to_owned(), guard);
+                    self.fail(
+                        ifindex,
+                        "all 256 slots of the eBPF filter are in use".to_owned(),
+                        guard,
+                    );
                     return None;
                 }
             },
@@ -255,7 +266,7 @@ impl Gates {
         self.release(armed.slot, gone);
         let Some(errno) = fault else { return Some(armed) };
         self.disarm(armed);
-        self.fail(ifindex, format!("cannot guard an address: {errno}"), guard);
+        self.fail(ifindex, format!("cannot add an address to the eBPF filter: {errno}"), guard);
         None
     }
 
@@ -268,7 +279,7 @@ impl Gates {
             }
             self.owners.remove(&thing);
             if let Err(error) = gate.release(thing) {
-                tracing::warn!(%thing, %error, "it is guarded still");
+                tracing::warn!(%thing, %error, "cannot remove an address from the eBPF filter");
             }
         }
     }
@@ -343,7 +354,7 @@ fn run_errands(
         realtime::come_first();
         let detach = |routes: &mut RouteSocket, ifindex| {
             if let Err(error) = Program::detach(routes, ifindex) {
-                tracing::warn!(ifindex, %error, "the gate could not be taken away");
+                tracing::warn!(ifindex, %error, "cannot detach the eBPF filter");
             }
         };
         for context in errands {
@@ -357,7 +368,7 @@ fn run_errands(
                 Errand::Detach(ifindex) => detach(&mut routes, ifindex),
                 Errand::Sweep(used) => {
                     if let Err(error) = sweep(&mut routes, &used) {
-                        tracing::warn!(%error, "a gate of an earlier run could not be taken away");
+                        tracing::warn!(%error, "cannot detach the eBPF filter of a previous run");
                     }
                 }
             }

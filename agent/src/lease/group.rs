@@ -97,7 +97,7 @@ impl Group {
             return;
         }
         if self.coexist.stands_back() {
-            tracing::warn!(vip = %self.vip.name, "giving back what was taken; a foreign backup has a moment to take it");
+            tracing::warn!(vip = %self.vip.name, "releasing the VIPs so that an external VRRP backup can take over");
             old.lost(true, tools);
             return;
         }

@@ -55,7 +55,7 @@ pub(super) fn resolve(
         if error.raw_os_error() == Some(Errno::ENODEV as i32) {
             format!("vips/{group}: this machine has no interface {name}")
         } else {
-            format!("vips/{group}: listing the addresses of {name} failed: {error}")
+            format!("vips/{group}: cannot list the addresses of {name}: {error}")
         }
     })?;
     let (index, mac) = (found.index, found.mac);
@@ -70,8 +70,7 @@ pub(super) fn resolve(
     let source = source.map(|own| (own.addr(), Some(own.netmask())));
     let source = source
         .or_else(|| (vip.unnumbered && !over_ipv6).then(|| borrowed(vips))?.map(|own| (own, None)));
-    let mac =
-        mac.ok_or_else(|| format!("vips/{group}: interface {name} has no hardware address"))?;
+    let mac = mac.ok_or_else(|| format!("vips/{group}: interface {name} has no MAC address"))?;
     let kind = match (over_ipv6, link_local) {
         (false, _) => "IPv4",
         (true, true) => "link-local IPv6",

@@ -29,7 +29,7 @@ pub type Favoured = Arc<OnceLock<RealTimeThread>>;
 /// any other; the profile then has to leave room for that.
 pub(super) fn come_first() {
     if let Err(error) = favour() {
-        tracing::warn!(%error, thread = std::thread::current().name().unwrap_or_default(), "this thread is as likely to wait for the processor as any other; {PRIORITY_REMEDY}");
+        tracing::warn!(%error, thread = std::thread::current().name().unwrap_or_default(), "cannot raise the CPU priority of this thread; {PRIORITY_REMEDY}");
     }
 }
 
@@ -39,11 +39,11 @@ pub(super) fn ask(favoured: &Favoured) {
         // Only this thread sets it, once.
         Ok(thread) => drop(favoured.set(thread)),
         Err(error) => {
-            tracing::warn!(%error, "no real-time priority for the lease thread; consider beat.profile = \"relaxed\"");
+            tracing::warn!(%error, "cannot set real-time priority for the lease thread; consider beat.profile = \"relaxed\"");
         }
     }
     if let Err(error) = lock_memory() {
-        tracing::warn!(%error, "memory of the agent may be swapped out");
+        tracing::warn!(%error, "cannot lock the agent's memory; it may be swapped out");
     }
 }
 
@@ -85,11 +85,11 @@ impl Demotion {
                     counters.demotions.add();
                     tracing::error!(
                         limit = ?LIMIT,
-                        "SIGXCPU: a thread with real-time priority computed for too long without a pause. The lease thread has lost that priority, and a busy machine can now cost it the lease. Restart the agent when it does not hold, and report this with the log"
+                        "SIGXCPU: the lease thread exceeded its real-time CPU limit and lost real-time priority, so high load can now cause a failover. Restart the agent while it is a standby, and report this with the log"
                     );
                 }
                 Err(error) => {
-                    tracing::error!(%error, "the lease thread computes for too long without a pause, and its real-time priority cannot be taken away");
+                    tracing::error!(%error, "the lease thread exceeded its real-time CPU limit, and its priority cannot be lowered");
                 }
             }
         }

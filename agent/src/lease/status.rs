@@ -91,7 +91,7 @@ pub enum Ungated {
     #[error("not attached yet")]
     Attaching,
     /// The group was claimed before the filter was attached.
-    #[error("not in force yet")]
+    #[error("not active yet")]
     Unarmed,
     /// The kernel refused it.
     #[error("{0}")]

@@ -464,7 +464,13 @@ fn adverts_by_unicast_go_to_directors_as_they_come_and_to_nobody_without() {
     holder.elect_for(group);
     wait_until("the VIP comes", attached);
     wait_until("it is said that nobody hears it", || {
-        holder.handle.outlook.borrow().faults.iter().any(|fault| fault.contains("go to nobody"))
+        holder
+            .handle
+            .outlook
+            .borrow()
+            .faults
+            .iter()
+            .any(|fault| fault.contains("have no recipient"))
     });
     while neighbour.seen.try_recv().is_ok() {}
     holder.handle.inputs.order(Order::Directors(vec![[ip(3)].into()]));

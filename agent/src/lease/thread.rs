@@ -229,7 +229,7 @@ impl Thread {
         let sockets = self.groups.iter().flat_map(Group::sockets);
         fds.extend(sockets.map(|socket| PollFd::new(socket, PollFlags::POLLIN)));
         let ready = poll::until(&mut fds, Some(deadline)).unwrap_or_else(|error| {
-            tracing::error!(%error, "waiting failed");
+            tracing::error!(%error, "the lease thread cannot poll its sockets");
             std::thread::sleep(BREATH);
             0
         });

@@ -66,7 +66,7 @@ impl Endpoint {
             shutdown.cancelled().await;
         };
         if let Err(error) = axum::serve(self.listener, router).with_graceful_shutdown(stop).await {
-            tracing::error!(%error, "the metrics page is gone");
+            tracing::error!(%error, "the metrics endpoint failed");
         }
     }
 }

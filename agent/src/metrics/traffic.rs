@@ -65,7 +65,7 @@ impl Traffic {
         };
         match listing {
             Ok(listing) => self.keep(Counted::sum(&listing, &named(state), self.most)),
-            Err(error) => tracing::debug!(error = chain(&error), "IPVS's counters were not read"),
+            Err(error) => tracing::debug!(error = chain(&error), "cannot read the IPVS counters"),
         }
         *read = Some(Instant::now());
     }

@@ -14,7 +14,7 @@ use super::private_file;
 use crate::transport::lease_hmac::LeaseKey;
 
 const FILE: &str = "identity.toml";
-const HEADER: &str = "# Written by `lvs-agent init` or `lvs-agent join`; holds the fleet's lease key. Not to be edited or copied to another machine.\n";
+const HEADER: &str = "# Written by `lvs-agent init` or `lvs-agent join`. Contains the fleet's lease key. Do not edit it or copy it to another machine.\n";
 
 /// Who this node is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,10 +48,10 @@ pub fn random_key() -> io::Result<LeaseKey> {
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The machine was never made a node.
-    #[error("{} holds no identity: this machine is in no fleet", dir.display())]
+    #[error("no node identity in {}: this machine has not joined a fleet", dir.display())]
     Absent { dir: PathBuf },
     /// The machine is a node already.
-    #[error("{} holds the identity of node `{name}` of fleet `{fleet}` already", dir.display())]
+    #[error("{} already has the identity of node `{name}` of fleet `{fleet}`", dir.display())]
     Present {
         dir: PathBuf,
         name: NodeName,
@@ -59,17 +59,17 @@ pub enum IdentityError {
         fleet: String,
     },
     /// The file is incomplete or was changed.
-    #[error("{} is damaged: {reason}", path.display())]
+    #[error("{} is corrupt: {reason}", path.display())]
     Damaged { path: PathBuf, reason: String },
     /// Others may read the lease key.
-    #[error("{} may be read by others (mode {mode:04o}, not 0600), and it holds the fleet's lease key", path.display())]
+    #[error("{} contains the fleet's lease key and is readable by other users (mode {mode:04o}, expected 0600)", path.display())]
     Exposed {
         path: PathBuf,
         /// Its permissions.
         mode: u32,
     },
     /// `agent.toml` has another name.
-    #[error("agent.toml names this node `{configured}`, but it was admitted as `{admitted}`")]
+    #[error("agent.toml names this node `{configured}`, but it joined as `{admitted}`")]
     Renamed {
         /// `name` in `agent.toml`.
         configured: NodeName,
@@ -93,7 +93,7 @@ impl IdentityError {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Absent { .. } => Some(
-                "`lvs-agent init --fleet NAME` starts a fleet; `lvs-agent join ADDRESS` adds this machine to the fleet of the agent there".to_owned(),
+                "`lvs-agent init --fleet NAME` creates a fleet; `lvs-agent join ADDRESS` joins an existing one".to_owned(),
             ),
             Self::Present { .. } | Self::Damaged { .. } => Some(
                 "stop the agent; run `lvs-agent join --replace` to join again, or `lvs-agent leave` to start over".to_owned(),
@@ -220,7 +220,7 @@ impl Identity {
         let stored =
             toml::from_str::<Stored>(&text).map_err(|error| damaged(error.message().to_owned()))?;
         if stored.id == 0 {
-            return Err(damaged("id 0 is no node's".to_owned()));
+            return Err(damaged("invalid node ID 0".to_owned()));
         }
         let key = |id, secret: &str| {
             let secret = unhex(secret)

@@ -37,24 +37,24 @@ pub struct OwnerRecord {
 #[derive(Debug, thiserror::Error)]
 pub enum OwnedError {
     /// It cannot be read.
-    #[error("reading {} failed", path.display())]
+    #[error("cannot read {}", path.display())]
     Read { path: PathBuf, source: io::Error },
     /// It is incomplete or was changed.
-    #[error("{} is damaged", path.display())]
+    #[error("{} is corrupt", path.display())]
     Damaged {
         path: PathBuf,
         /// What is wrong with it.
         source: serde_json::Error,
     },
     /// A newer version of the program wrote it.
-    #[error("{} has form {found}, this program knows up to {VERSION}", path.display())]
+    #[error("{} has format version {found}; this agent supports up to {VERSION}", path.display())]
     Newer {
         path: PathBuf,
         /// Its form.
         found: u32,
     },
     /// It could not be replaced.
-    #[error("writing {} failed", path.display())]
+    #[error("cannot write {}", path.display())]
     Write { path: PathBuf, source: io::Error },
 }
 

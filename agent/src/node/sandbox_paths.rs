@@ -11,7 +11,7 @@ pub fn why(path: &Path) -> Option<String> {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").ok()?;
     let (place, setting) = setting(&mounts, path)?;
     Some(format!(
-        "the agent's unit hides {place} from it ({setting}): keep the file elsewhere, or change the unit"
+        "the systemd unit hides {place} from the agent ({setting}): move the file, or change the unit"
     ))
 }
 

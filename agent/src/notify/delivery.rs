@@ -190,7 +190,7 @@ impl<P: Proposer> Teller<P> {
                     tracing::warn!(
                         target = redacted(&self.name),
                         reason,
-                        "cannot be delivered, trying again"
+                        "cannot deliver a notification, retrying"
                     );
                 }
             }
@@ -201,7 +201,7 @@ impl<P: Proposer> Teller<P> {
     async fn note(&self, fact: Fact) -> bool {
         let noted = self.proposer.propose(Command::Seen(vec![fact])).await;
         if let Err(error) = &noted {
-            tracing::debug!(%error, "how far a target was told is not committed, trying again");
+            tracing::debug!(%error, "cannot commit the delivery progress of a notification target, retrying");
             sleep(AGAIN).await;
         }
         noted.is_ok()

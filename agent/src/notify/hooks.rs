@@ -105,7 +105,7 @@ pub async fn run(subscriber: Subscriber, hooks: Hooks, shutdown: CancellationTok
             Ok(fifo) => Some(Teller::Fifo(fifo)),
             Err(error) => {
                 let path = path.display();
-                tracing::error!(%path, %error, "notify.fifo cannot be used; nothing is written there");
+                tracing::error!(%path, %error, "cannot use notify.fifo; nothing is written to it");
                 None
             }
         },
@@ -247,9 +247,9 @@ impl Teller {
 /// Has a script run, and waits for it until `end` at the latest.
 async fn start(runner: &Runner, script: &str, request: Request, end: Instant) {
     match timeout_at(end, runner.run(&request)).await {
-        Ok(Ok(ended)) if ended.code == Some(0) => tracing::info!(script, "a notify script was run"),
+        Ok(Ok(ended)) if ended.code == Some(0) => tracing::info!(script, "notify script succeeded"),
         Ok(Ok(ended)) => tracing::error!(script, error = ended.report, "a notify script failed"),
-        Ok(Err(error)) => tracing::error!(script, %error, "a notify script cannot be run"),
+        Ok(Err(error)) => tracing::error!(script, %error, "cannot run a notify script"),
         Err(_) => tracing::warn!(script, "a notify script is still running; not waiting for it"),
     }
 }
@@ -258,10 +258,10 @@ async fn start(runner: &Runner, script: &str, request: Request, end: Instant) {
 async fn call(command: &[String], arguments: &[String], end: Instant) {
     let line = arguments.join(" ");
     match outcome(command, arguments, end).await {
-        Ok(Some(status)) if status.success() => tracing::info!(line, "notify.command was run"),
+        Ok(Some(status)) if status.success() => tracing::info!(line, "notify.command succeeded"),
         Ok(Some(status)) => tracing::error!(line, %status, "notify.command failed"),
-        Ok(None) => tracing::error!(line, "notify.command took too long and was killed"),
-        Err(error) => tracing::error!(line, %error, "notify.command cannot be run"),
+        Ok(None) => tracing::error!(line, "notify.command timed out and was killed"),
+        Err(error) => tracing::error!(line, %error, "cannot run notify.command"),
     }
 }
 

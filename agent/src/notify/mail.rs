@@ -22,7 +22,7 @@ pub(crate) async fn send(secrets: &Secrets, mail: &Mail, message: &Message) -> R
     match timeout(mail.timeout, deliver(secrets, mail, &written)).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(reason)) => Err(format!("{server}: {reason}")),
-        Err(_) => Err(format!("{server}: not done after {:?}", mail.timeout)),
+        Err(_) => Err(format!("{server}: timed out after {:?}", mail.timeout)),
     }
 }
 
@@ -40,7 +40,7 @@ async fn deliver(secrets: &Secrets, mail: &Mail, written: &lettre::Message) -> R
             // One address that is gone does not keep the others from their mail.
             Err(error) if error.is_permanent() => {
                 let reason = format!("{to}: {error}");
-                tracing::warn!(reason, "the mail server refuses a recipient");
+                tracing::warn!(reason, "the mail server rejected a recipient");
                 refused = Some(reason);
             }
             Err(error) => return Err(format!("{to}: {error}")),

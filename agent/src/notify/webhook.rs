@@ -42,16 +42,16 @@ pub(crate) async fn send(
     let post = async |size| {
         let request = request.clone().post(body(*format, message, size).to_string());
         let answer = timeout(PATIENCE, request.answer(read)).await;
-        outcome(&answer.map_err(|_| format!("no answer within {PATIENCE:?}"))??)
+        outcome(&answer.map_err(|_| format!("no response within {PATIENCE:?}"))??)
     };
     if post(Size::Whole).await? == Delivery::Taken {
         return Ok(Delivery::Taken);
     }
     Ok(match post(Size::Short).await? {
         Delivery::Taken => Delivery::Taken,
-        Delivery::Rejected(why) => {
-            Delivery::Rejected(format!("{why}, also to a shortened message, which was dropped"))
-        }
+        Delivery::Rejected(why) => Delivery::Rejected(format!(
+            "{why}; a shortened message was also rejected, and was dropped"
+        )),
     })
 }
 
@@ -61,16 +61,18 @@ fn outcome(answer: &HttpResponse) -> Result<Delivery, String> {
     if [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY]
         .contains(&status)
     {
-        return Ok(Delivery::Rejected(format!("answered {status}")));
+        return Ok(Delivery::Rejected(format!("HTTP {status}")));
     } else if !status.is_success() {
-        return Err(format!("answered {status}"));
+        return Err(format!("HTTP {status}"));
     }
     // DingTalk refuses with status 200. Its text is left out, because it may quote the token.
     let said = serde_json::from_slice::<Value>(&answer.body).ok();
     match said.and_then(|said| said.get("errcode")?.as_i64()) {
         None | Some(0) => Ok(Delivery::Taken),
-        Some(code) if DINGTALK_LATER.contains(&code) => Err(format!("answered errcode {code}")),
-        Some(code) => Ok(Delivery::Rejected(format!("answered errcode {code}"))),
+        Some(code) if DINGTALK_LATER.contains(&code) => {
+            Err(format!("rejected with errcode {code}"))
+        }
+        Some(code) => Ok(Delivery::Rejected(format!("rejected with errcode {code}"))),
     }
 }
 
@@ -89,10 +91,10 @@ mod tests {
             })
         };
         assert_eq!(of(r#"{"errcode":0,"errmsg":"ok"}"#), Ok(Delivery::Taken));
-        assert_eq!(of(r#"{"errcode":130101}"#), Err("answered errcode 130101".into()));
+        assert_eq!(of(r#"{"errcode":130101}"#), Err("rejected with errcode 130101".into()));
         assert_eq!(
             of(r#"{"errcode":310000}"#),
-            Ok(Delivery::Rejected("answered errcode 310000".into()))
+            Ok(Delivery::Rejected("rejected with errcode 310000".into()))
         );
     }
 }

@@ -50,7 +50,7 @@ impl Pki {
             next.map(|member| member.id).filter(|_| status.settled && !is_director)
         };
         if let Some(director) = successor {
-            tracing::info!(%director, "a certificate is wanted, for which a director has to lead");
+            tracing::info!(%director, "transferring leadership to a director, which can issue the requested certificate");
             let _tried = self.fleet.raft.change(Change::HandOver(director)).await;
         }
         Err(CallError::NotLeader)

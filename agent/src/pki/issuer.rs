@@ -29,19 +29,19 @@ const SKEW: Duration = Duration::from_secs(60 * 60);
 #[derive(Debug, thiserror::Error)]
 pub enum IssueError {
     /// The request cannot be read, or the key that it brings did not sign it.
-    #[error("the request for a certificate cannot be used")]
+    #[error("invalid certificate signing request")]
     Request(#[source] rcgen::Error),
     /// Signing failed.
-    #[error("the authority cannot sign")]
+    #[error("the CA cannot sign the certificate")]
     Sign(#[source] rcgen::Error),
     /// The authority's own files.
-    #[error("the authority's key or certificate is damaged")]
+    #[error("the CA key or certificate is corrupt")]
     Damaged(#[source] rcgen::Error),
     /// They are two authorities'.
-    #[error("the authority's key and certificate do not go together")]
+    #[error("the CA key does not match the CA certificate")]
     Mismatch,
     /// No random numbers.
-    #[error("the kernel gives no random numbers for a certificate")]
+    #[error("cannot get random numbers for a certificate")]
     Random,
 }
 

@@ -68,7 +68,7 @@ pub struct JoinToken {
 /// The text is no token's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this is no token, or not a whole one: a token is {PREFIX}- and three groups of letters and digits"
+    "invalid or incomplete join token: expected {PREFIX}- and three groups of letters and digits"
 )]
 pub struct InvalidToken;
 

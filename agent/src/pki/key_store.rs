@@ -21,7 +21,7 @@ pub enum KeysError {
     #[error(transparent)]
     Issue(#[from] IssueError),
     /// The key on disk is none.
-    #[error("{} is damaged", path.display())]
+    #[error("{} is corrupt", path.display())]
     Damaged {
         path: PathBuf,
         #[source]

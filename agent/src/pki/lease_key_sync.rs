@@ -33,7 +33,7 @@ async fn follow(pki: &Pki) {
         // First: what was sealed with a retired key counts nothing from here on.
         let keys = ring.arranged(&agreed);
         if ring.told(&keys) {
-            tracing::info!(?keys, "going by these keys of lease datagrams");
+            tracing::info!(?keys, "active lease keys changed");
             pki.fleet.lease.inputs.order(Order::Keys(keys));
         }
         // Ids rise: a node does not need an older key than those that it has.
@@ -49,7 +49,7 @@ async fn follow(pki: &Pki) {
         let trouble = done.err();
         if trouble != said {
             if let Some(trouble) = &trouble {
-                tracing::warn!("this node lacks a key of lease datagrams: {trouble}; trying again");
+                tracing::warn!("cannot fetch a lease key: {trouble}; retrying");
             }
             said.clone_from(&trouble);
         }
@@ -82,7 +82,7 @@ async fn fetch(pki: &Pki, wanted: KeyName) -> Result<(), String> {
                 continue;
             }
             Err(_) => {
-                failure = format!("{}: no answer", member.name);
+                failure = format!("{}: no response", member.name);
                 continue;
             }
         };
@@ -92,7 +92,7 @@ async fn fetch(pki: &Pki, wanted: KeyName) -> Result<(), String> {
                 let key = LeaseKey { id: wanted.id, secret };
                 return pki.lease_keyring.add(key).map_err(|error| chain(&error));
             }
-            None => failure = format!("{}: its key is another one", member.name),
+            None => failure = format!("{}: its key does not match", member.name),
         }
     }
     Err(failure)

@@ -49,10 +49,10 @@ pub async fn begin(pki: &Pki, author: String) -> Result<Authority, CallError> {
     let current = pki.issuer(keys).await?.public();
     let failed =
         |doing, error: &dyn std::error::Error| CallError::Internal { doing, reason: chain(error) };
-    let issuer = Issuer::found(&pki.fleet.identity.fleet)
-        .map_err(|error| failed("make an authority", &error))?;
+    let issuer =
+        Issuer::found(&pki.fleet.identity.fleet).map_err(|error| failed("create a CA", &error))?;
     let next = issuer.public();
-    keys.entrust(issuer).map_err(|error| failed("keep the authority's key", &error))?;
+    keys.entrust(issuer).map_err(|error| failed("store the CA key", &error))?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let unix_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
     let turn = RotationStep::Begin { current, next: next.clone(), author, unix_ms };
@@ -70,14 +70,14 @@ pub(crate) fn progress(state: &State, answers: &Answers) -> Option<v1::Rotation>
     };
     let awaited = |(id, lack): (NodeId, Lack)| {
         let silent = || match answers.get(&id) {
-            Some(Err(reason)) => format!("it does not answer: {reason}"),
-            Some(Ok(_)) | None => "it does not answer".to_owned(),
+            Some(Err(reason)) => format!("it is unreachable: {reason}"),
+            Some(Ok(_)) | None => "it is unreachable".to_owned(),
         };
         let reason = match lack {
             Lack::Silent => silent(),
-            Lack::Trust => "it does not trust the new authority yet".to_owned(),
-            Lack::Key => "it does not have the new authority's key yet".to_owned(),
-            Lack::Certificate => "its certificate is still by the old authority".to_owned(),
+            Lack::Trust => "it does not trust the new CA yet".to_owned(),
+            Lack::Key => "it does not have the new CA key yet".to_owned(),
+            Lack::Certificate => "its certificate is still from the old CA".to_owned(),
         };
         Some(v1::Awaited { node: name(id)?, reason })
     };

@@ -81,7 +81,9 @@ async fn tend(pki: &Pki, keys: &KeyStore, credentials: &Credentials) {
         if outdated || now >= due || ending.is_premature(now) {
             match renew(pki, keys, credentials).await {
                 Ok(()) => {
-                    tracing::info!("this node's certificate was renewed; open connections go on");
+                    tracing::info!(
+                        "renewed this node's certificate; open connections are not affected"
+                    );
                     let (new, now) = (credentials.ending(), SystemTime::now());
                     if new.is_premature(now) || now >= new.renewal(0) {
                         // This clock and the issuer's disagree, so the next certificate would be no better.
@@ -92,7 +94,7 @@ async fn tend(pki: &Pki, keys: &KeyStore, credentials: &Credentials) {
                 Err(error) => {
                     // What is known of the reason already says more, and what to do.
                     trouble.get_or_insert_with(|| {
-                        format!("this node's certificate cannot be renewed: {error}")
+                        format!("cannot renew this node's certificate: {error}")
                     });
                     pause = if outdated { HURRY } else { ending.pause() };
                 }
@@ -100,7 +102,7 @@ async fn tend(pki: &Pki, keys: &KeyStore, credentials: &Credentials) {
         }
         if trouble != said {
             if let Some(trouble) = &trouble {
-                tracing::warn!("{trouble}; trying again");
+                tracing::warn!("{trouble}; retrying");
             }
             said = trouble;
         }
@@ -146,7 +148,7 @@ fn follow(state: &State, keys: &KeyStore, credentials: &Credentials) -> Result<b
         keys.trust(&trust).map_err(|error| chain(&error))?;
         credentials.renew().map_err(|error| chain(&error))?;
         let trusts = credentials.shown().trusts.len();
-        tracing::info!(trusts, "this node trusts the authorities that the fleet has agreed on");
+        tracing::info!(trusts, "updated this node's trusted CAs");
     }
     if by_current && agreed.rotation.is_none() {
         keys.keep_only(current.pin.into()).map_err(|error| chain(&error))?;
@@ -161,7 +163,7 @@ async fn left_behind(fleet: &FleetHandle, keys: &KeyStore) -> Option<String> {
         let met = shake_hands(Arc::clone(&trust), director.grpc, HANDSHAKE_TIMEOUT).await;
         if met.is_err_and(|error| is_by_another_authority(&error)) {
             return Some(format!(
-                "director {} has a certificate by an authority that this node does not know: the fleet has replaced its own without this node; stop the agent, run `lvs-agent leave`, and join again with a token from `lvsctl token create`",
+                "director {} has a certificate from an unknown CA: the fleet rotated its CA without this node; stop the agent, run `lvs-agent leave`, and join again with a token from `lvsctl token create`",
                 director.name
             ));
         }
@@ -253,9 +255,9 @@ async fn ask(
             Ok(Ok(Some(wire::Papers { certificate, authority }))) => {
                 return Ok(CertificateBundle { certificate, authority });
             }
-            Ok(Ok(None)) => failures.push(format!("{}: an empty answer", director.name)),
+            Ok(Ok(None)) => failures.push(format!("{}: empty response", director.name)),
             Ok(Err(status)) => failures.push(format!("{}: {}", director.name, one_line(&status))),
-            Err(_) => failures.push(format!("{}: no answer", director.name)),
+            Err(_) => failures.push(format!("{}: no response", director.name)),
         }
     }
     match failures.is_empty() {
@@ -287,20 +289,17 @@ async fn entrusted(
                 match issuer {
                     Ok(issuer) if fits(issuer.pin()) => {
                         keys.entrust(issuer).map_err(|error| chain(&error))?;
-                        tracing::info!(
-                            from = director.name,
-                            "this director has the authority's key now"
-                        );
+                        tracing::info!(from = director.name, "this director received the CA key");
                         return Ok(());
                     }
-                    Ok(_) => "the key is another authority's".to_owned(),
+                    Ok(_) => "the key belongs to another CA".to_owned(),
                     Err(error) => error,
                 }
             }
             Ok(Err(status)) => one_line(&status),
-            Err(_) => "no answer".to_owned(),
+            Err(_) => "no response".to_owned(),
         };
         failures.push(format!("{}: {failure}", director.name));
     }
-    Err(format!("no director gives this one the authority's key: {}", failures.join("; ")))
+    Err(format!("cannot get the CA key from any director: {}", failures.join("; ")))
 }

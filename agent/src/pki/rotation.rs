@@ -59,7 +59,7 @@ async fn lead(pki: Pki, mut applied: watch::Receiver<Applied>) {
             replace_lease_key(&pki, &state, &answers, since.elapsed() < PATIENCE).await
         };
         if let Err(error) = done.await {
-            tracing::warn!(error, "a key of the fleet is not replaced yet, trying again");
+            tracing::warn!(error, "a key rotation step failed, retrying");
         }
         sleep(pause).await;
         pause = LONGEST.min(pause * 2);
@@ -80,18 +80,18 @@ async fn replace_authority(pki: &Pki, state: &State, answers: &Answers) -> Resul
             match &turn {
                 RotationStep::Sign(pin) => {
                     let authority = Pin::from(*pin);
-                    tracing::info!(%authority, "every member trusts the new authority, which signs from now on");
+                    tracing::info!(%authority, "CA rotation: all members trust the new CA, which now issues certificates");
                 }
                 RotationStep::Finish(pin) => {
                     let authority = Pin::from(*pin);
-                    tracing::info!(%authority, "every certificate is by the new authority; the old one is trusted no more");
+                    tracing::info!(%authority, "CA rotation complete: the old CA is no longer trusted");
                 }
                 RotationStep::Begin { .. } | RotationStep::Without(_) => {}
             }
             propose(&pki.fleet, Command::Authority(turn)).await
         }
         Next::Again => {
-            tracing::warn!("no director has the new authority's key; making another authority");
+            tracing::warn!("CA rotation: no director has the new CA key; creating another CA");
             let author = state.authorities().rotation.as_ref().map(|rotation| &rotation.author);
             let begun = begin(pki, author.cloned().unwrap_or_default()).await;
             begun.map(drop).map_err(|error| chain(&error))
@@ -117,14 +117,11 @@ async fn replace_lease_key(
     };
     match step {
         KeyStep::Offer(KeyName { id, .. }) => {
-            tracing::info!(
-                id,
-                "a node has left that knows the key of lease datagrams; members fetch another one"
-            );
+            tracing::info!(id, "rotating the lease key because a node that knows it has left");
         }
-        KeyStep::Use(id) => tracing::info!(id, "the new key seals lease datagrams from now on"),
+        KeyStep::Use(id) => tracing::info!(id, "lease key rotation: the new key is now in use"),
         KeyStep::Retire(id) => {
-            tracing::info!(id, "no key of lease datagrams counts but the new one");
+            tracing::info!(id, "lease key rotation complete: old keys are no longer accepted");
         }
     }
     propose(&pki.fleet, Command::LeaseKey(step)).await

@@ -54,7 +54,7 @@ impl Consul {
         let (status, output) = match health {
             Health::Passing => ("passing", "clients are served"),
             Health::Warning(trouble) => ("warning", trouble.as_str()),
-            Health::Critical => ("critical", "no real server takes new connections"),
+            Health::Critical => ("critical", "no real server accepts new connections"),
         };
         let sent = json!({
             "ID": entry.to_string(),
@@ -67,7 +67,7 @@ impl Consul {
                 {
                     "CheckID": lives(entry),
                     "Name": "fleet",
-                    "Notes": format!("fleet {} has a leader, which says so", entry.fleet),
+                    "Notes": format!("heartbeat from the leader of fleet {}", entry.fleet),
                     "TTL": format!("{}ms", self.ttl.as_millis()),
                     "Status": "passing",
                     "DeregisterCriticalServiceAfter": FORGOTTEN_AFTER,
@@ -104,7 +104,7 @@ impl Registry for Consul {
         let answer = self.api.ask("/v1/agent/services", None, PATIENCE).await?;
         let page = answer.page().map_err(|error| self.api.failed(&error.to_string()))?;
         let services: BTreeMap<String, IgnoredAny> = serde_json::from_slice(&page)
-            .map_err(|error| self.api.failed(&format!("this is no answer of a Consul: {error}")))?;
+            .map_err(|error| self.api.failed(&format!("invalid response from Consul: {error}")))?;
         Ok(services.keys().filter_map(|id| id.parse().ok()).collect())
     }
 

@@ -102,7 +102,9 @@ impl Dns {
         let answer = self.server.ask(message).await?;
         let code = answer.response_code;
         if ![ResponseCode::NoError, ResponseCode::NXDomain].contains(&code) {
-            return Err(self.server.failed(&format!("it does not say what is there: {code}")));
+            return Err(self
+                .server
+                .failed(&format!("cannot look up the existing records: {code}")));
         }
         Ok(answer
             .answers
@@ -229,9 +231,9 @@ impl Registry for Dns {
         #[expect(clippy::wildcard_enum_match_arm, reason = "an open set, whose texts do")]
         Ok(match answer.response_code {
             ResponseCode::NoError => Ok(()),
-            ResponseCode::YXRRSet => Err("its name is an alias (CNAME) of another".to_owned()),
-            ResponseCode::ServFail if self.notes.len() >= 100 => Err("the update fails, perhaps because the fleet's list has more TXT records than one name may have: in BIND raise `max-records-per-type`".to_owned()),
-            refusal => Err(format!("the update is refused: {refusal}")),
+            ResponseCode::YXRRSet => Err("its name is an alias (CNAME)".to_owned()),
+            ResponseCode::ServFail if self.notes.len() >= 100 => Err("the DNS update failed, possibly because the fleet's index has more TXT records than the server allows for one name: in BIND, raise `max-records-per-type`".to_owned()),
+            refusal => Err(format!("the DNS update was refused: {refusal}")),
         })
     }
 }

@@ -49,8 +49,9 @@ impl Writes {
     /// Says so if a write hangs.
     pub(super) fn fault(&self) -> Option<String> {
         let since = self.since.load(Ordering::Relaxed);
-        (since != 0 && raw_now().since(Mono(since)) >= HANGS)
-            .then(|| format!("a write to the log has not finished within {} s", HANGS.as_secs()))
+        (since != 0 && raw_now().since(Mono(since)) >= HANGS).then(|| {
+            format!("a write to the Raft log has not finished within {} s", HANGS.as_secs())
+        })
     }
 
     /// Ends the retries.
@@ -62,7 +63,7 @@ impl Writes {
     pub(super) fn retrying(self: Arc<Self>, status: watch::Sender<RaftStatus>) -> OnFailure {
         Box::new(move |error| {
             let Some(error) = error else {
-                tracing::info!("the log can be written again");
+                tracing::info!("the Raft log is writable again");
                 status.send_modify(|status| status.fault = None);
                 return true;
             };
@@ -70,7 +71,7 @@ impl Writes {
                 let fault = chain(error);
                 tracing::error!(
                     error = fault,
-                    "the log cannot be written; this node neither votes nor acknowledges until a retry succeeds"
+                    "cannot write the Raft log; this node neither votes nor acknowledges entries until a retry succeeds"
                 );
                 status.send_modify(|status| status.fault = Some(fault));
             }
@@ -92,7 +93,7 @@ fn owner(id: Option<NodeId>) -> String {
 /// Keeps this log from voting again: another leader could not tell what it has lost.
 pub(super) fn mark_regressed(store: &impl LogStore) {
     if let Err(error) = std::fs::write(marker(store.path()), owner(store.id())) {
-        tracing::error!(%error, "cannot record that the log went backwards");
+        tracing::error!(%error, "cannot record that the Raft log lost entries");
     }
 }
 

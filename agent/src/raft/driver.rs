@@ -164,9 +164,9 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
             disk_health::mark_regressed(self.node.store());
         }
         match &result {
-            Ok(()) => tracing::debug!("raft thread ends"),
+            Ok(()) => tracing::debug!("the Raft thread is stopping"),
             // The agent reports it again with a hint when it ends; this line has the time at which it happened.
-            Err(error) => tracing::error!(%error, "raft thread gives up"),
+            Err(error) => tracing::error!(%error, "the Raft thread failed"),
         }
         let closed = self.node.close();
         result.and(closed.map_err(RaftError::from))

@@ -13,21 +13,21 @@ pub enum RaftError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// A log entry that this version cannot decode.
-    #[error("entry {index} of the log cannot be read by this version of lvs-agent")]
+    #[error("this version of lvs-agent cannot read entry {index} of the Raft log")]
     Entry {
         index: u64,
         #[source]
         source: DecodeError,
     },
     /// A snapshot that this version cannot decode.
-    #[error("the snapshot at entry {index} cannot be read by this version of lvs-agent")]
+    #[error("this version of lvs-agent cannot read the Raft snapshot at entry {index}")]
     Snapshot {
         index: u64,
         #[source]
         source: DecodeError,
     },
     /// The system has no thread or no random number for it.
-    #[error("failed to start the raft thread")]
+    #[error("cannot start the Raft thread")]
     System(#[source] std::io::Error),
 }
 
@@ -49,17 +49,17 @@ impl RaftError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Another node leads, or none does. Nothing happened.
-    #[error("this node does not lead the fleet")]
+    #[error("this node is not the leader")]
     NotLeader {
         /// Who does, if that is known.
         leader: Option<NodeId>,
     },
     /// Leadership is being handed over, or too much waits to be committed. Nothing happened.
-    #[error("the leader takes no changes at the moment")]
+    #[error("the leader is not accepting changes at the moment")]
     Busy,
     /// The configuration cannot be changed like this, or not yet. Nothing happened.
     #[error(
-        "another change of the configuration is under way, or this one makes no sense in the present one"
+        "another Raft membership change is in progress, or this one is not valid for the current membership"
     )]
     Configuration,
     /// A member might not be able to read the entry. Nothing happened.
@@ -80,7 +80,7 @@ pub enum ProposeError {
         after: Duration,
     },
     /// The log cannot be written at the moment. Nothing happened.
-    #[error("this node's log cannot be written")]
+    #[error("this node's Raft log cannot be written")]
     Disk,
     /// The raft thread has ended. Nobody knows whether it happened.
     #[error("the agent is stopping")]
@@ -91,7 +91,7 @@ pub enum ProposeError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadBatch {
     /// It cannot be decoded.
-    #[error("messages: not Raft's encoding")]
+    #[error("messages: invalid Raft encoding")]
     Encoding(#[from] prost::DecodeError),
     /// A message in it names another sender.
     #[error("messages: one is from node {found}, but the batch is from node {from}")]

@@ -97,7 +97,7 @@ impl Inbox {
         let count = messages.len();
         if self.waiting.fetch_add(count, Ordering::Relaxed) + count > MOST_MESSAGES {
             self.waiting.fetch_sub(count, Ordering::Relaxed);
-            tracing::debug!(count, "raft thread is behind, messages dropped");
+            tracing::debug!(count, "the Raft thread is overloaded; messages dropped");
             return;
         }
         self.put(Job::Messages(messages));

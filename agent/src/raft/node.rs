@@ -404,7 +404,7 @@ impl<S: LogStore> Node<S> {
         if self.raw.raft.promotable()
             && let Err(error) = self.raw.campaign()
         {
-            tracing::debug!(%error, "campaign not started");
+            tracing::debug!(%error, "Raft election not started");
         }
     }
 
@@ -662,11 +662,11 @@ impl<S: LogStore> Node<S> {
         let conf_state = match applied {
             Ok(Ok(conf_state)) => Some(conf_state),
             Ok(Err(error)) => {
-                tracing::warn!(index = entry.index, %error, "configuration change refused");
+                tracing::warn!(index = entry.index, %error, "Raft membership change refused");
                 None
             }
             Err(error) => {
-                tracing::error!(index = entry.index, %error, "configuration change unreadable");
+                tracing::error!(index = entry.index, %error, "cannot decode a Raft membership change");
                 None
             }
         };

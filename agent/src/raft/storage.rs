@@ -116,7 +116,7 @@ pub trait LogStore: Storage {
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The device or the file system failed.
-    #[error("failed to {action} the log {path}", path = path.display())]
+    #[error("cannot {action} the Raft log {path}", path = path.display())]
     Io {
         /// What was attempted: `open`, `write`, …
         action: &'static str,
@@ -126,30 +126,30 @@ pub enum StoreError {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// Its content contradicts itself or is incomplete.
-    #[error("the log {path} is damaged: {fault}", path = path.display())]
+    #[error("the Raft log {path} is corrupt: {fault}", path = path.display())]
     Damaged {
         path: PathBuf,
         /// What is wrong with it.
         fault: String,
     },
     /// The leader has an acknowledgement from this node for entries that the log lacks.
-    #[error("the log {path} has lost entries that this node had acknowledged, as after a restore from an older image", path = path.display())]
+    #[error("the Raft log {path} has lost entries that this node had acknowledged, for example after a restore from an older disk image", path = path.display())]
     Regressed { path: PathBuf },
     /// Another process has it open.
-    #[error("the log {path} is in use by another process", path = path.display())]
+    #[error("the Raft log {path} is in use by another process", path = path.display())]
     InUse { path: PathBuf },
     /// It was never given to a node.
-    #[error("the log {path} belongs to no node yet", path = path.display())]
+    #[error("the Raft log {path} is not initialized", path = path.display())]
     Vacant { path: PathBuf },
     /// It already belongs to a node.
-    #[error("the log {path} already belongs to node {id}", path = path.display())]
+    #[error("the Raft log {path} already belongs to node {id}", path = path.display())]
     Occupied {
         path: PathBuf,
         /// Whose it is.
         id: NodeId,
     },
     /// An earlier write failed, and nothing is known about what is on the device since.
-    #[error("the log {path} was given up after a failed write", path = path.display())]
+    #[error("the Raft log {path} was closed after a failed write", path = path.display())]
     GivenUp { path: PathBuf },
 }
 
@@ -159,21 +159,20 @@ impl StoreError {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Damaged { .. } => Some(
-                "this node must not vote with a part of its log; run `lvs-agent join ADDRESS --replace` with the address of a healthy node: it \
-                 comes back under its name, with a new id"
+                "this node must not vote with an incomplete log; run `lvs-agent join ADDRESS --replace` with the address of a healthy node to rejoin under the same name"
                     .to_owned(),
             ),
             Self::Regressed { .. } => Some(
-                "this node could vote twice in one term; start the agent again, as systemd does: it rejoins under a new id".to_owned(),
+                "this node could vote twice in one term; restart the agent (systemd does so automatically) to rejoin under a new ID".to_owned(),
             ),
             Self::InUse { .. } => {
-                Some("another lvs-agent runs on this data directory; stop it first".to_owned())
+                Some("another lvs-agent is using this data directory; stop it first".to_owned())
             }
             Self::Vacant { .. } => {
                 Some("run `lvs-agent init` or `lvs-agent join ADDRESS` first".to_owned())
             }
             Self::Occupied { path, .. } => Some(format!(
-                "to start over, take the node out with `lvsctl node remove` and move {} away",
+                "to start over, remove the node with `lvsctl node remove` and move {} away",
                 path.parent().unwrap_or(path).display()
             )),
             Self::Io { .. } | Self::GivenUp { .. } => {

@@ -58,7 +58,7 @@ impl AppliedIndex {
     /// One line of one length, in one call, into memory.
     fn keep(&self, index: u64) {
         if let Err(error) = self.file.write_all_at(line(&self.of, index).as_bytes(), 0) {
-            tracing::warn!(%error, "the record of applied entries cannot be written");
+            tracing::warn!(%error, "cannot write the applied index file");
         }
     }
 }
@@ -94,7 +94,7 @@ pub async fn run(
             tracing::warn!(
                 applied = index,
                 before = seen.floor,
-                "the kernel was made after a newer state than the log is known to be committed to; it is left as it is until a leader is heard"
+                "the kernel state is newer than the local Raft log; reconciliation is paused until a leader is reachable"
             );
         }
         let over = tokio::select! {

@@ -8,8 +8,7 @@ use lvsmesh_kernel::{Errno, Kernel, KernelError, chain};
 use tracing::field::Empty;
 
 /// What to do where there is nothing better to say.
-pub(super) const AGAIN: &str =
-    "the agent tries again each second, and its log says since when: `journalctl -u lvs-agent`";
+pub(super) const AGAIN: &str = "the agent retries every second; see `journalctl -u lvs-agent`";
 
 /// A batch of up to this many operations is logged and traced one by one, a greater one as a whole.
 const TOLD: usize = 32;
@@ -45,7 +44,8 @@ pub(super) async fn perform<K: Kernel>(kernel: &mut K, ops: &[Op]) -> Performed 
                 ready.push(op);
                 continue;
             };
-            let text = format!("{}: not done, because this failed: {cause}", op.action);
+            let text =
+                format!("{}: skipped because an earlier operation failed: {cause}", op.action);
             out.failures.push(Failure { text, uncertain: false, finding: None });
             failed.note(&op.action);
         }
@@ -93,7 +93,7 @@ async fn send<K: Kernel>(kernel: &mut K, ops: &[&Op]) -> Vec<Result<(), KernelEr
             span.record("error", format!("{failed} of {count} failed"));
         }
         span.in_scope(|| {
-            tracing::info!(first = %first.action, reason = %first.reason, count, failed, "performed many");
+            tracing::info!(first = %first.action, reason = %first.reason, count, failed, "kernel operations performed");
         });
         return outcomes;
     }

@@ -28,7 +28,7 @@ pub async fn monitor(
             failure = follow(&links, &news) => failure,
         };
         if let Err(error) = failure {
-            tracing::warn!(error = %chain(&error), "following links and addresses failed, starting over");
+            tracing::warn!(error = %chain(&error), "netlink monitoring of links and addresses failed; restarting it");
         }
         tokio::select! {
             biased;
@@ -78,6 +78,6 @@ fn publish(links: &watch::Sender<Links>, change: impl FnOnce(&mut Links)) {
 /// Drops the event if the channel is full: then a round is due anyway, and it reads everything.
 fn pass_on(news: &mpsc::Sender<Event>, event: Event) {
     if news.try_send(event).is_err() {
-        tracing::debug!("news of addresses dropped: a round is due");
+        tracing::debug!("netlink address notifications were lost; resynchronizing");
     }
 }

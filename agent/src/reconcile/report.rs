@@ -57,7 +57,7 @@ pub struct NodeReport {
 impl Default for NodeReport {
     /// Before the first round: nothing is known to be in place.
     fn default() -> Self {
-        let why = "the agent has not looked at the kernel yet";
+        let why = "the agent has not read the kernel state yet";
         Self {
             revision: 0,
             readiness: vec![],

@@ -118,7 +118,7 @@ impl<K: Kernel> Rounds<K> {
 
     /// Counts a change that others made to what is ours.
     pub(super) fn drift(&mut self, what: String) {
-        tracing::warn!(drift = %what, "a change made by others is being repaired");
+        tracing::warn!(drift = %what, "reverting an external change to the kernel state");
         self.count_drift(1, &what);
     }
 
@@ -212,7 +212,7 @@ impl<K: Kernel> Rounds<K> {
         if let Some(guard) = &self.guard
             && let Err(error) = guard.tend()
         {
-            tracing::error!(%error, "the guard process cannot be started; a dead agent would leave its VIPs");
+            tracing::error!(%error, "cannot start the guard process; a crashed agent would leave its VIPs behind");
         }
         let state = &applied.state;
         self.report.revision = state.revision();
@@ -221,7 +221,7 @@ impl<K: Kernel> Rounds<K> {
         self.report.obstacles.clear();
         let Some(member) = state.member(self.own) else {
             // An unknown or removed node leaves its kernel as it is; only `lvs-agent leave` clears it.
-            let why = "this node is no member of the fleet in the state that it has applied";
+            let why = "this node is not a fleet member in the state that it has applied";
             self.report.converged = false;
             self.report.ineligible = Some(why.to_owned());
             self.report.real_server_fault = Some(why.to_owned());
@@ -241,7 +241,7 @@ impl<K: Kernel> Rounds<K> {
             }
             Err(fault) => {
                 // `ineligible` stays as it was: one failed reading is no reason to move the VIPs.
-                tracing::error!(error = %fault, "a round failed, trying again");
+                tracing::error!(error = %fault, "reconciliation failed, retrying");
                 self.report.converged = false;
                 self.report.obstacles.push(Finding::fault(Check::Kernel, fault.clone(), AGAIN));
                 self.report.warnings.push(fault);
@@ -358,7 +358,7 @@ impl<K: Kernel> Rounds<K> {
         self.report.obstacles = refused.chain(withheld).take(OBSTACLES).collect();
         let failures: BTreeSet<String> = failures.into_iter().map(|failure| failure.text).collect();
         for failure in shortened(failures.difference(&known)) {
-            tracing::warn!(%failure, "an operation failed; the others go on");
+            tracing::warn!(%failure, "a kernel operation failed; continuing with the others");
         }
         let no_ipvs = needs_ipvs && observed.table.is_none();
         let report = &mut self.report;
@@ -393,7 +393,7 @@ impl<K: Kernel> Rounds<K> {
         report.ineligible = if member.is_director() {
             ipvs.or_else(|| director_fault(&observed, &plan.director))
         } else {
-            Some("this node is no director".to_owned())
+            Some("this node is not a director".to_owned())
         };
         let down = plan
             .vips
@@ -430,7 +430,7 @@ impl<K: Kernel> Rounds<K> {
         let Some(latest) = drifted.last() else { return };
         let lines = drifted.iter().map(|op| format!("{} ({})", op.action, op.reason));
         for drift in shortened(lines) {
-            tracing::warn!(%drift, "a change made by others is being repaired");
+            tracing::warn!(%drift, "reverting an external change to the kernel state");
         }
         self.count_drift(drifted.len() as u64, &format!("{} ({})", latest.action, latest.reason));
     }

@@ -86,13 +86,13 @@ impl Routing {
             due = Instant::now() + if faults == Faults::default() { VERIFY } else { RETRY };
             self.faults.send_if_modified(|known| {
                 for fault in faults.warnings.iter().filter(|it| !known.warnings.contains(it)) {
-                    tracing::warn!(fault, "a route or rule of a VIP group was refused");
+                    tracing::warn!(fault, "the kernel refused a route or rule of a VIP group");
                 }
                 std::mem::replace(known, faults.clone()) != faults
             });
         }
         for fault in self.install(&[], &mut installed).await.warnings {
-            tracing::error!(fault, "a route, rule or device of a VIP group is left");
+            tracing::error!(fault, "cannot remove a route, rule or device of a VIP group");
         }
     }
 

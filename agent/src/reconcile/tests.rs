@@ -125,7 +125,7 @@ async fn a_machine_is_brought_to_its_plan_and_reports_it() {
     let report = real_server.round(Tenure::None).await;
     assert!(report.converged, "{report:?}");
     assert_eq!(report.real_server_fault, None);
-    assert_eq!(report.ineligible.as_deref(), Some("this node is no director"));
+    assert_eq!(report.ineligible.as_deref(), Some("this node is not a director"));
     let side = lvsmesh_core::placement::place(&real_server.fleet.state, WEB_1, false).real_server;
     assert_eq!(report.digest, side.digest());
     let performed = real_server.performed();
@@ -584,7 +584,7 @@ async fn a_vip_taken_off_a_holders_interface_is_drift_and_asked_back_at_once() {
     fixture.order(|order| matches!(order, Order::Refresh)).await;
     fixture.until("the drift", |report| report.drift_repaired == 1).await;
     let last = fixture.report.borrow().last_drift.clone();
-    assert!(last.starts_with("VIP 192.168.3.100 was taken off eth0 at 20"), "{last}");
+    assert!(last.starts_with("VIP 192.168.3.100 was removed from eth0 at 20"), "{last}");
 
     // The lease thread's own removal: it says so first.
     fixture.outlook.send_modify(|outlook| outlook.attached.clear());

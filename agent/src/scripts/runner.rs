@@ -24,7 +24,7 @@ pub enum RunnerError {
     #[error("{0}")]
     Config(String),
     /// The socket.
-    #[error("cannot listen at {}", .0.display())]
+    #[error("cannot listen on {}", .0.display())]
     Listen(PathBuf, #[source] io::Error),
 }
 

@@ -51,7 +51,7 @@ pub fn credentials(config: &Config, insecure: bool) -> Result<Option<Credentials
         Some(files) => Ok(Some(Credentials::load(files, &config.name)?)),
         None if insecure => {
             tracing::warn!(
-                "running without certificates: anybody who reaches the port rules the fleet"
+                "running without TLS: anyone who can reach the gRPC port has full control of the fleet"
             );
             Ok(None)
         }
@@ -182,7 +182,7 @@ pub(super) fn room_for_log(data_dir: &Path) -> Result<PathBuf, BootstrapError> {
         Err(error) => return Err(error.into()),
     };
     if leftover {
-        tracing::info!(path = %path.display(), "removing the log of an interrupted attempt");
+        tracing::info!(path = %path.display(), "removing the Raft log of an interrupted attempt");
         remove(path.clone())?;
     }
     Ok(path)
@@ -230,9 +230,7 @@ pub fn differences(config: &Config, member: &Member) -> Vec<String> {
     let mut lines = Vec::new();
     let mut compare = |key: &str, here: String, there: String| {
         if here != there {
-            lines.push(format!(
-                "{key} is {here} in agent.toml, but the node was admitted with {there}"
-            ));
+            lines.push(format!("{key} is {here} in agent.toml, but the node joined with {there}"));
         }
     };
     compare("roles", format!("{:?}", config.roles), format!("{:?}", member.roles));
@@ -282,17 +280,17 @@ pub(super) async fn answer<Q, A>(
     // In TLS 1.3 a certificate is refused after its owner's handshake has ended, and the alert may come too late to be read.
     let refused = ["UnknownCA", "connection closed", "broken pipe", "connection reset"];
     let unknown = refused.iter().any(|words| reason.contains(words)).then(|| {
-        "agents close the connection if their fleet's authority did not sign the certificate; the log there says so".to_owned()
+        "agents close the connection if the certificate is not signed by their fleet's CA; check the log there".to_owned()
     });
     Err(BootstrapError::Refused { address, reason, hint: hint.or(unknown) })
 }
 
 pub(super) fn identity(config: &Config, answer: &JoinResponse) -> Result<Identity, String> {
-    let key = answer.lease_key.as_ref().ok_or("there is no lease key in it")?;
+    let key = answer.lease_key.as_ref().ok_or("it contains no lease key")?;
     let secret = <[u8; 32]>::try_from(key.key.as_slice())
         .map_err(|_| format!("its lease key has {} bytes, not 32", key.key.len()))?;
     if answer.id == 0 {
-        return Err("its id is 0".to_owned());
+        return Err("its node ID is 0".to_owned());
     }
     Ok(Identity {
         id: NodeId(answer.id),

@@ -86,8 +86,7 @@ pub async fn examine(path: &Path, said: &MachineOptions) -> Examined {
 fn refusal(check: Check, error: &dyn Error, hint: Option<String>) -> Finding {
     // Faults of a file stand on lines of their own.
     let what = chain(error).lines().map(str::trim).collect::<Vec<_>>().join(" ");
-    let remedy =
-        hint.unwrap_or_else(|| "the agent does not start until that is put right".to_owned());
+    let remedy = hint.unwrap_or_else(|| "the agent cannot start until this is fixed".to_owned());
     Finding::fault(check, what, remedy)
 }
 

@@ -76,10 +76,10 @@ async fn enter(
         answer(address, request, async |request| agent.enrol(request).await).await?;
 
     let unusable = |reason: String| BootstrapError::Answer { address, reason };
-    let missing = || unusable("a part of it is missing".to_owned());
+    let missing = || unusable("it is incomplete".to_owned());
     let (joined, bundle) = (joined.ok_or_else(missing)?, bundle.ok_or_else(missing)?);
     if !pins_of(&bundle.authority).contains(&ticket.pin) {
-        return Err(unusable("its authority is not the one that the token names".to_owned()));
+        return Err(unusable("its CA does not match the join token".to_owned()));
     }
     let identity = bootstrap::identity(&machine.config, &joined).map_err(unusable)?;
     joined.warnings.iter().for_each(|line| tracing::warn!("{line}"));

@@ -97,7 +97,7 @@ async fn tell(config: &Config, insecure: bool, findings: &Findings, fault: &str)
     ) {
         Ok(credentials) => Connector::new(credentials),
         Err(error) => {
-            tracing::warn!(%error, "the fleet cannot be told that this machine serves no more");
+            tracing::warn!(%error, "cannot notify the fleet that this real server is out of service");
             return;
         }
     };
@@ -124,7 +124,7 @@ async fn tell(config: &Config, insecure: bool, findings: &Findings, fault: &str)
         let failures = failures.join("; ");
         tracing::warn!(
             failures,
-            "no agent of the fleet could be told that this machine serves no more; run `lvsctl node remove` for it"
+            "no agent could be notified that this real server is out of service; run `lvsctl node remove` for it"
         );
     }
 }

@@ -37,7 +37,7 @@ pub enum MachineError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// The command line and the file disagree.
-    #[error("--{option} says {said}, and {} says {written}", path.display())]
+    #[error("--{option} is {said}, but {} has {written}", path.display())]
     Contradiction {
         /// `name`.
         option: &'static str,
@@ -46,13 +46,13 @@ pub enum MachineError {
         path: PathBuf,
     },
     /// What was said or found makes no node.
-    #[error("this machine cannot be a node as it is:{}", .0.iter().map(|fault| format!("\n  {}: {}", fault.key, fault.message)).collect::<String>())]
+    #[error("this machine does not meet the requirements of a node:{}", .0.iter().map(|fault| format!("\n  {}: {}", fault.key, fault.message)).collect::<String>())]
     Unfit(Vec<Fault>),
     /// Several addresses, or none.
     #[error("this machine has {}", match .0.as_slice() { [] => "no address".to_owned(), several => format!("several addresses: {}", several.join(", ")) })]
     Address(Vec<String>),
     /// Nobody says what the machine does.
-    #[error("nobody says what this machine does")]
+    #[error("no role is configured for this machine")]
     Undecided,
     /// The kernel or the disk.
     #[error("cannot {doing}")]
@@ -70,15 +70,14 @@ impl MachineError {
         match self {
             Self::Config(error) => error.hint(),
             Self::Contradiction { path, .. } => {
-                Some(format!("leave the option out, or change {}", path.display()))
+                Some(format!("omit the option, or change {}", path.display()))
             }
             Self::Unfit(_) => Some(
-                "say it with --name, --roles and --address, or write /etc/lvsmesh/agent.toml"
-                    .to_owned(),
+                "use --name, --roles and --address, or create /etc/lvsmesh/agent.toml".to_owned(),
             ),
-            Self::Address(_) => {
-                Some("say with --address where other machines reach this one".to_owned())
-            }
+            Self::Address(_) => Some(
+                "use --address to set the address at which other nodes reach this one".to_owned(),
+            ),
             Self::Undecided => Some(
                 "--roles director, --roles realserver, or --roles director,realserver".to_owned(),
             ),
@@ -325,7 +324,7 @@ fn address_towards(agent: SocketAddr) -> Result<IpAddr, MachineError> {
         socket.connect(agent)?;
         socket.local_addr()
     });
-    socket.map(|local| local.ip()).map_err(system(format!("find the way to {agent}")))
+    socket.map(|local| local.ip()).map_err(system(format!("find a route to {agent}")))
 }
 
 fn own_address() -> Result<IpAddr, MachineError> {
@@ -428,7 +427,7 @@ mod tests {
         written.settle().unwrap();
         let other = MachineOptions { roles: vec!["director".into()], ..said };
         let error = Machine::look(&path, &other, None).unwrap_err();
-        assert!(error.to_string().contains("--roles says director, and"), "{error}");
+        assert!(error.to_string().contains("--roles is director, but"), "{error}");
     }
 
     #[test]

@@ -42,10 +42,10 @@ pub enum RecoverError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The agent runs.
-    #[error("an agent runs on {}", dir.display())]
+    #[error("an agent is running with the data directory {}", dir.display())]
     Running { dir: PathBuf },
     /// An entry of the log, or its snapshot.
-    #[error("entry {index} of the log cannot be read by this version of lvs-agent")]
+    #[error("this version of lvs-agent cannot read entry {index} of the Raft log")]
     Entry {
         index: u64,
         #[source]
@@ -53,11 +53,11 @@ pub enum RecoverError {
     },
     /// The node has never received the fleet's state.
     #[error(
-        "this node joined but was never sent the fleet's state: there is nothing to go on from"
+        "this node joined but never received the fleet's state, so there is nothing to recover"
     )]
     Empty,
     /// It is no member any more.
-    #[error("node {id} was removed from the fleet: it cannot go on as that fleet")]
+    #[error("node {id} was removed from the fleet, so the fleet cannot be recovered from it")]
     Removed {
         /// This node.
         id: NodeId,
@@ -72,13 +72,13 @@ pub enum RecoverError {
         actual: String,
     },
     /// Other voters answer.
-    #[error("voters of this fleet still answer: {}", .0.iter().map(|(name, at)| format!("{name} ({at})")).collect::<Vec<_>>().join(", "))]
+    #[error("voters of this fleet are still reachable: {}", .0.iter().map(|(name, at)| format!("{name} ({at})")).collect::<Vec<_>>().join(", "))]
     Alive(Vec<(String, SocketAddr)>),
     /// The state on this disk cannot be made the state of a new fleet.
     #[error(transparent)]
     Inconsistent(#[from] Inconsistent),
     /// No random numbers.
-    #[error("the kernel gives no random numbers for the lease key")]
+    #[error("cannot get random numbers for the lease key")]
     Random(#[source] std::io::Error),
 }
 
@@ -90,13 +90,13 @@ impl RecoverError {
             Self::Identity(error) => error.hint(),
             Self::Store(error) => error.hint(),
             Self::Running { .. } => Some("stop it first: `systemctl stop lvs-agent`".to_owned()),
-            Self::Entry { .. } => Some("a newer version wrote it: use that one".to_owned()),
+            Self::Entry { .. } => Some("a newer version wrote it: use that version".to_owned()),
             Self::Empty | Self::Removed { .. } => {
-                Some("choose another survivor; `lvs-agent recover inspect` shows what each has".to_owned())
+                Some("choose another surviving node; `lvs-agent recover inspect` shows the state of each".to_owned())
             }
             Self::Mistaken { .. } => Some("`lvs-agent recover inspect` shows both names".to_owned()),
             Self::Alive(_) => Some(
-                "with a majority of them nothing is lost and nothing is to be forced; otherwise stop them (`systemctl stop lvs-agent`): they are to be wiped and to rejoin".to_owned(),
+                "if they form a majority, no recovery is needed; otherwise stop them (`systemctl stop lvs-agent`), then wipe and rejoin them afterwards".to_owned(),
             ),
             Self::Inconsistent(_) | Self::Random(_) => None,
         }
@@ -136,14 +136,14 @@ impl fmt::Display for Findings {
         writeln!(f, "node       {node} (id {id})")?;
         writeln!(
             f,
-            "log        ends with term {} entry {}; the survivor with the highest has the most",
+            "log        ends at term {} entry {}; recover from the node with the highest values",
             last.0, last.1
         )?;
         writeln!(
             f,
-            "confirmed  up to entry {commit}; {unconfirmed} after it that a majority may or may not have"
+            "committed  up to entry {commit}; {unconfirmed} later entries may or may not be committed"
         )?;
-        writeln!(f, "revision   {}, with the unconfirmed entries {}", revisions.0, revisions.1)?;
+        writeln!(f, "revision   {}, or {} with the uncommitted entries", revisions.0, revisions.1)?;
         writeln!(f, "term       {term}")?;
         for member in members {
             let votes = if voters.contains(&member.id.0) { "voter" } else { "learner" };

@@ -33,7 +33,7 @@ pub(crate) async fn identity(config: &Config, insecure: bool) -> Result<Identity
     for member in may_lead {
         match through(member.grpc, config, insecure).await {
             Ok(new) => {
-                tracing::warn!(old = %old.id, new = %new.id, "the log had gone backwards; this node has rejoined under a new id");
+                tracing::warn!(old = %old.id, new = %new.id, "the Raft log had lost entries; this node rejoined under a new ID");
                 return Ok(new);
             }
             Err(error) => reasons.push(format!("{}: {}", member.name, chain(&error))),

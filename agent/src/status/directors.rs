@@ -28,7 +28,7 @@ pub(super) fn of_groups(
             .filter(|(other, said)| *other != id && !silent && said.unadvertised.contains(name));
         for member in deaf.filter_map(|(other, _)| state.member(other)) {
             lines.follow(Weight::Trouble, format!("lvsctl doctor {}", member.name));
-            lines.push(format!("VIP group {name}: {} hears no VRRP adverts from {holder}; one of them may be cut off from the clients", member.name));
+            lines.push(format!("VIP group {name}: {} receives no VRRP adverts from {holder}; one of them may be cut off from the clients", member.name));
         }
     }
 }

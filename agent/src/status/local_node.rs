@@ -228,9 +228,7 @@ impl LocalNode {
         let line = |(id, original): (NodeId, SocketAddr)| {
             let name =
                 state.member(id).map_or_else(|| id.to_string(), |member| member.name.clone());
-            format!(
-                "a machine with a copy of the disk of node {name} is refused; the node itself runs at {original}"
-            )
+            format!("refusing a clone of node {name}; the original is running at {original}")
         };
         copied.into_iter().map(line).collect()
     }
@@ -255,7 +253,7 @@ fn unserved(fitness: &Fitness, report: &NodeReport) -> Vec<String> {
 /// The warning that this node's log cannot be written.
 fn failed_log(fault: &str) -> String {
     format!(
-        "its log failed, so that it neither votes nor acknowledges until the disk recovers: {fault}"
+        "its Raft log cannot be written, so it neither votes nor acknowledges entries until the disk recovers: {fault}"
     )
 }
 
@@ -263,9 +261,11 @@ fn failed_log(fault: &str) -> String {
 fn deaf(unheard: &[String]) -> Vec<String> {
     match unheard {
         [] => vec![],
-        [first] => vec![format!("nothing listens on {first}, for which it is a real server")],
+        [first] => vec![format!(
+            "no process listens on {first}, although this node is a real server for it"
+        )],
         [first, more @ ..] => vec![format!(
-            "nothing listens on {first} and {} more, for which it is a real server",
+            "no process listens on {first} and {} more, although this node is a real server for them",
             more.len()
         )],
     }

@@ -49,10 +49,10 @@ pub(crate) fn past_status(state: &State, past: &Past, answered_by: &str) -> v1::
     let mut lines = Warnings::default();
     lines.follow(Weight::Outage, "");
     if holder.is_empty() && !status.vips.is_empty() {
-        lines.push("nobody held the VIPs".to_owned());
+        lines.push("no node held the VIPs".to_owned());
     }
     lines.follow(Weight::Trouble, "");
-    lines.extend(past.silent.iter().map(|name| format!("node {name} did not answer")));
+    lines.extend(past.silent.iter().map(|name| format!("node {name} was unreachable")));
     of_services(&mut lines, &views, &facts);
     (status.warnings, status.concerns) = lines.finish();
     // Commands tell of the present.

@@ -130,10 +130,10 @@ fn real_servers_with_the_same_fault_are_one_concern_with_the_command_that_tells_
         Command::Health(vec![HealthChange { pool: "web".into(), real_server, fault }])
     };
     fleet.run(down(3, "refused"));
-    let only = "real server 192.168.3.3:80 (web-1) gets no traffic: check failed: refused";
+    let only = "real server 192.168.3.3:80 (web-1) gets no traffic: health check failed: refused";
     assert_eq!(concerns(&fleet), [["trouble", only, "lvsctl explain web 192.168.3.3:80"]]);
     fleet.run(down(102, "refused"));
-    let both = "2 real servers of service web get no traffic: check failed: refused";
+    let both = "2 real servers of service web get no traffic: health check failed: refused";
     let none = "service web has no real server that gets traffic";
     assert_eq!(
         concerns(&fleet),
@@ -229,15 +229,15 @@ fn what_is_wrong_is_told_in_one_line_each_most_urgent_first() {
 
     insta::assert_snapshot!(see(&fleet, &answers).warnings.join("\n"), @r"
     VIP group web has no holder
-    VIP group web: an address is also on lvs-1, which does not hold it
-    node web-1 (192.168.3.3:7400) does not answer: connection refused
+    VIP group web: an address is also on lvs-1, which is not the holder
+    node web-1 (192.168.3.3:7400) is unreachable: connection refused
     real server 192.168.3.102:80 (lvs-2) gets no traffic: VIP 192.168.3.100 is not on lo
-    pool web: its file source is stale: the file is gone
+    pool web: its file discovery source is stale: the file is gone
     director lvs-2 cannot hold VIPs: eth0 has no carrier
     lvs-2: the table could not be read
-    lvs-2: service tcp 192.0.2.9:25 was not made by lvsmesh and is left alone
-    lvs-2: 2 changes by others repaired since the agent started, last: service tcp 192.168.3.100:80 was removed
-    VIP group web: its preference names a node that is no director, web-1
+    lvs-2: IPVS service tcp 192.0.2.9:25 is not managed by lvsmesh and is left unchanged
+    lvs-2: 2 external kernel changes reverted since the agent started, last: service tcp 192.168.3.100:80 was removed
+    VIP group web: its preference names a node that is not a director, web-1
     VIP group web: its preference names an unknown node, lvs-9
     ");
 }
@@ -290,7 +290,7 @@ fn directors_that_would_choose_differently_are_named() {
     let status = see(&fleet, &answers);
     let [warning] = &status.warnings[..] else { panic!("{:?}", status.warnings) };
     assert!(
-        warning.contains("tcp 192.168.3.100:80: the tables of lvs-1, lvs-2 differ"),
+        warning.contains("tcp 192.168.3.100:80: the hash tables of lvs-1, lvs-2 differ"),
         "{warning}"
     );
 }
@@ -326,7 +326,7 @@ fn a_lease_key_that_the_cluster_version_keeps_in_force_is_named_with_who_took_it
     assert_eq!(
         lines(&fleet, &answers),
         [
-            "node web-1, which has left, still knows the lease key: upgrade every node and run `lvsctl upgrade finalize` to replace it"
+            "removed node web-1 still knows the lease key: upgrade every node and run `lvsctl upgrade finalize` to rotate it"
         ]
     );
     fleet.run(Command::Finalize { level: 4 });

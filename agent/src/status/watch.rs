@@ -214,12 +214,12 @@ mod tests {
         assert_eq!(numbers(&state, 7, 10), Ok(vec![8, 9, 10]));
         assert_eq!(numbers(&state, 0, 3), Ok(vec![1, 2, 3]));
         assert_eq!(numbers(&state, 10, 10), Ok(vec![]));
-        let unknown = "revision 11 is not kept: the current one is 10, the oldest kept 1";
+        let unknown = "revision 11 is not in the history: the current one is 10, the oldest 1";
         assert_eq!(numbers(&state, 11, 10), Err(unknown.to_owned()));
 
         let state = make(195);
         assert_eq!(numbers(&state, 5, 205).map(|all| all.len()), Ok(200));
-        let gone = "revision 5 is not kept: the current one is 205, the oldest kept 6";
+        let gone = "revision 5 is not in the history: the current one is 205, the oldest 6";
         assert_eq!(numbers(&state, 4, 205), Err(gone.to_owned()));
     }
 

@@ -43,17 +43,17 @@ pub enum TlsError {
         source: io::Error,
     },
     /// There is no certificate in it.
-    #[error("tls.cert {} holds no PEM certificate", path.display())]
+    #[error("tls.cert {} contains no PEM certificate", path.display())]
     Empty { path: PathBuf },
     /// It names nobody.
-    #[error("tls.cert {} cannot be this node's", path.display())]
+    #[error("tls.cert {} is not a valid node certificate", path.display())]
     Peer {
         path: PathBuf,
         #[source]
         source: PeerError,
     },
     /// It names another node.
-    #[error("tls.cert {} is {found}'s, but agent.toml names this node `{name}`", path.display())]
+    #[error("tls.cert {} belongs to {found}, but agent.toml names this node `{name}`", path.display())]
     OtherName {
         path: PathBuf,
         /// Whose it is.
@@ -62,7 +62,7 @@ pub enum TlsError {
         name: String,
     },
     /// It names another fleet.
-    #[error("tls.cert {} is of fleet `{found}`, but this node is of fleet `{fleet}`", path.display())]
+    #[error("tls.cert {} is for fleet `{found}`, but this node is in fleet `{fleet}`", path.display())]
     OtherFleet {
         path: PathBuf,
         /// Its fleet.
@@ -71,13 +71,13 @@ pub enum TlsError {
         fleet: String,
     },
     /// Other agents would refuse it as a server's.
-    #[error("tls.cert {} lacks the DNS name `{SERVER_NAME}`, by which every other agent verifies it", path.display())]
+    #[error("tls.cert {} lacks the DNS name `{SERVER_NAME}`, which other agents verify", path.display())]
     ServerName { path: PathBuf },
     /// Other agents could not connect to this one.
     #[error("tls.cert {} may not be used by servers: its extended key usage has no `serverAuth`", path.display())]
     Purpose { path: PathBuf },
     /// Certificate, key and authority do not match.
-    #[error("tls.ca, tls.cert and tls.key do not go together: {reason}")]
+    #[error("tls.ca, tls.cert and tls.key do not match: {reason}")]
     Unusable {
         /// In the TLS library's words.
         reason: String,
@@ -269,7 +269,7 @@ impl Contents {
         let authorities = certificates(&self.ca).map_err(unusable)?;
         let chain = certificates(&self.cert).map_err(unusable)?;
         let key = PrivateKeyDer::from_pem_slice(&self.key)
-            .map_err(|error| unusable(format!("tls.key holds no private key: {error}")))?;
+            .map_err(|error| unusable(format!("tls.key contains no private key: {error}")))?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(authorities.iter().cloned());
         let roots = Arc::new(roots);
@@ -281,7 +281,7 @@ impl Contents {
         };
         let verifier = verifier
             .build()
-            .map_err(|error| unusable(format!("tls.ca holds no authority: {error}")))?;
+            .map_err(|error| unusable(format!("tls.ca contains no CA certificate: {error}")))?;
         let mut server = ServerConfig::builder()
             .with_client_cert_verifier(Arc::new(Verifier {
                 inner: verifier,
@@ -292,7 +292,7 @@ impl Contents {
         server.alpn_protocols = vec![ALPN.to_vec()];
         let inner: Arc<dyn ServerCertVerifier> = WebPkiServerVerifier::builder(roots)
             .build()
-            .map_err(|error| unusable(format!("tls.ca holds no authority: {error}")))?;
+            .map_err(|error| unusable(format!("tls.ca contains no CA certificate: {error}")))?;
         let mut client = ClientConfig::builder()
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(Verifier {
@@ -322,7 +322,7 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
 /// Some words of the TLS library, in people's.
 fn explained(reason: String) -> String {
     if reason.contains("UnsupportedCertVersion") {
-        return "a certificate is of version 1; issue it with extensions (X.509 version 3)".into();
+        return "a certificate is X.509 version 1; issue it as version 3, with extensions".into();
     }
     reason
 }

@@ -53,17 +53,17 @@ impl Expiry {
         let now = now.duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO).as_secs();
         let (what, remedy) = match given {
             false => {
-                (format!("tls.{}", self.file), "renew the file, which is read again by itself")
+                (format!("tls.{}", self.file), "replace the file; it is reloaded automatically")
             }
             true => (
                 "this node's certificate".to_owned(),
-                "no director has renewed it, and the agent's log says why",
+                "automatic renewal has failed; see the agent's log",
             ),
         };
         let refusing = if given { "clients" } else { "other agents and clients" };
         if now < self.begins {
             let what = format!(
-                "this node's certificate is not valid for another {}: {refusing} may refuse this node",
+                "this node's certificate is not valid for another {}: {refusing} may reject this node",
                 rough(self.begins - now)
             );
             let remedy = "check the clock here and where the certificate was issued";
@@ -71,11 +71,11 @@ impl Expiry {
         }
         if now >= self.at {
             let ago = rough(now - self.at);
-            let what = format!("{what} ended {ago} ago: {refusing} refuse this node");
+            let what = format!("{what} expired {ago} ago: {refusing} reject this node");
             return Some(Finding::fault(Check::Certificate, what, remedy));
         }
         let left = self.at - now;
-        let what = || format!("{what} ends in {}", rough(left));
+        let what = || format!("{what} expires in {}", rough(left));
         // The fleet renews its own while at least a quarter is left.
         let notice = if given { self.notice.min(self.lifetime / 5) } else { self.notice };
         (left <= notice).then(|| Finding::warning(Check::Certificate, what(), remedy))
@@ -128,10 +128,10 @@ mod tests {
         #[rustfmt::skip]
         let cases = [
             (month, 69 * DAY,               None),
-            (month, 71 * DAY,               Some("tls.cert ends in 29 days")),
+            (month, 71 * DAY,               Some("tls.cert expires in 29 days")),
             (day,   99 * DAY,               None),
-            (day,   100 * DAY - 3601,       Some("tls.ca ends in 1 hour")),
-            (day,   100 * DAY + 120,        Some("tls.ca ended 2 minutes ago")),
+            (day,   100 * DAY - 3601,       Some("tls.ca expires in 1 hour")),
+            (day,   100 * DAY + 120,        Some("tls.ca expired 2 minutes ago")),
         ];
         for (ending, now, expected) in cases {
             let said = ending.finding(UNIX_EPOCH + Duration::from_secs(now), false);
@@ -163,6 +163,6 @@ mod tests {
         assert!(due.finding(UNIX_EPOCH + Duration::from_secs(93 * DAY), true).is_some());
         let said = ending.finding(UNIX_EPOCH + Duration::from_secs(101 * DAY), true);
         let said = said.unwrap().to_string();
-        assert!(said.starts_with("this node's certificate ended 1 day ago"), "{said}");
+        assert!(said.starts_with("this node's certificate expired 1 day ago"), "{said}");
     }
 }

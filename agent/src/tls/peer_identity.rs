@@ -83,7 +83,7 @@ pub struct Grant {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
     /// It is no X.509 certificate.
-    #[error("the certificate cannot be read: {reason}")]
+    #[error("cannot parse the certificate: {reason}")]
     Unreadable {
         /// In the parser's words.
         reason: String,
@@ -102,7 +102,7 @@ pub enum PeerError {
     )]
     Form { uri: String },
     /// What it may do is not for guessing.
-    #[error("the certificate's URI `{uri}` names no role: there are {}", roles())]
+    #[error("the certificate's URI `{uri}` has an invalid role: expected one of {}", roles())]
     Role { uri: String },
     /// It may have one role.
     #[error("the certificate names {found} roles; one is allowed")]

@@ -89,7 +89,7 @@ impl Connector {
             let config = match &shown {
                 Shown::Certificate(credentials) => Ok(credentials.client()),
                 Shown::Stranger(config) => Ok(Arc::clone(config)),
-                Shown::Nothing => Err(io::Error::other("no TLS was asked for")),
+                Shown::Nothing => Err(io::Error::other("TLS is not configured")),
             };
             async move { shake_hands(config?, addr, handshake).await.map(TokioIo::new) }
         });
@@ -117,7 +117,7 @@ pub async fn shake_hands(
     limit: Duration,
 ) -> io::Result<TlsStream<TcpStream>> {
     let late = |what: &'static str| {
-        move |_| io::Error::new(io::ErrorKind::TimedOut, format!("{what} did not finish in time"))
+        move |_| io::Error::new(io::ErrorKind::TimedOut, format!("{what} timed out"))
     };
     let tcp = timeout(limit, TcpStream::connect(addr));
     let tcp = tcp.await.map_err(late("connecting"))??;

@@ -32,7 +32,7 @@ pub fn connections(listener: TcpListener) -> impl Stream<Item = Result<TcpStream
                 Err(error) if is_of_one(&error) => {}
                 Err(error) => {
                     if !short {
-                        tracing::error!(%error, "no new connection can be accepted; trying again");
+                        tracing::error!(%error, "cannot accept new connections; retrying");
                         short = true;
                     }
                     sleep(PAUSE).await;
@@ -66,7 +66,7 @@ async fn handshake(
             None
         }
         Err(_) => {
-            tracing::debug!(?from, "a TLS handshake did not finish in time");
+            tracing::debug!(?from, "a TLS handshake timed out");
             None
         }
     }
@@ -80,11 +80,11 @@ fn refused(from: Option<SocketAddr>, error: &io::Error) {
         Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => {
             tracing::warn!(
                 from,
-                "a connection was refused: its certificate is not signed by the fleet's authority"
+                "rejected a connection: its certificate is not signed by the fleet's CA"
             );
         }
         Some(cause @ rustls::Error::InvalidCertificate(_)) => {
-            tracing::warn!(from, error = %cause, "a connection was refused for its certificate");
+            tracing::warn!(from, error = %cause, "rejected a connection: invalid client certificate");
         }
         Some(_) | None => tracing::debug!(from, %error, "a TLS handshake failed"),
     }

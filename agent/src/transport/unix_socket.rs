@@ -54,9 +54,9 @@ impl LocalSocket {
                     Ok((connection, _)) if is_trusted(&connection) => {
                         return Some((Ok(connection), socket));
                     }
-                    Ok(_) => tracing::warn!("a user other than root was refused on {FILE}"),
+                    Ok(_) => tracing::warn!("rejected a non-root user on {FILE}"),
                     Err(error) => {
-                        tracing::debug!(%error, "no connection can be accepted on {FILE}");
+                        tracing::debug!(%error, "cannot accept connections on {FILE}");
                         sleep(PAUSE).await;
                     }
                 }

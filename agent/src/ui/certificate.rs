@@ -39,10 +39,10 @@ pub enum CertificateError {
         source: io::Error,
     },
     /// They hold something else, or do not go together.
-    #[error("page.cert {} and page.key cannot be used: {reason}", path.display())]
+    #[error("cannot use page.cert {} and page.key: {reason}", path.display())]
     Unusable { path: PathBuf, reason: String },
     /// None can be made.
-    #[error("cannot make a certificate for browsers")]
+    #[error("cannot create a certificate for the web UI")]
     Make(#[source] rcgen::Error),
 }
 
@@ -115,7 +115,9 @@ impl UiCertificate {
             };
             match again {
                 Ok(material) => read.1 = material,
-                Err(error) => tracing::warn!(%error, "browsers go on seeing the old certificate"),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot reload the web UI certificate; keeping the previous one")
+                }
             }
         }
         Arc::clone(&read.1.config)

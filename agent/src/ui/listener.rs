@@ -111,6 +111,6 @@ where
         }
     };
     if let Err(error) = outcome {
-        tracing::debug!(%error, "a browser's connection broke off");
+        tracing::debug!(%error, "a web UI connection failed");
     }
 }

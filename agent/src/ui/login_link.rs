@@ -94,7 +94,7 @@ fn here(ui: &WebUi, visitor: Visitor) -> Result<v1::OpenPageResponse, CallError>
     // Without certificates there is nobody to tell from others.
     if ui.authenticated {
         let failed = |error: std::io::Error| CallError::Internal {
-            doing: "draw a token",
+            doing: "generate a token",
             reason: error.to_string(),
         };
         answer.end_unix_ms = visitor.end_ms;

@@ -128,7 +128,7 @@ async fn a_client_without_protos_learns_which_calls_there_are_and_whether_they_w
 
     // Whoever keeps such a stream open does not keep the agent from stopping.
     two.stop().await;
-    assert!(!two.log().contains("not every task ended in time"), "{}", two.log());
+    assert!(!two.log().contains("some tasks did not stop in time"), "{}", two.log());
     becomes(ServingStatus::NotServing).await;
     let agent = health.check(of("")).await.unwrap().into_inner();
     assert_eq!(agent.status, ServingStatus::Serving as i32, "it still answers");

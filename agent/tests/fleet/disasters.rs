@@ -31,20 +31,23 @@ async fn a_survivor_goes_on_alone_and_the_old_epoch_must_rejoin() {
     let force = ["recover", "force-new-fleet", "--fleet", "web", "--survivor", "n2"];
     for arguments in [&["recover", "inspect"][..], &force[..]] {
         let (done, said) = say(&two, arguments).await;
-        assert!(!done && said.contains("error: an agent runs on "), "{said}");
+        assert!(
+            !done && said.contains("error: an agent is running with the data directory "),
+            "{said}"
+        );
     }
     two.kill();
     let (done, said) = say(&two, &force).await;
-    assert!(!done && said.contains("voters of this fleet still answer: n1 ("), "{said}");
+    assert!(!done && said.contains("voters of this fleet are still reachable: n1 ("), "{said}");
     one.kill();
     three.kill();
     let (done, said) = say(&two, &["recover", "inspect"]).await;
-    assert!(done && said.contains("with the unconfirmed entries 1"), "{said}");
+    assert!(done && said.contains("or 1 with the uncommitted entries"), "{said}");
     let (done, said) =
         say(&two, &["recover", "force-new-fleet", "--fleet", "mail", "--survivor", "n2"]).await;
     assert!(!done && said.contains("--fleet mail: this is web"), "{said}");
     let (done, said) = say(&two, &force).await;
-    assert!(done && said.contains("this node is the fleet now"), "{said}");
+    assert!(done && said.contains("this node is now the only member"), "{said}");
 
     two.run().await;
     let status = two.until("n2 alone", |status| all_vote(status, 1)).await;
@@ -55,7 +58,7 @@ async fn a_survivor_goes_on_alone_and_the_old_epoch_must_rejoin() {
     let before = term(&two).await;
     one.run().await;
     three.run().await;
-    let why = "was started anew from a survivor: it is in epoch 1, node ";
+    let why = "was recovered from a surviving node: it is in epoch 1, and node ";
     is_out(&one, "n1", "superseded", why).await;
     is_out(&three, "n3", "superseded", why).await;
     assert_eq!(two.control().apply(apply(3, Some(2))).await.unwrap().into_inner().revision, 3);
@@ -84,10 +87,10 @@ async fn a_damaged_log_is_refused_and_names_the_way_back() {
     two.stop().await;
     two.damage_log();
     let (done, said) = say(&two, &["run", "--insecure"]).await;
-    assert!(!done && said.contains("raft.redb is damaged"), "{said}");
+    assert!(!done && said.contains("raft.redb is corrupt"), "{said}");
     assert!(said.contains("hint: ") && said.contains("lvs-agent join ADDRESS"), "{said}");
     let (done, said) = say(&two, &["recover", "inspect"]).await;
-    assert!(!done && said.contains("raft.redb is damaged"), "{said}");
+    assert!(!done && said.contains("raft.redb is corrupt"), "{said}");
 }
 
 async fn saved(agent: &Agent, stale: bool) -> Result<Backup, Status> {

@@ -151,7 +151,7 @@ async fn renewals_and_another_authority_interrupt_nothing() {
     // Tokens name the authority: the old ones are void, and new ones let machines in.
     let four = fleet.agent("n4", &["realserver"]);
     let (done, text) = run(&four, &["join", &one.address().to_string(), "--token", &server]).await;
-    assert!(!done && text.contains("has replaced its authority"), "{text}");
+    assert!(!done && text.contains("has rotated its CA"), "{text}");
     let wish = v1::CreateTokenRequest {
         roles: vec!["realserver".into()],
         uses: 1,
@@ -191,7 +191,7 @@ async fn the_old_authority_stays_until_a_node_that_was_off_has_come_back_or_is_g
     };
     until(&two, "it waits for n3 alone", |answer| waits_for(answer, "n3")).await;
     two.until("the status says so", |status| {
-        status.warnings.iter().any(|line| line.contains("old authority stays until n3 is back"))
+        status.warnings.iter().any(|line| line.contains("CA rotation is blocked until n3 is back"))
     })
     .await;
     // Another leader goes on. It has the new key.

@@ -149,7 +149,7 @@ async fn without_a_majority_the_fleet_is_read_only_and_says_so() {
     three.kill();
     let status = two.until("no quorum", |status| !status.quorum).await;
     assert!(
-        status.warnings[0].starts_with("no quorum: 1 of 3 voters answer"),
+        status.warnings[0].starts_with("no quorum: 1 of 3 voters are reachable"),
         "{:?}",
         status.warnings
     );
@@ -225,7 +225,7 @@ async fn a_leader_hands_over_when_asked_and_when_it_stops() {
     let refused =
         three.control().failover(v1::FailoverRequest { to: "n3".into() }).await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
-    assert!(refused.message().contains("no director"), "{refused}");
+    assert!(refused.message().contains("not a director"), "{refused}");
     let refused =
         three.control().failover(v1::FailoverRequest { to: "n9".into() }).await.unwrap_err();
     assert_eq!(refused.code(), Code::NotFound, "{refused}");
@@ -314,10 +314,7 @@ async fn root_needs_no_certificate_on_a_machine_of_the_fleet() {
     assert_eq!(history.revisions[0].author, "local/n1");
     let refused = two.local().apply(apply(2, None)).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
-    assert!(
-        refused.message().contains("root on n2, a real server, has the role viewer"),
-        "{refused}"
-    );
+    assert!(refused.message().contains("root on real server n2 has the role viewer"), "{refused}");
     two.stop().await;
     let refused = two.local().version(v1::VersionRequest {}).await.unwrap_err();
     assert!(is_broken(&refused), "{refused}");
@@ -352,7 +349,7 @@ async fn an_agent_without_identity_names_init_and_join() {
 
     let output = agent.command(&["join", "127.0.0.1"]).output().await.unwrap();
     let text = String::from_utf8(output.stderr).unwrap();
-    assert!(text.contains("error: a token is needed"), "{text}");
+    assert!(text.contains("error: a join token is required"), "{text}");
     assert!(text.contains("hint: `lvsctl token create`"), "{text}");
     assert_eq!(output.status.code(), Some(1));
 }

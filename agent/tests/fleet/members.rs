@@ -28,7 +28,7 @@ pub(crate) async fn is_out(agent: &Agent, name: &str, word: &str, why: &str) {
     let status = agent.until("it says that it is out", |status| raft(status, name) == Some(word));
     let status = status.await;
     let first = &status.warnings[0];
-    assert!(first.starts_with(&format!("{name} is no node of the fleet ({word}): ")), "{first}");
+    assert!(first.starts_with(&format!("{name} is not a fleet member ({word}): ")), "{first}");
     assert!(first.contains(why) && first.contains("lvs-agent leave"), "{first}");
     let refused = agent.control().apply(apply(99, None)).await.unwrap_err();
     assert_eq!(
@@ -57,7 +57,8 @@ async fn a_removed_node_is_told_and_stays_out() {
     three.kill();
     one.control().remove_node(RemoveNodeRequest { name: "n3".into() }).await.unwrap();
     three.run().await;
-    is_out(&three, "n3", "removed", "node 3 was removed from fleet `web`, says node `n").await;
+    is_out(&three, "n3", "removed", "node 3 was removed from fleet `web`, according to node `n")
+        .await;
 
     // While it runs.
     one.control().remove_node(RemoveNodeRequest { name: "n2".into() }).await.unwrap();
@@ -88,7 +89,7 @@ async fn a_copy_of_a_nodes_disk_is_refused_by_name_and_the_original_goes_on() {
     let before = term(&one).await;
 
     copy.run().await;
-    is_out(&copy, "n2", "copy", "node 2 runs at ").await;
+    is_out(&copy, "n2", "copy", "node 2 is running at ").await;
     for agent in [&one, &two, &three] {
         let status = agent.until("all vote", |status| all_vote(status, 3)).await;
         assert_eq!(raft(&status, "n2"), Some("voter"), "{status:?}");
@@ -98,7 +99,7 @@ async fn a_copy_of_a_nodes_disk_is_refused_by_name_and_the_original_goes_on() {
     assert_eq!(term(&one).await, before, "nobody campaigned");
     // The fleet says that there is such a machine, and where it is not.
     one.until("a warning", |status| {
-        let line = "a machine with a copy of the disk of node n2 is refused";
+        let line = "refusing a clone of node n2";
         status.warnings.iter().any(|warning| warning.contains(line))
     })
     .await;
@@ -115,8 +116,8 @@ async fn a_copy_of_a_fleet_of_one_finds_the_original_before_it_elects_itself() {
     one.run().await;
     one.until("a leader", |status| status.quorum).await;
     copy.run().await;
-    is_out(&copy, "n1", "copy", "node 1 runs at ").await;
-    assert!(!copy.log().contains("the lease is won"), "{}", copy.log());
+    is_out(&copy, "n1", "copy", "node 1 is running at ").await;
+    assert!(!copy.log().contains("lease acquired"), "{}", copy.log());
     one.control().apply(apply(1, None)).await.unwrap();
 }
 
@@ -172,7 +173,7 @@ async fn a_node_that_gets_another_address_joins_again_under_its_name() {
     hasty
         .until("it says what is wrong", |status| {
             let differs = |line: &String| {
-                line.contains("addresses is ") && line.contains("but the node was admitted with")
+                line.contains("addresses is ") && line.contains("but the node joined with")
             };
             status.warnings.iter().any(differs)
         })

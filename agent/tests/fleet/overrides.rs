@@ -35,7 +35,7 @@ async fn an_override_outlives_its_leader_and_the_next_one_ends_it_in_time() {
     let history = two.control().history(HistoryRequest { limit: 1 }).await.unwrap().into_inner();
     let end = &history.acts[0];
     assert!(end.author.starts_with("node/"), "{end:?}");
-    assert!(end.what.starts_with("end of an override: 192.0.2.9, held up by "), "{end:?}");
+    assert!(end.what.starts_with("end of an override: 192.0.2.9, forced up by "), "{end:?}");
     one.run().await;
     one.until("n1 has heard of it", |status| status.overrides.len() == 1).await;
 

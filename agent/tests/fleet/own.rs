@@ -93,7 +93,7 @@ async fn machines_join_with_tokens_and_root_needs_no_certificate() {
     };
     let refused = peer.join(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
-    assert!(refused.message().contains("a token is needed"), "{refused}");
+    assert!(refused.message().contains("a join token is required"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -134,16 +134,16 @@ async fn a_token_that_does_not_fit_is_refused_by_name_and_leaves_nothing_behind(
     let twin = fleet.machine("twin", "n2", &["realserver"]);
     #[rustfmt::skip]
     let cases = [
-        (&three,    ended.as_str(),     "has ended"),
+        (&three,    ended.as_str(),     "has expired"),
         (&three,    &named,             "is for machines named web-*, not for `n3`"),
         (&three,    &placed,            "is for machines in 192.0.2.0/24"),
-        (&three,    &once,              "is used up"),
-        (&three,    &revoked,           "there is no token"),
-        (&three,    &guessed,           "the secret of token"),
+        (&three,    &once,              "has no uses left"),
+        (&three,    &revoked,           "not found: it was revoked"),
+        (&three,    &guessed,           "wrong secret for join token"),
         (&four,     &server,            "is for a realserver, not for a director"),
-        (&twin,     &server,            "node `n2` runs already"),
-        (&three,    &elsewhere,         "is not of the fleet that this token is for"),
-        (&three,    "lvsmesh-abc",      "this is no token"),
+        (&twin,     &server,            "node `n2` is already running"),
+        (&three,    &elsewhere,         "does not belong to the fleet that issued this token"),
+        (&three,    "lvsmesh-abc",      "invalid or incomplete join token"),
     ];
     for (agent, token, expected) in cases {
         let text = refused(agent, token).await;
@@ -155,10 +155,10 @@ async fn a_token_that_does_not_fit_is_refused_by_name_and_leaves_nothing_behind(
     // Eight were counted.
     for _ in 0..2 {
         let text = refused(&three, &guessed).await;
-        assert!(text.contains("the secret of token"), "{text}");
+        assert!(text.contains("wrong secret for join token"), "{text}");
     }
     let text = refused(&three, &server).await;
-    assert!(text.contains("too many wrong tokens from 127."), "{text}");
+    assert!(text.contains("too many invalid tokens from 127."), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

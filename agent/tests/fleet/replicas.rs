@@ -56,7 +56,7 @@ async fn doctor_names_the_node_whose_state_differs_and_joining_again_repairs_it(
     };
     let (theirs, own) = (found(&two).await, found(&three).await);
     assert!(theirs.contains("from that of n3") && theirs.contains(": members;"), "{theirs}");
-    assert!(own.contains("remove this node"), "{own}");
+    assert!(own.contains("remove and rejoin this node"), "{own}");
 
     three.stop().await;
     three.empty_disk();

@@ -86,7 +86,7 @@ async fn a_real_server_changes_itself_alone_and_reads_no_secret() {
     two.until("revision 1 everywhere", |status| revisions(status) == [1, 1, 1]).await;
 
     // Root there, and whoever has the machine's key and says that others have asked.
-    let alone = "node `n2` may change what belongs to it alone";
+    let alone = "node `n2` may change only its own real servers";
     denied(two.local().drain(drain("n3", false)).await, alone);
     denied(two.local().remove_node(v1::RemoveNodeRequest { name: "n3".into() }).await, "viewer");
     let key = two.as_client();
@@ -105,16 +105,19 @@ async fn a_real_server_changes_itself_alone_and_reads_no_secret() {
         };
         denied(thief.drain(request("viewer", "n3")).await, alone);
         if forwarded {
-            denied(thief.drain(request("admin", "n3")).await, "may not do that by itself");
+            denied(
+                thief.drain(request("admin", "n3")).await,
+                "may not do this: only operators may",
+            );
         }
         let request = Request::from_parts(ask("admin"), tonic::Extensions::new(), apply(9, None));
-        denied(thief.apply(request).await, "may not do that by itself");
+        denied(thief.apply(request).await, "may not do this: only operators may");
         let secrets = SaveSnapshotRequest { stale: true };
         let request = Request::from_parts(ask("admin"), tonic::Extensions::new(), secrets);
-        denied(thief.save_snapshot(request).await, "may not do that by itself");
+        denied(thief.save_snapshot(request).await, "may not do this: only operators may");
         let tokens = v1::ListTokensRequest {};
         let request = Request::from_parts(ask("admin"), tonic::Extensions::new(), tokens);
-        denied(thief.list_tokens(request).await, "may not do that by itself");
+        denied(thief.list_tokens(request).await, "may not do this: only operators may");
     }
 
     // Its own maintenance it does itself, and does not undo what an operator did.
@@ -199,7 +202,7 @@ async fn operators_get_certificates_that_can_be_withdrawn_and_the_history_knows_
             }
             sleep(Duration::from_millis(50)).await;
         };
-        denied(Err::<(), _>(refused), "the certificate of operator/ada was withdrawn");
+        denied(Err::<(), _>(refused), "the certificate of operator/ada was revoked");
         agent::control(agent, Some(&bob)).version(v1::VersionRequest {}).await.unwrap();
     }
     let left = two.local().list_operators(v1::ListOperatorsRequest {}).await.unwrap().into_inner();

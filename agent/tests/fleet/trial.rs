@@ -88,7 +88,7 @@ async fn a_change_is_taken_back_though_its_leader_is_killed_and_the_operators_li
     assert_eq!(weight(&two).await, 2);
     let history = two.control().history(HistoryRequest { limit: 1 }).await.unwrap().into_inner();
     let back = &history.revisions[0];
-    assert_eq!(back.message, "revision 3 is taken back: nobody confirmed it within 8s");
+    assert_eq!(back.message, "revision 3 was rolled back: it was not confirmed within 8s");
     assert!(back.author.starts_with("node/"), "{back:?}");
     one.run().await;
     one.until("n1 has heard of it", |status| revisions(status) == [4, 4, 4]).await;
@@ -212,6 +212,6 @@ async fn a_change_on_trial_is_whole_whenever_its_leader_is_killed() {
     assert_eq!(weight(&three).await, 2, "what was confirmed stays");
     let history = three.control().history(HistoryRequest { limit: 9 }).await.unwrap().into_inner();
     let told: Vec<&str> = history.revisions.iter().map(|made| made.message.as_str()).collect();
-    let back = "revision 3 is taken back: nobody confirmed it within 2s";
+    let back = "revision 3 was rolled back: it was not confirmed within 2s";
     assert_eq!(told, [back, "weight 3", "weight 2", "weight 1"]);
 }

@@ -62,7 +62,7 @@ impl Endpoint {
         match var(&variable) {
             Some(value) if is(&value, "none") => return Ok(None),
             Some(value) if !is(&value, "otlp") => {
-                return Err(Unusable { variable, value, reason: "there are `otlp` and `none`" });
+                return Err(Unusable { variable, value, reason: "expected `otlp` or `none`" });
             }
             Some(_) | None => {}
         }
@@ -157,7 +157,7 @@ mod tests {
             (ours, &[("OTEL_SDK_DISABLED", "True")], [""; 3]),
             (ours, &[("OTEL_EXPORTER_OTLP_METRICS_PROTOCOL", "http/json"), ("OTEL_LOGS_EXPORTER", "console")],
                 ["grpc http://ours:4317", "OTEL_EXPORTER_OTLP_METRICS_PROTOCOL=http/json: there are `grpc` and `http/protobuf`",
-                 "OTEL_LOGS_EXPORTER=console: there are `otlp` and `none`"]),
+                 "OTEL_LOGS_EXPORTER=console: expected `otlp` or `none`"]),
         ];
         for (given, environment, expected) in cases {
             assert_eq!(find(given, environment), expected, "{given:?} {environment:?}");

@@ -59,14 +59,17 @@ fn what_is_no_text_is_refused_with_the_reason() {
     let mut cut = utf16(CLEAN, true, u16::to_le_bytes);
     cut.pop();
     for (bytes, why) in [
-        (cut, "it is UTF-16 with broken characters: save it as UTF-8"),
-        (b"name: web\nport: 80\n\0\0\0\0".to_vec(), "line 3 has a zero byte: it is not text"),
-        (b"\x1f\x8b\x08\0\0\0\0\0".to_vec(), "line 1 has a zero byte: it is not text"),
+        (cut, "it is invalid UTF-16: save it as UTF-8"),
+        (
+            b"name: web\nport: 80\n\0\0\0\0".to_vec(),
+            "line 3 has a NUL byte: this is not a text file",
+        ),
+        (b"\x1f\x8b\x08\0\0\0\0\0".to_vec(), "line 1 has a NUL byte: this is not a text file"),
     ] {
         assert_eq!(Text::decode(bytes).unwrap_err().to_string(), why);
     }
     let endless = read(io::repeat(b'x')).unwrap_err();
-    assert_eq!(endless.to_string(), "it is longer than 128 MiB");
+    assert_eq!(endless.to_string(), "it is larger than 128 MiB");
     let directory = file(Path::new("/")).unwrap_err();
     assert!(!directory.is_missing());
     assert_eq!(directory.to_string(), "it is a directory");
@@ -87,7 +90,7 @@ fn text_may_come_from_a_web_page() {
     let page = "\u{a0}name:\u{a0}web\u{a0}2\n\u{a0}ports:\n\u{a0} -\u{a0}80\n";
     assert_eq!(tree(page.into()), tree(" name: web\u{a0}2\n ports: [80]\n".into()));
     let fenced = tree(b"```yaml\nname: web\n```\n".to_vec()).unwrap_err();
-    assert!(fenced.ends_with("marks of Markdown: leave out both ```"), "{fenced}");
+    assert!(fenced.ends_with("Markdown code fence: remove both ``` lines"), "{fenced}");
 }
 
 #[test]
@@ -98,7 +101,7 @@ fn aliases_have_a_limit() {
         endless += &format!("a{level}: &a{level} [{inner}]\n");
     }
     let fault = yaml::repeating(&Text::decode(endless.into()).unwrap(), 1000).unwrap_err();
-    assert_eq!(fault.message, "aliases (`*name`) stand for more than 1000 values");
+    assert_eq!(fault.message, "aliases (`*name`) expand to more than 1000 values");
 }
 
 #[test]
@@ -109,7 +112,7 @@ fn one_file_is_one_document() {
         assert_eq!(tree(whole.into()), tree(b"name: web".to_vec()), "{whole:?}");
     }
     let two = tree(b"---\nname: web\n---\nname: mail\n".to_vec()).unwrap_err();
-    assert_eq!(two, "f:3: a second document begins here (`---`): join them, or leave one out");
+    assert_eq!(two, "f:3: a second YAML document begins here (`---`): merge them, or remove one");
 }
 
 #[test]

@@ -76,7 +76,7 @@ pub(super) fn repeating(text: &Text, most: usize) -> Result<Value, Syntax> {
     let mut documents = parsed.into_iter();
     let Parsed(tree) = documents.next().unwrap_or(Parsed(Value::Null));
     if documents.next().is_some() {
-        let message = "a second document begins here (`---`): join them, or leave one out";
+        let message = "a second YAML document begins here (`---`): merge them, or remove one";
         return Err(Syntax::new(second_document(text).map(|line| (line, 0)), message));
     }
     whole(text, tree)
@@ -112,14 +112,14 @@ pub fn json(text: &Text) -> Result<Value, Syntax> {
 fn in_our_words(text: &Text, error: &Error) -> Syntax {
     let at = error.location().map(|at| (at.line(), at.column()));
     if text.as_str().trim_start().starts_with("```") {
-        return Syntax::new(at, "the text is between marks of Markdown: leave out both ```");
+        return Syntax::new(at, "the text is in a Markdown code fence: remove both ``` lines");
     }
     let mut cause = error.without_snippet();
     while let Error::AliasError { error, .. } = cause {
         cause = error;
     }
     if let Error::AliasReplayLimitExceeded { max_total_replayed_events: most, .. } = cause {
-        let message = format!("aliases (`*name`) stand for more than {most} values");
+        let message = format!("aliases (`*name`) expand to more than {most} values");
         return Syntax::new(at, message);
     }
     let told = cause.to_string();

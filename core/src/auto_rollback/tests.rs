@@ -23,7 +23,7 @@ fn at(second: u64) -> Mono {
 #[test]
 fn time_goes_on_where_the_log_says_and_ends_once() {
     let mut countdown = Countdown::default();
-    let over = || Some(Due::Back("nobody confirmed it within 100s".into()));
+    let over = || Some(Due::Back("it was not confirmed within 100s".into()));
     #[rustfmt::skip]
     let looks = [
         // s    entry, left     due

@@ -36,8 +36,8 @@ impl fmt::Display for Override {
         let Self { verdict, author, unix_ms: _, message, end_ms } = self;
         match verdict {
             Verdict::Weight(weight) => write!(f, "weight {weight}, set by {author}")?,
-            Verdict::Up => write!(f, "held up by {author}")?,
-            Verdict::Down => write!(f, "held down by {author}")?,
+            Verdict::Up => write!(f, "forced up by {author}")?,
+            Verdict::Down => write!(f, "forced down by {author}")?,
         }
         if let Some(end) = end_ms {
             write!(f, " until {}", text::time(*end))?;
@@ -59,8 +59,8 @@ mod tests {
         #[rustfmt::skip]
         let cases = [
             (said(Verdict::Weight(5), None, ""),               "weight 5, set by operator/ann"),
-            (said(Verdict::Up, Some(7_200_000), "bad check"),  "held up by operator/ann until 1970-01-01T02:00:00Z: bad check"),
-            (said(Verdict::Down, None, "odd answers"),         "held down by operator/ann: odd answers"),
+            (said(Verdict::Up, Some(7_200_000), "bad check"),  "forced up by operator/ann until 1970-01-01T02:00:00Z: bad check"),
+            (said(Verdict::Down, None, "odd answers"),         "forced down by operator/ann: odd answers"),
         ];
         for (said, expected) in cases {
             assert_eq!(said, expected);

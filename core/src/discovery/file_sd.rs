@@ -54,13 +54,13 @@ pub fn targets(tree: &Value) -> Result<Targets, Fault> {
             let Some(address) = address else { continue };
             let weight = group.weight;
             if let Some(other) = found.insert(address, weight).filter(|other| *other != weight) {
-                let message = format!("{address} has weight {weight} here and {other} before");
+                let message = format!("{address} is listed with two weights, {weight} and {other}");
                 faults.add(&format!("[{index}].targets[{position}]"), message);
             }
         }
     }
     if found.len() > MOST {
-        faults.add("", format!("{} real servers are above the limit of {MOST}", found.len()));
+        faults.add("", format!("{} real servers exceed the limit of {MOST}", found.len()));
     }
     match faults.0.into_iter().next() {
         Some(fault) => Err(fault),
@@ -94,14 +94,16 @@ impl Group {
             let path = format!("{}.{key}", at.path);
             let exact = KEYS.into_iter().find(|known| known == key);
             if exact.is_some() && entries.iter().filter(|(other, _)| other == key).count() > 1 {
-                faults.add(&path, "the key is there twice");
+                faults.add(&path, "duplicate key");
             }
             match exact.or_else(|| nearest(key, KEYS).filter(|known| !has(known))) {
                 Some("targets") => targets = Some(At { path, value }),
                 Some("labels") => labels = Some(At { path, value }),
                 Some("weight") => beside = Some(At { path, value }),
                 Some(_) | None => {
-                    ignored.push(format!("{path}: a group has `targets`, `labels` and `weight`"));
+                    ignored.push(format!(
+                        "{path}: unknown key: expected `targets`, `labels` or `weight`"
+                    ));
                 }
             }
         }
@@ -228,7 +230,7 @@ mod tests {
         let one = || ("targets", Value::List(vec![text("10.0.0.1:80")]));
         assert_eq!(
             read(map([one(), ("source", text("cmdb")), ("weight", text("high"))])).unwrap(),
-            "10.0.0.1:80 1; [0].source: a group has `targets`, `labels` and `weight`; [0].weight: `high` is not a number from 0 to 65535"
+            "10.0.0.1:80 1; [0].source: unknown key: expected `targets`, `labels` or `weight`; [0].weight: `high` is not a number from 0 to 65535"
         );
     }
 
@@ -239,9 +241,9 @@ mod tests {
         let cases = [
             (text("10.0.0.1:80"),                                           "[0]: expected a map with `targets`"),
             (map([]),                                                       "[0].targets: is missing"),
-            (map([("targets", Value::Null), ("targets", Value::Null)]),     "[0].targets: the key is there twice"),
-            (map([("targets", text("10.0.0.1:80"))]),                       "[0].targets: expected a list, found text \"10.0.0.1:80\"; put it in [ ]"),
-            (map([("targets", Value::List(vec![Value::Integer(80)]))]),     "[0].targets[0]: expected text, found the number 80; put it in quotes"),
+            (map([("targets", Value::Null), ("targets", Value::Null)]),     "[0].targets: duplicate key"),
+            (map([("targets", text("10.0.0.1:80"))]),                       "[0].targets: expected a list, found the string \"10.0.0.1:80\"; put it in [ ]"),
+            (map([("targets", Value::List(vec![Value::Integer(80)]))]),     "[0].targets[0]: expected a string, found the number 80; put it in quotes"),
             (labels(text("weight=3")),                                      "[0].labels: expected a map of labels"),
             (labels(map([("weight", text("70000"))])),                      "[0].labels.weight: `70000` is not a number from 0 to 65535"),
         ];

@@ -97,7 +97,7 @@ impl Safeguards {
             if let Some(until) = self.thin(named.len(), before, now) {
                 sooner(until);
                 next.status = SourceStatus::Stale(format!(
-                    "the source names {} of {before} real servers: that counts when it has lasted for {}",
+                    "the source returned only {} of {before} real servers; this is accepted if it persists for {}",
                     named.len(),
                     text::duration(self.guard.hold_back)
                 ));

@@ -41,7 +41,7 @@ pub(super) fn judge_clock(clocks: &[Offset]) -> Option<Finding> {
         format!("{} s {way} {member}'s", ahead.unsigned_abs() / 1000)
     });
     let what = format!("this machine's clock is {}", told.collect::<Vec<_>>().join(", "));
-    let remedy = "let chrony or systemd-timesyncd set it: a clock that is wrong makes certificates and tokens end early, late or not yet begin";
+    let remedy = "synchronize it with chrony or systemd-timesyncd: with a wrong clock, certificates and tokens are valid at the wrong times";
     Some(Finding::warning(Check::Clock, what, remedy))
 }
 
@@ -49,9 +49,9 @@ impl Drift {
     pub(super) fn judge(&self) -> Option<Finding> {
         let Self { count, last, ago } = self;
         let what = format!(
-            "something else changes what lvsmesh has set here, {count} times since the agent started, last: {last}"
+            "another program keeps changing lvsmesh's kernel state: {count} times since the agent started, last: {last}"
         );
-        let remedy = "the agent repairs it each time; find the program or the script that does it, and stop that";
+        let remedy = "the agent reverts each change; find the program or script that makes them, and stop it";
         (*ago < RECENT).then(|| Finding::warning(Check::Drift, what, remedy))
     }
 }

@@ -34,7 +34,7 @@ pub struct Disk {
 #[must_use]
 pub fn run_dir_on_disk(run_dir: &str) -> Finding {
     let what = format!(
-        "run_dir {run_dir} is not on a tmpfs: the lease thread writes there at every renewal, and a disk that is busy can cost it the lease"
+        "run_dir {run_dir} is not on a tmpfs: the lease thread writes there at every renewal, so a busy disk can cause a failover"
     );
     Finding::warning(Check::RunDir, what, RUN_DIR)
 }
@@ -44,14 +44,14 @@ impl Disk {
         let path = &self.path;
         let mut findings = Vec::new();
         if let Some(reason) = &self.refusal {
-            let what = format!("nothing can be written to {path}: {reason}");
-            let remedy = "the agent keeps its identity and the fleet's log there: make room or give it the right, or name another `data_dir` in agent.toml";
+            let what = format!("cannot write to {path}: {reason}");
+            let remedy = "the agent stores its identity and the Raft log there: free space, fix the permissions, or set another `data_dir` in agent.toml";
             findings.push(Finding::fault(Check::Space, what, remedy));
         }
         if let Some(free) = self.free.filter(|free| *free < ENOUGH) {
-            let what = format!("{} MiB are free at {path}", free / MIB);
+            let what = format!("only {} MiB are free at {path}", free / MIB);
             let remedy = format!(
-                "make room, {} MiB at least: on a full disk the log has only its reserve, and large changes fail",
+                "free at least {} MiB: on a full disk the Raft log has only its preallocated space, and large changes fail",
                 ENOUGH / MIB
             );
             findings.push(match free < LEAST {
@@ -61,10 +61,10 @@ impl Disk {
         }
         if let Some(fsync) = self.fsync.filter(|fsync| *fsync >= SLOW) {
             let what = format!(
-                "the disk of {path} takes {} ms to make a small write safe, and each change of the fleet waits for that",
+                "fsync on the disk of {path} takes {} ms, and every change to the fleet waits for it",
                 fsync.as_millis()
             );
-            let remedy = "keep `data_dir` on a disk with less to do, or a faster one";
+            let remedy = "move `data_dir` to a faster or less busy disk";
             findings.push(Finding::warning(Check::Fsync, what, remedy));
         }
         findings.extend(self.run_dir.as_deref().map(run_dir_on_disk));

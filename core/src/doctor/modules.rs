@@ -88,12 +88,12 @@ pub fn needed(purpose: &Purpose) -> BTreeSet<String> {
 pub(super) fn judge(modules: &BTreeMap<String, Presence>) -> Vec<Finding> {
     let missing = modules.iter().filter(|(_, presence)| **presence == Presence::Missing);
     let finding = |(module, _): (&String, &Presence)| {
-        let what = format!("this kernel has no {module}");
+        let what = format!("this kernel has no module {module}");
         match GATE.contains(&module.as_str()) {
             true => Finding::warning(
                 Check::Gate,
                 format!(
-                    "{what}, without which nothing but the agent silences a holder whose lease has ended"
+                    "{what}, so the kernel cannot silence a hung holder whose lease has expired"
                 ),
                 remedy(module),
             ),

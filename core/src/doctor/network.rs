@@ -67,10 +67,10 @@ impl Program {
             None => ("keepalived", "another program".to_owned()),
         };
         let what = format!(
-            "{who} takes part in VRRP on this machine, and neither it nor the agent hears the other"
+            "{who} runs VRRP on this machine, where it and the agent cannot receive each other's adverts"
         );
         let remedy = format!(
-            "stop it for good, `systemctl disable --now {name}`; if the fleet is to take VIPs over from it, see \"Replace a keepalived pair\" in docs/operations.md"
+            "disable it with `systemctl disable --now {name}`; to take over its VIPs first, see docs/migrate.md"
         );
         Finding::warning(Check::Vrrp, what, remedy)
     }
@@ -80,20 +80,20 @@ impl Foreign {
     pub(super) fn judge(&self) -> Finding {
         let Self { group, vrid, interface, source, priority, misfit } = self;
         let what = format!(
-            "{source}, which is no member of the fleet, uses VRID {vrid} of vips/{group} on {interface}, with priority {priority}"
+            "{source}, which is not a fleet member, uses VRID {vrid} of vips/{group} on {interface}, with priority {priority}"
         );
         match misfit {
             Some(misfit) => Finding::warning(
                 Check::Vrid,
-                format!("{what} and other settings: {misfit}"),
+                format!("{what} and different settings: {misfit}"),
                 format!(
-                    "if it is another cluster's, give vips/{group} another `vrrp.vrid`; if the fleet is to replace it, make their settings alike"
+                    "if it belongs to another cluster, change `vrrp.vrid` of vips/{group}; if the fleet is to replace it, match its settings"
                 ),
             ),
             None => Finding::warning(
                 Check::Vrid,
                 what,
-                format!("`lvsctl vip take {group}` takes the VIPs over from it; then stop it"),
+                format!("take over its VIPs with `lvsctl vip take {group}`, then stop it"),
             ),
         }
     }
@@ -114,12 +114,12 @@ pub(super) fn judge_vips(
             Some(_) => findings.push(Finding::fault(
                 Check::Interface,
                 format!("interface {name} of vips/{group} is down or has no carrier"),
-                format!("`ip link set {name} up`, or look at its cable and its switch"),
+                format!("run `ip link set {name} up`, or check the cable and the switch port"),
             )),
             None => findings.push(Finding::fault(
                 Check::Interface,
-                format!("this machine has no interface {name}, on which vips/{group} is to be"),
-                "name another in `vips[].interface`, or give this machine's name for it in `interfaces` of agent.toml; `ip link` lists them",
+                format!("this machine has no interface {name}, which vips/{group} needs"),
+                "change `vips[].interface`, or map the name in `interfaces` of agent.toml; `ip link` lists the interfaces",
             )),
         }
     }
@@ -134,8 +134,8 @@ pub(super) fn judge_vips(
         }
         findings.push(Finding::fault(
             Check::Vip,
-            format!("{}, and so this machine answers for it whoever holds it", lodged(*address, interface)),
-            format!("stop that program, or `ip address del {address}/{prefix} dev {interface}`, and take the address out of the machine's network configuration"),
+            format!("{}, so this machine answers for it even when it is not the holder", lodged(*address, interface)),
+            format!("stop that program, or run `ip address del {address}/{prefix} dev {interface}` and remove the address from the network configuration"),
         ));
     }
     findings
@@ -177,8 +177,8 @@ pub(super) fn judge_filters(
         drops.then(|| {
             Finding::warning(
                 Check::RpFilter,
-                format!("`rp_filter` is 1, and the default route leaves by {out}: the kernel drops what clients from other networks send by way of {name}"),
-                format!("`sysctl -w net.ipv4.conf.{name}.rp_filter=2`, and the same in a file in /etc/sysctl.d"),
+                format!("`rp_filter` is 1 and the default route uses {out}, so the kernel drops packets that clients in other networks send via {name}"),
+                format!("run `sysctl -w net.ipv4.conf.{name}.rp_filter=2`, and persist it in /etc/sysctl.d"),
             )
         })
     };
@@ -210,11 +210,11 @@ pub(super) fn judge_tunnels(
         Some(Finding::warning(
             Check::Mtu,
             format!(
-                "clients send packets of up to {longest} bytes, the tunnel ({}) makes them {needed}, and {name} carries {mtu}: where ICMP is filtered, uploads hang",
+                "client packets of {longest} bytes grow to {needed} in the tunnel ({}), but the MTU of {name} is {mtu}: uploads hang where ICMP is filtered",
                 tunnel.kind.name()
             ),
             format!(
-                "raise the MTU from the directors to here to {needed}, or have clients send less: `ip route change default ... advmss {segment}`"
+                "raise the MTU between the directors and this machine to {needed}, or lower the MSS: `ip route change default ... advmss {segment}`"
             ),
         ))
     };

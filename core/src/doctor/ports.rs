@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use super::finding::{Check, Finding};
 
 /// What to do where another program has the port.
-pub const TAKEN: &str = "stop the program that has it, or name another port in agent.toml; a second agent on one machine needs addresses and directories of its own";
+pub const TAKEN: &str = "stop the program that uses it, or set another port in agent.toml; a second agent on one machine needs its own addresses and directories";
 /// What to do where the machine does not have the address.
-pub const NO_ADDRESS: &str = "this machine does not have that address: see `listen` in agent.toml, and whether the network is up";
+pub const NO_ADDRESS: &str = "check `listen` in agent.toml, and that the network is up";
 
 /// A listener that could not be had.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,9 +37,13 @@ impl Port {
     pub(super) fn judge(&self) -> Finding {
         let Self { key, protocol, address, obstacle } = self;
         let (why, remedy) = match obstacle {
-            Obstacle::Taken(Some((name, pid))) => (format!("{name} (process {pid}) has it"), TAKEN),
-            Obstacle::Taken(None) => ("another program has it".to_owned(), TAKEN),
-            Obstacle::NoAddress => ("there is no such address here".to_owned(), NO_ADDRESS),
+            Obstacle::Taken(Some((name, pid))) => {
+                (format!("in use by {name} (process {pid})"), TAKEN)
+            }
+            Obstacle::Taken(None) => ("in use by another program".to_owned(), TAKEN),
+            Obstacle::NoAddress => {
+                ("this machine does not have that address".to_owned(), NO_ADDRESS)
+            }
             Obstacle::Other(reason) => (reason.clone(), ""),
         };
         let what = format!("the agent cannot listen on {protocol} {address} ({key}): {why}");

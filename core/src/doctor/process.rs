@@ -5,9 +5,9 @@ use super::finding::{Check, Finding};
 /// What to do where the kernel refuses for lack of rights.
 pub const PRIVILEGES: &str = "lvs-agent needs CAP_NET_ADMIN and CAP_NET_RAW in the machine's own user namespace, and a writable /proc/sys/net: run it as root, keep the unit's `CapabilityBoundingSet=`, and give a container both";
 /// What the gate needs.
-pub const GATE: &str = "it needs Linux 5.8, and in the unit CAP_BPF and `SystemCallFilter=bpf`; `beat.gate = false` does without";
+pub const GATE: &str = "it needs Linux 5.8, and CAP_BPF and `SystemCallFilter=bpf` in the unit; `beat.gate = false` disables it";
 /// What lets the lease come first.
-pub const PRIORITY: &str = "`LimitNICE=-20` in the unit lets it come first";
+pub const PRIORITY: &str = "set `LimitNICE=-20` in the systemd unit";
 
 /// Bits of capabilities(7) that the agent cannot do without.
 const NEEDED: [(u32, &str); 2] = [(12, "CAP_NET_ADMIN"), (13, "CAP_NET_RAW")];
@@ -41,7 +41,7 @@ impl Process {
         }
         if let Some(reason) = &self.ungated {
             let what = format!(
-                "the gate is not in force, so that nothing but the agent silences a holder whose lease has ended: {reason}"
+                "the eBPF egress filter is not active, so the kernel cannot silence a hung holder whose lease has expired: {reason}"
             );
             findings.push(Finding::warning(Check::Gate, what, GATE));
         }
@@ -49,13 +49,14 @@ impl Process {
         let wanted = FILES.saturating_add(probes.saturating_mul(2));
         if let Some(files) = self.files.filter(|files| *files < wanted) {
             let what = format!(
-                "the agent may open {files} files, and wants {wanted} for other agents, clients and the checks of {probed} real servers"
+                "the open file limit is {files}, but the agent needs {wanted} for peers, clients and the health checks of {probed} real servers"
             );
-            let remedy = format!("`LimitNOFILE={wanted}` in the unit, or more");
+            let remedy = format!("set `LimitNOFILE={wanted}` or more in the systemd unit");
             findings.push(Finding::warning(Check::OpenFiles, what, remedy));
         }
         if self.may_come_first == Some(false) {
-            let what = "the agent's lease waits for the processor like any other program, and a busy machine may lose it";
+            let what =
+                "the lease thread runs at normal CPU priority, so high load can cause a failover";
             findings.push(Finding::warning(Check::Priority, what, PRIORITY));
         }
         findings

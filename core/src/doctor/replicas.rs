@@ -29,7 +29,7 @@ pub fn judge(comparisons: &[Comparison]) -> Option<Finding> {
         std::cmp::Ordering::Greater => &names,
     };
     let remedy = format!(
-        "save `lvsctl snapshot save --stale` from both sides for a bug report, then remove {outlier} from the fleet and join again: docs/upgrade.md"
+        "run `lvsctl snapshot save --stale` on both sides for a bug report, then remove and rejoin {outlier}: see docs/troubleshooting.md"
     );
     Some(Finding::fault(Check::State, what, remedy))
 }
@@ -48,8 +48,8 @@ mod tests {
         assert_eq!(judge(&[with("a", &[]), with("b", &[])]), None);
         let other = judge(&[with("a", &[]), with("b", &["health", "events"])]).unwrap();
         assert!(other.what.ends_with("that of b at log entry 7: health, events"), "{other}");
-        assert!(other.remedy.contains("remove b from"), "{other}");
+        assert!(other.remedy.contains("remove and rejoin b"), "{other}");
         let own = judge(&[with("a", &["health"]), with("b", &["health"])]).unwrap();
-        assert!(own.remedy.contains("remove this node from"), "{own}");
+        assert!(own.remedy.contains("remove and rejoin this node"), "{own}");
     }
 }

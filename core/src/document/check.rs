@@ -56,7 +56,7 @@ pub(crate) const CHECK_KIND: Words<CheckKind> =
     Words { noun: "check", all: &CheckKind::ALL, name: CheckKind::name, planned: &[] };
 
 pub(crate) const THROUGH: Words<Through> =
-    Words { noun: "way of a probe", all: &Through::ALL, name: Through::name, planned: &[] };
+    Words { noun: "probe path", all: &Through::ALL, name: Through::name, planned: &[] };
 
 pub(crate) const BY: Words<By> =
     Words { noun: "prober", all: &By::ALL, name: By::name, planned: &[] };
@@ -186,7 +186,7 @@ fn idle(map: &mut Map<'_, '_>, kind: CheckKind) {
             let last = names.pop().unwrap_or_default();
             let names =
                 if names.is_empty() { last } else { format!("{} and {last}", names.join(", ")) };
-            map.refuse(key, &format!("only checks of kind {names} have it"), "leave it out");
+            map.refuse(key, &format!("only valid for checks of kind {names}"), "remove it");
         }
     }
 }
@@ -236,8 +236,11 @@ pub(super) fn rules(path: &str, check: &Check, found: &mut Findings) {
     }
     if check.through == Through::Vip && check.by == By::Agent {
         found
-            .add(format!("{path}.through"), "a probe by the agent does not travel")
-            .hint("leave it out: the agent sees by itself whether its machine has the VIP");
+            .add(
+                format!("{path}.through"),
+                "cannot be combined with a probe by the agent, which stays on the real server",
+            )
+            .hint("remove it: the agent checks locally that its machine has the VIP");
     }
     for (key, is_there) in [("source", check.source.is_some()), ("fwmark", check.fwmark.is_some())]
     {
@@ -245,9 +248,9 @@ pub(super) fn rules(path: &str, check: &Check, found: &mut Findings) {
             found
                 .add(
                     format!("{path}.{key}"),
-                    "a probe through the VIP leaves as clients' packets do",
+                    "not valid with `through: vip`, which sends probes the way client packets go",
                 )
-                .hint("leave it out");
+                .hint("remove it");
         }
     }
     if let Some(mark) = check.fwmark {
@@ -263,13 +266,12 @@ pub(super) fn rules(path: &str, check: &Check, found: &mut Findings) {
         host_name(
             &format!("{path}.host"),
             host,
-            "write the name alone, such as `www.example.org`; `port` and `path` are keys of their own",
+            "use only the name, such as `www.example.org`; `port` and `path` are separate keys",
             found,
         );
     }
     if let Some(helo) = &check.helo {
-        let hint =
-            "write a name such as `lvs.example.org`; without it the director gives its address";
+        let hint = "use a name such as `lvs.example.org`; the default is the director's address";
         host_name(&format!("{path}.helo"), helo, hint, found);
     }
     if let Some(page) = &check.page {
@@ -286,8 +288,8 @@ pub(super) fn rules(path: &str, check: &Check, found: &mut Findings) {
     }
     if check.dynamic && check.by == By::Both {
         found
-            .add(format!("{path}.dynamic"), "director and agent cannot both give the weight")
-            .hint("write `by: director` or `by: agent`");
+            .add(format!("{path}.dynamic"), "the director and the agent cannot both set the weight")
+            .hint("use `by: director` or `by: agent`");
     }
     if let Some(file) = &check.file {
         file_path(&format!("{path}.file"), file, found);
@@ -304,8 +306,8 @@ pub(super) fn rules(path: &str, check: &Check, found: &mut Findings) {
             found.length(&path, service.len(), "characters", &SERVICE);
         } else if !service.chars().all(|c| c.is_ascii_graphic()) {
             found
-                .add(path, format!("{service:?} is no name of a service"))
-                .hint("write it as the server does, such as `shop.v1.Orders`");
+                .add(path, format!("invalid gRPC service name {service:?}"))
+                .hint("use the full name, such as `shop.v1.Orders`");
         }
     }
 }
@@ -316,7 +318,7 @@ fn host_name(path: &str, host: &str, hint: &str, found: &mut Findings) {
     if !HOST.contains(&host.len()) {
         found.length(path, host.len(), "characters", &HOST);
     } else if host.parse::<IpAddr>().is_err() && !host.chars().all(allowed) {
-        found.add(path.to_owned(), format!("{host:?} is no host name")).hint(hint);
+        found.add(path.to_owned(), format!("invalid host name {host:?}")).hint(hint);
     }
 }
 

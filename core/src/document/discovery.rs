@@ -92,8 +92,8 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Option<(Discovery, Guard)
     if is_map && (source.is_none() || sources.next().is_some()) {
         faults.hint(
             &path,
-            "a pool has exactly one source",
-            "name `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes`, `nacos` or `push`",
+            "expected exactly one discovery source",
+            "use `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes`, `nacos` or `push`",
         );
     }
     source.map(|source| (source, guard))
@@ -227,6 +227,6 @@ pub(super) fn told(source: &Discovery) -> String {
         Discovery::Etcd(source) => etcd::told(source),
         Discovery::Kubernetes(source) => kubernetes::told(source),
         Discovery::Nacos(source) => nacos::told(source),
-        Discovery::Push => "a client of SyncPool".to_owned(),
+        Discovery::Push => "a SyncPool client".to_owned(),
     }
 }

@@ -59,8 +59,8 @@ fn failback(map: &mut Map<'_, '_>) -> Failback {
     if map.has("failback_delay") && (word.is_some() || !map.has("failback")) {
         map.refuse(
             "failback_delay",
-            "only `failback: delayed` waits for a span",
-            "set `failback: delayed`, or leave it out",
+            "only valid with `failback: delayed`",
+            "set `failback: delayed`, or remove it",
         );
     }
     if word == Some(immediate) { Failback::Immediate } else { Failback::Never }

@@ -20,7 +20,7 @@ pub(crate) const FORWARDING: Words<Forwarding> = Words {
 };
 
 pub(crate) const TUNNEL_KIND: Words<Encapsulation> = Words {
-    noun: "kind of tunnel",
+    noun: "tunnel kind",
     all: &[
         Encapsulation::Ipip,
         Encapsulation::Gue { port: 0, checksum: TunnelChecksum::None },
@@ -48,8 +48,8 @@ pub(super) fn read(map: &mut Map<'_, '_>) -> Option<Forwarding> {
         (forwarding, Some(_)) => {
             map.refuse(
                 "tunnel",
-                "only packets that are tunnelled have an encapsulation",
-                "set `forwarding: tunnel` beside it",
+                "only valid with `forwarding: tunnel`",
+                "set `forwarding: tunnel` at the same level",
             );
             forwarding
         }
@@ -64,18 +64,18 @@ fn tunnel(at: At<'_>, faults: &mut Faults) -> Encapsulation {
     let (has_checksum, checksum) = (map.has("checksum"), map.word("checksum", &TUNNEL_CHECKSUM));
     let checksum = checksum.unwrap_or_default();
     if !matches!(kind, Encapsulation::Gue { .. }) && port.is_some() {
-        map.refuse("port", &format!("{} has no port", kind.name()), "leave it out");
+        map.refuse("port", &format!("{} has no port", kind.name()), "remove it");
     }
     match kind {
         Encapsulation::Ipip => {
             if has_checksum && checksum != TunnelChecksum::None {
-                map.refuse("checksum", "ipip has no checksum", "leave it out");
+                map.refuse("checksum", "ipip has no checksum", "remove it");
             }
             Encapsulation::Ipip
         }
         Encapsulation::Gue { .. } => {
             if port.is_none() {
-                map.missing("port", "gue needs the UDP port that real servers receive on");
+                map.missing("port", "gue needs the UDP port on the real servers");
             }
             Encapsulation::Gue { port: port.unwrap_or_default(), checksum }
         }

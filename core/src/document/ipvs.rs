@@ -55,7 +55,7 @@ pub(crate) const SYSCTL: Object = Object { name: "IpvsSysctl", planned: &[], key
 ] };
 
 pub(crate) const CONNECTIONS: Words<Connections> = Words {
-    noun: "policy for connections",
+    noun: "connection policy",
     all: &Connections::ALL,
     name: Connections::name,
     planned: &[],
@@ -119,7 +119,7 @@ fn sysctls(at: At<'_>, faults: &mut Faults) -> Sysctls {
     for (path, value) in map.list("values", sysctl) {
         let Some((name, value)) = value else { continue };
         if values.insert(name, value).is_some() {
-            map.refuse_at(&path, &format!("`{name}` is there twice"), "leave one out");
+            map.refuse_at(&path, &format!("`{name}` is listed twice"), "remove one");
         }
     }
     Sysctls { profile, values }
@@ -134,7 +134,7 @@ fn sysctl(at: At<'_>, faults: &mut Faults) -> (String, Option<(&'static str, i64
     let Some(setting) = setting_named(&name) else {
         if !name.is_empty() {
             let names = SETTINGS.map(|setting| setting.name);
-            map.refuse("name", &format!("no IPVS sysctl {name:?}"), &suggest(&name, &names));
+            map.refuse("name", &format!("unknown IPVS sysctl {name:?}"), &suggest(&name, &names));
         }
         return (path, None);
     };
@@ -202,8 +202,8 @@ pub(super) fn rules(ipvs: &Ipvs, found: &mut Findings) {
         }
         if !sync.group.is_multicast() {
             found
-                .add(format!("{path}.group"), format!("{} is no multicast group", sync.group))
-                .hint("the kernel's own is 224.0.0.81");
+                .add(format!("{path}.group"), format!("{} is not a multicast address", sync.group))
+                .hint("the default is 224.0.0.81");
         }
     }
     let set = ipvs.sysctls.effective();
@@ -219,7 +219,7 @@ pub(super) fn rules(ipvs: &Ipvs, found: &mut Findings) {
                 "fleet.ipvs.sysctls.values".to_owned(),
                 format!("sync_threshold {threshold} is not below sync_period, {period}"),
             )
-            .hint("the kernel refuses it; sync_period 0 sends a connection once");
+            .hint("the kernel requires that; with sync_period 0, each connection is sent once");
     }
     for (name, value) in &ipvs.sysctls.values {
         let path = "fleet.ipvs.sysctls.values".to_owned();
@@ -230,7 +230,7 @@ pub(super) fn rules(ipvs: &Ipvs, found: &mut Findings) {
                 .add(path, format!("{name}: {outside}"))
                 .hint(format!("{} is the kernel's default", setting.kernel()));
         } else if *name == "sync_ports" && !value.cast_unsigned().is_power_of_two() {
-            found.add(path, format!("{name}: {value} is no power of two"));
+            found.add(path, format!("{name}: {value} is not a power of two"));
         }
     }
 }

@@ -48,7 +48,7 @@ pub(crate) const WEBHOOK: Object = Object { name: "Webhook", planned: &[], keys:
 ] };
 
 pub(crate) const TLS: Words<MailTls> =
-    Words { noun: "encryption for mail", all: &MailTls::ALL, name: MailTls::name, planned: &[] };
+    Words { noun: "TLS mode", all: &MailTls::ALL, name: MailTls::name, planned: &[] };
 
 pub(crate) const FORMATS: Words<WebhookFormat> = Words {
     noun: "webhook format",
@@ -128,8 +128,8 @@ fn read_server(at: At<'_>, faults: &mut Faults) -> Option<(String, Option<u16>)>
     }
     let read = mail_server(&text);
     if read.is_none() {
-        let hint = "write `HOST` or `HOST:PORT`, such as `mail.example.org:587`";
-        faults.hint(&path, format!("{text:?} is not a mail server"), hint);
+        let hint = "use `HOST` or `HOST:PORT`, such as `mail.example.org:587`";
+        faults.hint(&path, format!("invalid mail server {text:?}"), hint);
     }
     read
 }
@@ -227,7 +227,7 @@ pub(super) fn rules(notifications: &Notifications, found: &mut Findings) {
         };
         tls::rules(&path, &hook.tls, !hook.url.as_str().starts_with("http:"), hook.verify, found);
         if hooks[..index].iter().any(|other| other.url == hook.url) {
-            found.add(format!("{path}.{key}"), format!("the {what} is there twice"));
+            found.add(format!("{path}.{key}"), format!("the {what} is listed twice"));
         }
     }
 }
@@ -238,7 +238,7 @@ fn mail_rules(path: &str, mail: &Mail, found: &mut Findings) {
         let path = format!("{path}.to[{index}]");
         address(&path, to, found);
         if mail.to[..index].contains(to) {
-            found.add(path, format!("{to} is there twice"));
+            found.add(path, format!("{to} is listed twice"));
         }
     }
     address(&format!("{path}.from"), &mail.from, found);
@@ -246,8 +246,8 @@ fn mail_rules(path: &str, mail: &Mail, found: &mut Findings) {
     let password = format!("{path}.password_file");
     if !mail.verify && mail.tls == MailTls::None {
         found
-            .add(format!("{path}.verify"), "without `tls` the server shows no certificate")
-            .hint("leave it out, or set `tls: starttls` or `tls: tls`")
+            .add(format!("{path}.verify"), "has no effect without `tls`")
+            .hint("remove it, or set `tls: starttls` or `tls: tls`")
             .about([tls.clone()]);
     }
     if let Some(name) = mail.user.as_ref().filter(|name| !USER.contains(&name.len())) {
@@ -258,23 +258,23 @@ fn mail_rules(path: &str, mail: &Mail, found: &mut Findings) {
             file_path(&password, file, found);
             if mail.tls == MailTls::None {
                 found
-                    .add(user, "the password would cross the network in the clear")
+                    .add(user, "the password would be sent unencrypted")
                     .hint("set `tls: starttls` or `tls: tls`")
                     .about([tls]);
             }
         }
         (Some(_), None) => {
             found
-                .add(user, "has no password")
-                .hint("name a file on the directors that has it with `password_file`");
+                .add(user, "requires `password_file`")
+                .hint("set it to a file on the directors that contains the password");
         }
         (None, Some(_)) => {
-            found.add(password, "is nobody's password").hint("say whose it is with `user`");
+            found.add(password, "requires `user`").hint("set `user` to the SMTP user name");
         }
         (None, None) => {}
     }
     if let Some(helo) = mail.helo.as_ref().filter(|helo| !is_host(helo)) {
-        found.add(format!("{path}.helo"), format!("{helo:?} is not a host's name"));
+        found.add(format!("{path}.helo"), format!("invalid host name {helo:?}"));
     }
     found.span(&format!("{path}.timeout"), mail.timeout, &TIMEOUT);
 }
@@ -293,8 +293,8 @@ fn address(path: &str, text: &str, found: &mut Findings) {
     });
     if !is_address {
         found
-            .add(path.to_owned(), format!("{text:?} is not a mail address"))
-            .hint("write the address alone, such as `ops@example.org`");
+            .add(path.to_owned(), format!("invalid mail address {text:?}"))
+            .hint("use only the address, such as `ops@example.org`");
     }
 }
 

@@ -34,12 +34,8 @@ settings! {
     Key::new("slow_start", Kind::Duration(&SLOW_START), "A recovered or undrained server reaches its weight in ten steps over this time") => slow_start since 3;
 }
 
-pub(crate) const ON_FAILURE: Words<OnFailure> = Words {
-    noun: "way to treat failures",
-    all: &OnFailure::ALL,
-    name: OnFailure::name,
-    planned: &[],
-};
+pub(crate) const ON_FAILURE: Words<OnFailure> =
+    Words { noun: "failure action", all: &OnFailure::ALL, name: OnFailure::name, planned: &[] };
 
 pub(crate) const NEW_SERVERS: Words<NewServers> =
     Words { noun: "state", all: &NewServers::ALL, name: NewServers::name, planned: &[] };
@@ -62,8 +58,8 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Pool {
         (Some(_), Some(_)) => {
             map.refuse(
                 "discovery",
-                "a pool has either listed real servers or a source",
-                "leave out `discovery` or `real_servers`",
+                "cannot be combined with `real_servers`",
+                "remove `discovery` or `real_servers`",
             );
             PoolSource::Listed(Vec::new())
         }
@@ -71,15 +67,18 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Pool {
         (Some(listed), None) => PoolSource::Listed(listed),
         (None, Some(None)) => PoolSource::Listed(Vec::new()),
         (None, None) => {
-            map.missing("real_servers", "`discovery` may be there instead; an empty pool has `[]`");
+            map.missing(
+                "real_servers",
+                "set `real_servers` or `discovery`; an empty pool is `real_servers: []`",
+            );
             PoolSource::Listed(Vec::new())
         }
     };
     let checks = map.optional("check", checks::read);
     for key in ["on_failure", "new_servers"] {
         if checks.is_none() && map.has(key) {
-            let why = "without a check, every real server counts as up";
-            map.refuse(key, why, "add a `check`, or leave it out");
+            let why = "has no effect without a health check";
+            map.refuse(key, why, "add a `check`, or remove it");
         }
     }
     let (checks, sorry) = (checks.unwrap_or_default(), sorry_pool::read(&mut map));

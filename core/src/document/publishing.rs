@@ -65,8 +65,8 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Publication {
     let mut registries = [consul, dns, etcd].into_iter().flatten();
     let registry = registries.next();
     if is_map && (registry.is_none() || registries.next().is_some()) {
-        let hint = "name `consul`, `dns` or `etcd`; each further one is another item of the list";
-        faults.hint(&path, "an item has exactly one registry", hint);
+        let hint = "use `consul`, `dns` or `etcd`; each registry is a separate list item";
+        faults.hint(&path, "expected exactly one registry", hint);
     }
     // The document is refused without one.
     let nowhere = || Registry::Consul(ConsulAgent::default());
@@ -142,13 +142,13 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
         let path = format!("fleet.publish[{index}]");
         registry_rules(&format!("{path}.{}", registry.name()), registry, found);
         if all[..index].iter().any(|other| other.registry.is_at(registry)) {
-            found.add(path.clone(), format!("{} is there twice", registry.place()));
+            found.add(path.clone(), format!("{} is listed twice", registry.place()));
         }
         found.span(&format!("{path}.ttl"), *ttl, &TTL);
         for (place, service) in services.iter().enumerate() {
             let path = format!("{path}.services[{place}]");
             if services[..place].contains(service) {
-                found.add(path, format!("{service} is there twice"));
+                found.add(path, format!("{service} is listed twice"));
             } else if !document.services.iter().any(|it| it.name == *service) {
                 let known = document.services.iter().map(|service| service.name.as_str());
                 found.dangling(&path, "service", service, known, "services");
@@ -166,7 +166,7 @@ fn registry_rules(path: &str, registry: &Registry, found: &mut Findings) {
                 let path = format!("{path}.tags[{index}]");
                 asked_for(&path, tag, found);
                 if agent.tags[..index].contains(tag) {
-                    found.add(path, format!("{tag:?} is there twice"));
+                    found.add(path, format!("{tag:?} is listed twice"));
                 }
             }
         }

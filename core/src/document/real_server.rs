@@ -68,28 +68,28 @@ pub(super) fn rules(
         let (address, port) = (format!("{path}.address"), format!("{path}.port"));
         found.unicast(&address, server.address);
         if is_link_local(server.address) {
-            found.link_local(&address, server.address).hint("use a global or unique local one");
+            found.link_local(&address, server.address).hint("use a global or unique local address");
         }
         found.within(&format!("{path}.weight"), server.weight.into(), &WEIGHT);
         if server.lower_threshold > server.upper_threshold {
             let (lower, upper) = (server.lower_threshold, server.upper_threshold);
             found
-                .add(format!("{path}.lower_threshold"), format!("{lower} is above upper_threshold, {upper}"))
-                .hint("new connections come again below the lower one; the kernel refuses it otherwise")
+                .add(
+                    format!("{path}.lower_threshold"),
+                    format!("{lower} is above upper_threshold, {upper}"),
+                )
+                .hint("the kernel requires lower_threshold to be at most upper_threshold")
                 .about([format!("{path}.upper_threshold")]);
         }
 
         if let Some(vip) = vips.get(&server.address) {
             let message = format!("{} is an address of VIP group `{vip}`", server.address);
-            found.add(address.clone(), message).hint("name a real server by an address of its own");
+            found.add(address.clone(), message).hint("use the real server's own address");
         }
         if let Some(first) = seen.insert(server.socket_addr(), path.clone()) {
-            found.add(path, format!("{} is {first} already", server.socket_addr())).about([
-                address,
-                port,
-                format!("{first}.address"),
-                format!("{first}.port"),
-            ]);
+            found
+                .add(path, format!("{} is already listed as {first}", server.socket_addr()))
+                .about([address, port, format!("{first}.address"), format!("{first}.port")]);
         }
     }
 }

@@ -115,7 +115,7 @@ pub(super) fn rules(path: &str, vip: &Vip, found: &mut Findings) {
             same_version(&path, (key, address.map(IpNet::from)), ("to", route.to), found);
         }
         match (route.blackhole, route.via.is_some() || route.interface.is_some()) {
-            (true, true) => drop(found.add(path, "a blackhole has no `via` or `interface`")),
+            (true, true) => drop(found.add(path, "a blackhole route has no `via` or `interface`")),
             (false, false) => drop(found.add(path, "needs `via`, `interface` or `blackhole`")),
             (true, false) | (false, true) => {}
         }
@@ -149,7 +149,7 @@ fn same_version(
 ) {
     if value.is_some_and(|value| value.addr().is_ipv6() != like.addr().is_ipv6()) {
         found
-            .add(format!("{path}.{key}"), format!("is of another IP version than `{other}`"))
+            .add(format!("{path}.{key}"), format!("has a different IP version than `{other}`"))
             .about([format!("{path}.{other}")]);
     }
 }

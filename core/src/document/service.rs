@@ -157,9 +157,9 @@ fn scheduling(path: &str, service: &Service, found: &mut Findings) {
         found
             .add(
                 format!("{path}.flags"),
-                format!("`{}` is no flag of scheduler {}", flag.name(), scheduler.name()),
+                format!("`{}` is not a flag of scheduler {}", flag.name(), scheduler.name()),
             )
-            .hint(format!("it has {}", possible.join(", ")))
+            .hint(format!("its flags are {}", possible.join(", ")))
             .about([format!("{path}.scheduler")]);
     }
     let datagrams = match service.listen {
@@ -168,8 +168,8 @@ fn scheduling(path: &str, service: &Service, found: &mut Findings) {
     };
     if service.one_packet && !datagrams {
         found
-            .add(format!("{path}.one_packet"), "only datagrams can be scheduled one by one")
-            .hint("leave it out, or set `protocol: udp`")
+            .add(format!("{path}.one_packet"), "one-packet scheduling requires UDP")
+            .hint("remove it, or set `protocol: udp`")
             .about([format!("{path}.protocol")]);
     }
 }
@@ -240,11 +240,11 @@ fn through_vip(service: &Service, pool: &Pool, index: usize, path: &str, found: 
                 .add(
                     format!("pools[{index}].{name}.through"),
                     format!(
-                        "service `{}` has real servers with `forwarding: nat`, and these have no VIP",
+                        "service `{}` has real servers with `forwarding: nat`, which do not have the VIP",
                         service.name
                     ),
                 )
-                .hint("leave it out, or give that service a pool of its own")
+                .hint("remove it, or give that service its own pool")
                 .about([format!("{path}.forwarding")]);
         }
     }
@@ -256,8 +256,11 @@ fn ports(service: &Service, pool: &Pool, index: usize, about: &[String], found: 
         let wrong = match (&service.listen, forwarding.keeps_ports()) {
             (Listen::Port { port: asked, .. }, true) => (port != *asked).then(|| {
                 if *asked == 0 {
-                    let why = "takes every port";
-                    (format!("{port} is one port, and service `{}` {why}", service.name), "write 0")
+                    let why = "matches all ports";
+                    (
+                        format!("{port} is a single port, but service `{}` {why}", service.name),
+                        "write 0",
+                    )
                 } else {
                     (
                         format!("{port} is not the port of service `{}`, {asked}", service.name),
@@ -267,8 +270,8 @@ fn ports(service: &Service, pool: &Pool, index: usize, about: &[String], found: 
             }),
             (Listen::Port { port: asked, .. }, false) => (port == 0 && *asked != 0).then(|| {
                 (
-                    format!("0 is every port, and service `{}` has one", service.name),
-                    "name the port that the real server answers on",
+                    format!("0 means all ports, but service `{}` has a single port", service.name),
+                    "set the port that the real server listens on",
                 )
             }),
             (Listen::Mark { .. }, _) => None,
@@ -306,21 +309,26 @@ fn gateway(path: &str, service: &Service, document: &Document, found: &mut Findi
         });
     if !translated {
         found
-            .add(at, "only translated connections need a way back through the director")
-            .hint("leave it out, or set `forwarding: nat`")
+            .add(at, "only NAT connections need a return route through the director")
+            .hint("remove it, or set `forwarding: nat`")
             .about([format!("{path}.forwarding"), "pools".to_owned()]);
         return;
     }
     if let Listen::Mark { marking: None, .. } = &service.listen {
         found
-            .add(at.clone(), "the answers to packets that the operator's own rules mark cannot be told from others")
-            .hint("name the `ports` that lvsmesh is to mark, or leave it out and route the answers by hand")
+            .add(
+                at.clone(),
+                "lvsmesh cannot identify replies to packets that your own firewall rules mark",
+            )
+            .hint(
+                "list the `ports` for lvsmesh to mark, or remove it and route the replies yourself",
+            )
             .about([format!("{path}.ports"), format!("{path}.fwmark")]);
     }
     if let Listen::Port { port: 0, .. } = &service.listen {
         found
-            .add(at.clone(), "a service that takes every port would send all that its real servers say through the director")
-            .hint("leave it out and route the answers by hand, or name a port")
+            .add(at.clone(), "a service on all ports would route all traffic of its real servers through the director")
+            .hint("remove it and route the replies yourself, or set a port")
             .about([format!("{path}.port")]);
     }
     let (Some(inside), Some(outside)) = (document.vip(gateway), document.vip(&service.vip)) else {
@@ -338,11 +346,11 @@ fn gateway(path: &str, service: &Service, document: &Document, found: &mut Findi
                 .add(
                     at.clone(),
                     format!(
-                        "VIP group `{gateway}` has no {family} address, and `{}` has",
+                        "VIP group `{gateway}` has no {family} address, but `{}` has one",
                         service.vip
                     ),
                 )
-                .hint("real servers need a way back for each family")
+                .hint("real servers need a return route for each address family")
                 .about(["vips".to_owned()]);
         }
     }

@@ -41,7 +41,7 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
             let (hysteresis, quorum) = (sorry.hysteresis, sorry.quorum);
             found
                 .add(path("hysteresis"), format!("{hysteresis} is not below the quorum, {quorum}"))
-                .hint("below `quorum` less `hysteresis` the pool is given up")
+                .hint("the pool goes down below `quorum` minus `hysteresis`, which must be at least 1")
                 .about([path("quorum")]);
         }
         let Some(stand_in) = &sorry.pool else { continue };
@@ -54,13 +54,10 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
         if let Some(place) = behind.iter().position(|name| *name == pool.name) {
             let way = [&[pool.name.as_str()], &behind[..=place]].concat().join(", ");
             found
-                .add(path("sorry"), format!("`{}` would stand in for itself: {way}", pool.name))
-                .hint("the last pool names none");
+                .add(path("sorry"), format!("`{}` would be its own sorry pool: {way}", pool.name))
+                .hint("remove `sorry` from the last pool");
         } else if behind.len() == TIERS && !repeats(&behind) {
-            found.add(
-                path("sorry"),
-                format!("more than {TIERS} pools would stand behind one another from here on"),
-            );
+            found.add(path("sorry"), format!("the chain of sorry pools is longer than {TIERS}"));
         }
     }
 }

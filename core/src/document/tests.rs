@@ -156,13 +156,13 @@ fn every_fault_is_reported_at_once() {
         ("services.0.persistence", tree!(50)),
         ("services.0.pool", tree!("wbe")),
     ]), @r#"
-    fleet.no_quorum: no no-quorum policy "stiky"; did you mean "sticky"?
+    fleet.no_quorum: invalid no-quorum policy "stiky"; did you mean "sticky"?
     vips[0].addresses[0]: "192.0.2.100/33" has an invalid prefix length: expected 1 to 32
-    services[0].prot: no such key; did you mean "protocol"?
-    services[0].scheduler: no scheduler "wlcc"; did you mean "wlc"?
-    services[0].persistence: 50 has no unit; write a whole number and a unit (ms, s, m, h), such as `6s` or `500ms`
-    fleet.name: "Blue Fleet" is not a name; only a-z, 0-9 and `-` are possible
-    vips[0].vrrp.priority: 255 is outside 1 to 254; 0 tells backups to take over, 255 is for routers whose own address is the VIP
+    services[0].prot: unknown key; did you mean "protocol"?
+    services[0].scheduler: invalid scheduler "wlcc"; did you mean "wlc"?
+    services[0].persistence: 50 has no unit; use an integer and a unit (ms, s, m, h), such as `6s` or `500ms`
+    fleet.name: invalid name "Blue Fleet"; use only a-z, 0-9 and `-`
+    vips[0].vrrp.priority: 255 is outside 1 to 254; 0 tells backups to take over, and 255 is reserved for the address owner
     pools[0].real_servers[0].weight: 3000000000 is outside 0 to 2147483647
     services[0].pool: no pool is named "wbe"; did you mean "web"?
     "#);
@@ -171,9 +171,7 @@ fn every_fault_is_reported_at_once() {
 #[test]
 fn what_is_not_built_yet_is_refused_by_name() {
     let text = faults(&[("vips.0.vrrp.auth", tree!({ pass: "1111", hmac: {} }))]);
-    assert_snapshot!(text, @r#"
-    vips[0].vrrp.auth.hmac: `hmac` is not supported yet; leave it out
-    "#);
+    assert_snapshot!(text, @r"vips[0].vrrp.auth.hmac: `hmac` is not supported yet; remove it");
 }
 
 #[test]
@@ -181,9 +179,9 @@ fn who_holds_without_a_quorum_needs_a_priority_below_the_holders_and_sound_arbit
     let low = [("fleet.no_quorum", tree!("auto")), ("vips.0.vrrp.priority", tree!(1))];
     let arbiters = tree!(["192.0.2.1", "192.0.2.1", "192.0.2.100", "127.0.0.1"]);
     assert_snapshot!(faults(&low) + "\n" + &faults(&[("vips.0.arbiters", arbiters)]), @r#"
-    vips[0].vrrp.priority: 1 is outside 2 to 254 under `no_quorum: auto`; without a quorum a holder announces itself with a priority below this one
-    vips[0].arbiters[1]: 192.0.2.1 is there twice
-    vips[0].arbiters[2]: 192.0.2.100 is an address of VIP group `web`; name a router or another machine that is no part of the fleet
+    vips[0].vrrp.priority: 1 is outside 2 to 254 under `no_quorum: auto`; without a quorum, a holder advertises a priority below this one
+    vips[0].arbiters[1]: 192.0.2.1 is listed twice
+    vips[0].arbiters[2]: 192.0.2.100 is an address of VIP group `web`; use a router or another host outside the fleet
     "#);
 }
 
@@ -213,11 +211,11 @@ fn a_failback_delay_belongs_to_delayed_failback() {
         text.push('\n');
     }
     assert_snapshot!(text, @r#"
-    fleet.failback_delay: only `failback: delayed` waits for a span; set `failback: delayed`, or leave it out
-    fleet.failback_delay: only `failback: delayed` waits for a span; set `failback: delayed`, or leave it out
+    fleet.failback_delay: only valid with `failback: delayed`; set `failback: delayed`, or remove it
+    fleet.failback_delay: only valid with `failback: delayed`; set `failback: delayed`, or remove it
     fleet.failback_delay: 500ms is outside 1s to 24h
-    fleet.failback_delay: 60 has no unit; write a whole number and a unit (ms, s, m, h), such as `6s` or `500ms`
-    fleet.failback: no failback policy "delay"; did you mean "delayed"?
+    fleet.failback_delay: 60 has no unit; use an integer and a unit (ms, s, m, h), such as `6s` or `500ms`
+    fleet.failback: invalid failback policy "delay"; did you mean "delayed"?
     "#);
 }
 
@@ -253,31 +251,31 @@ fn types_are_not_guessed() {
         text.push('\n');
     }
     assert_snapshot!(text, @r#"
-    fleet: expected a map, found text "blue"
-    fleet.name: expected text, found the number 7; put it in quotes
-    fleet.name: expected text, found nothing; leave out a key that has no value
+    fleet: expected a map, found the string "blue"
+    fleet.name: expected a string, found the number 7; put it in quotes
+    fleet.name: expected text, found nothing; remove the key, or give it a value
     vips: expected a list, found a map
-    vips[0]: expected a map, found text "web"
-    vips[0].addresses: expected a list, found text "192.0.2.100"; put it in [ ]
-    vips[0].addresses[0]: "192.0.2.100:80" is not an IP address; the port is a key of its own
+    vips[0]: expected a map, found the string "web"
+    vips[0].addresses: expected a list, found the string "192.0.2.100"; put it in [ ]
+    vips[0].addresses[0]: "192.0.2.100:80" is not an IP address; the port is a separate key
     vips[0].addresses[0]: "vip.example" is not an IP address
-    vips[0].vrrp: expected a map, found nothing; leave out a key that has no value
+    vips[0].vrrp: expected a map, found nothing; remove the key, or give it a value
     vips[0].vrrp.version: 4 is outside 2 to 3
-    vips[0].vrrp.version: expected a whole number, found text "2"; write it without quotes
-    vips[0].vrrp.auth.pass: expected text; put it in quotes
-    vips[0].vrrp.advert_interval: 1 has no unit; write a whole number and a unit (ms, s, m, h), such as `6s` or `500ms`
-    vips[0].vrrp.advert_interval: "1 sec" is not a duration; write a whole number and a unit (ms, s, m, h), such as `6s` or `500ms`
-    pools[0].min_healthy: expected a whole number, found the number 1.5
+    vips[0].vrrp.version: expected an integer, found the string "2"; remove the quotes
+    vips[0].vrrp.auth.pass: expected a string; put it in quotes
+    vips[0].vrrp.advert_interval: 1 has no unit; use an integer and a unit (ms, s, m, h), such as `6s` or `500ms`
+    vips[0].vrrp.advert_interval: "1 sec" is not a duration; use an integer and a unit (ms, s, m, h), such as `6s` or `500ms`
+    pools[0].min_healthy: expected an integer, found the number 1.5
     pools[0].min_healthy: -1 is outside 0 to 65535
-    services[0].port: expected a whole number, found text "80"; write it without quotes
-    services[0].port: 080 begins with a zero; write 80
+    services[0].port: expected an integer, found the string "80"; remove the quotes
+    services[0].port: 080 has a leading zero; write 80
     services[0].port: 80.0 has a decimal point; write 80
-    services[0].port: expected a whole number, found true
-    services[0].scheduler: no scheduler "roundrobin"; there are `rr`, `wrr`, `lc`, `wlc`, `lblc`, `lblcr`, `dh`, `sh`, `mh`, `sed`, `nq`, `fo`, `ovf`
-    services[0].scheduler: no scheduler "WLC"; did you mean "wlc"?
+    services[0].port: expected an integer, found true
+    services[0].scheduler: invalid scheduler "roundrobin"; expected one of `rr`, `wrr`, `lc`, `wlc`, `lblc`, `lblcr`, `dh`, `sh`, `mh`, `sed`, `nq`, `fo`, `ovf`
+    services[0].scheduler: invalid scheduler "WLC"; did you mean "wlc"?
     services[0].protocol: expected a protocol, found the number 6
     "#);
-    assert_snapshot!(lines(&tree!("text")), @r#"expected a map, found text "text""#);
+    assert_snapshot!(lines(&tree!("text")), @r#"expected a map, found the string "text""#);
 }
 
 #[test]
@@ -320,29 +318,29 @@ fn limits_say_the_value_and_the_range() {
         text.push('\n');
     }
     assert_snapshot!(text, @r#"
-    fleet.name: is empty: 1 to 63 characters are possible
-    fleet.name: is 64 characters long: 1 to 63 characters are possible
-    vips[0].name: "web_1" is not a name; only a-z, 0-9 and `-` are possible
+    fleet.name: is empty: expected 1 to 63 characters
+    fleet.name: is 64 characters long: expected 1 to 63 characters
+    vips[0].name: invalid name "web_1"; use only a-z, 0-9 and `-`
     services[0].vip: no VIP group is named "web"; did you mean "web_1"?
-    vips[0].addresses: 0 addresses: 1 to 20 are possible
-    vips[0].addresses[0]: 127.0.0.1 is a loopback address: nobody can reach it
-    vips[0].addresses[0]: 224.0.0.18 is not the address of one machine
-    vips[0].interface: is empty: 1 to 15 bytes are possible
-    vips[0].interface: is 21 bytes long: 1 to 15 bytes are possible
-    vips[0].interface: "eth0:1" cannot be an interface's name
-    vips[0].preference[1]: "LVS-2" is not a name; only a-z, 0-9 and `-` are possible
-    vips[0].preference[2]: `lvs-1` is there twice
+    vips[0].addresses: 0 addresses: expected 1 to 20
+    vips[0].addresses[0]: 127.0.0.1 is a loopback address, which other machines cannot reach
+    vips[0].addresses[0]: 224.0.0.18 is not a unicast address
+    vips[0].interface: is empty: expected 1 to 15 bytes
+    vips[0].interface: is 21 bytes long: expected 1 to 15 bytes
+    vips[0].interface: invalid interface name "eth0:1"
+    vips[0].preference[1]: invalid name "LVS-2"; use only a-z, 0-9 and `-`
+    vips[0].preference[2]: `lvs-1` is listed twice
     vips[0].vrrp.vrid: 0 is outside 1 to 255
     vips[0].vrrp.vrid: 256 is outside 1 to 255
-    vips[0].vrrp.priority: 0 is outside 1 to 254; 0 tells backups to take over, 255 is for routers whose own address is the VIP
-    vips[0].vrrp.advert_interval: 1500ms cannot be sent in version 2: 1s to 255s in steps of 1s
-    vips[0].vrrp.advert_interval: 256s cannot be sent in version 2: 1s to 255s in steps of 1s
-    vips[0].vrrp.auth.pass: is empty: 1 to 8 bytes are possible
-    vips[0].vrrp.auth.pass: is 14 bytes long: 1 to 8 bytes are possible
-    vips[0].vrrp.checksum: version 2 has one kind of checksum only; leave it out, or set `version: 3`
-    vips[0].vrrp.auth: version 3 has no authentication; leave it out, or set `version: 2`
-    vips[0].vrrp.advert_interval: 15ms cannot be sent in version 3: 10ms to 40950ms in steps of 10ms
-    vips[0].vrrp.advert_interval: 41s cannot be sent in version 3: 10ms to 40950ms in steps of 10ms
+    vips[0].vrrp.priority: 0 is outside 1 to 254; 0 tells backups to take over, and 255 is reserved for the address owner
+    vips[0].vrrp.advert_interval: 1500ms is not valid in VRRP version 2: expected 1s to 255s in steps of 1s
+    vips[0].vrrp.advert_interval: 256s is not valid in VRRP version 2: expected 1s to 255s in steps of 1s
+    vips[0].vrrp.auth.pass: is empty: expected 1 to 8 bytes
+    vips[0].vrrp.auth.pass: is 14 bytes long: expected 1 to 8 bytes
+    vips[0].vrrp.checksum: VRRP version 2 has only one checksum format; remove it, or set `version: 3`
+    vips[0].vrrp.auth: VRRP version 3 has no authentication; remove it, or set `version: 2`
+    vips[0].vrrp.advert_interval: 15ms is not valid in VRRP version 3: expected 10ms to 40950ms in steps of 10ms
+    vips[0].vrrp.advert_interval: 41s is not valid in VRRP version 3: expected 10ms to 40950ms in steps of 10ms
     pools[0].real_servers[0].port: 0 is not the port of service `web`, 80; only `forwarding: nat` translates ports
     pools[0].real_servers[0].port: 70000 is outside 0 to 65535
     pools[0].real_servers[0].weight: 2147483648 is outside 0 to 2147483647
@@ -390,37 +388,37 @@ fn sources_ask_for_what_they_need() {
         text.push('\n');
     }
     assert_snapshot!(text, @r#"
-    pools[0].discovery: a pool has exactly one source; name `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes`, `nacos` or `push`
-    pools[0].discovery: a pool has exactly one source; name `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes`, `nacos` or `push`
+    pools[0].discovery: expected exactly one discovery source; use `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes`, `nacos` or `push`
+    pools[0].discovery: expected exactly one discovery source; use `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes`, `nacos` or `push`
     pools[0].discovery.file.path: is missing
     pools[0].discovery.file.path: "web.json" is not an absolute path
     pools[0].discovery.file.interval: 2h is outside 100ms to 1h
     pools[0].discovery.dns.record: is missing
-    pools[0].discovery.dns.port: SRV records carry their own port; leave it out
-    pools[0].discovery.dns.weight: SRV records carry their own weight; leave it out
+    pools[0].discovery.dns.port: SRV records carry their own port; remove it
+    pools[0].discovery.dns.weight: SRV records carry their own weight; remove it
     pools[0].discovery.dns.port: is missing: A records carry no port
     pools[0].discovery.dns.port: 81 is not the port of service `web`, 80; only `forwarding: nat` translates ports
-    
-    pools[0].discovery.dns.record: no DNS record type "mx"; there are `srv`, `a`, `aaaa`
-    pools[0].discovery.dns.name: "web..example" is not a DNS name; labels of 1 to 63 letters, digits, `-` and `_`, with dots between them
-    pools[0].discovery.dns.servers[0]: "one" is not a DNS server's address; write `192.0.2.53` or `192.0.2.53:5353`
-    pools[0].discovery.dns.name: is empty: 1 to 253 bytes are possible
-    pools[0].discovery.dns.servers[1]: nobody can be asked at 192.0.2.53:0
-    pools[0].discovery.dns.servers[3]: 192.0.2.53:53 is there twice
+
+    pools[0].discovery.dns.record: invalid DNS record type "mx"; expected one of `srv`, `a`, `aaaa`
+    pools[0].discovery.dns.name: "web..example" is not a DNS name; expected dot-separated labels of 1 to 63 letters, digits, `-` and `_`
+    pools[0].discovery.dns.servers[0]: "one" is not a DNS server's address; use `192.0.2.53` or `192.0.2.53:5353`
+    pools[0].discovery.dns.name: is empty: expected 1 to 253 bytes
+    pools[0].discovery.dns.servers[1]: invalid DNS server address 192.0.2.53:0
+    pools[0].discovery.dns.servers[3]: 192.0.2.53:53 is listed twice
     pools[0].discovery.consul.service: is missing
-    pools[0].discovery.consul.tags[1]: "a" is there twice
-    pools[0].discovery.consul.url: is no URL of a page; write `http://HOST/PATH` or `https://HOST:PORT/PATH`; a password belongs into the file that `token_file` names
-    pools[0].discovery.consul.verify: only `https` has certificates
+    pools[0].discovery.consul.tags[1]: "a" is listed twice
+    pools[0].discovery.consul.url: invalid URL; use `http://HOST/PATH` or `https://HOST:PORT/PATH`; put credentials in the file named by `token_file`
+    pools[0].discovery.consul.verify: only valid with `https`
     pools[0].discovery.etcd.prefix: is missing
-    pools[0].discovery.etcd.endpoints: 0 endpoints: 1 to 9 are possible
-    pools[0].discovery.etcd.password_file: is missing; a user has a password
-    pools[0].discovery.etcd.verify: only `https` has certificates
+    pools[0].discovery.etcd.endpoints: 0 endpoints: expected 1 to 9
+    pools[0].discovery.etcd.password_file: is missing; `user` requires it
+    pools[0].discovery.etcd.verify: only valid with `https`
     pools[0].discovery.kubernetes.service: is missing
-    pools[0].discovery.kubernetes.namespace: "a..b" is not a DNS name; labels of 1 to 63 letters, digits, `-` and `_`, with dots between them
-    pools[0].discovery.kubernetes.verify: only `https` has certificates
-    pools[0].discovery.kubernetes.ca_file: only `https` has certificates
+    pools[0].discovery.kubernetes.namespace: "a..b" is not a DNS name; expected dot-separated labels of 1 to 63 letters, digits, `-` and `_`
+    pools[0].discovery.kubernetes.verify: only valid with `https`
+    pools[0].discovery.kubernetes.ca_file: only valid with `https`
     pools[0].discovery.kubernetes.ca_file: "c" is not an absolute path
-    pools[0].discovery.kubernetes.ca_file: no certificate is looked at
+    pools[0].discovery.kubernetes.ca_file: has no effect with `verify: false`
     pools[0].discovery.nacos.service: is missing
     pools[0].discovery.hold_back: 2h is outside 0s to 1h
     "#);
@@ -454,30 +452,30 @@ fn objects_must_fit_together() {
     }
     assert_snapshot!(text, @r#"
     # vips.1
-    vips[1].addresses[0]: 192.0.2.100 is vips[0].addresses[0] already
+    vips[1].addresses[0]: 192.0.2.100 is already listed as vips[0].addresses[0]
     # vips.1
-    vips[1].vrrp.vrid: VRID 51 on eth0 belongs to vips[0] already; give each VIP group of an interface its own VRID
+    vips[1].vrrp.vrid: VRID 51 on eth0 is already used by vips[0]; give each VIP group of an interface its own VRID
     # vips.1
 
     # vips.0.addresses
-    vips[0].addresses[1]: 192.0.2.100 is vips[0].addresses[0] already
+    vips[0].addresses[1]: 192.0.2.100 is already listed as vips[0].addresses[0]
     # pools.1
-    pools[1].name: `web` is the name of pools[0] already
+    pools[1].name: `web` is already the name of pools[0]
     # pools.0.real_servers.1
-    pools[0].real_servers[1]: 10.0.0.3:80 is pools[0].real_servers[0] already
+    pools[0].real_servers[1]: 10.0.0.3:80 is already listed as pools[0].real_servers[0]
     # pools.0.real_servers.1
     pools[0].real_servers[1].port: 8080 is not the port of service `web`, 80; only `forwarding: nat` translates ports
     # pools.0.real_servers.1
-    pools[0].real_servers[1].address: 192.0.2.100 is an address of VIP group `web`; name a real server by an address of its own
+    pools[0].real_servers[1].address: 192.0.2.100 is an address of VIP group `web`; use the real server's own address
     # pools.0.discovery
-    pools[0].discovery: a pool has either listed real servers or a source; leave out `discovery` or `real_servers`
+    pools[0].discovery: cannot be combined with `real_servers`; remove `discovery` or `real_servers`
     # services.1
-    services[1]: services[0] has tcp port 80 of VIP group `web` already
+    services[1]: services[0] already uses tcp port 80 of VIP group `web`
     # services.1
 
     # services.1
-    services[1].name: `web` is the name of services[0] already
-    services[1].vip: no VIP group is named "mail"; name one of `vips`
+    services[1].name: `web` is already the name of services[0]
+    services[1].vip: no VIP group is named "mail"; use a name from `vips`
     services[1].pool: no pool is named "wep"; did you mean "web"?
     "#);
 }
@@ -520,14 +518,14 @@ fn what_is_missing_or_there_twice_is_named() {
     vips[0].vrrp: is missing
     vips[0].vrrp.vrid: is missing
     pools[0].name: is missing
-    pools[0].real_servers: is missing; `discovery` may be there instead; an empty pool has `[]`
+    pools[0].real_servers: is missing; set `real_servers` or `discovery`; an empty pool is `real_servers: []`
     pools[0].real_servers[0].address: is missing
     pools[0].real_servers[0].port: is missing
     services[0].name: is missing
     services[0].vip: is missing
-    services[0].port: is missing; a service has a `port`, or a `fwmark` instead
+    services[0].port: is missing; set `port` or `fwmark`
     services[0].pool: is missing
-    pools: the key is there twice
+    pools: duplicate key
     "#);
 }
 

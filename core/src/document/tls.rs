@@ -21,9 +21,9 @@ pub(super) fn rules(path: &str, tls: &TlsFiles, https: bool, verify: bool, found
     for (key, file) in tls.files() {
         file_path(&at(key), file, found);
         if !https {
-            found.add(at(key), "only `https` has certificates");
+            found.add(at(key), "only valid with `https`");
         } else if key == "ca_file" && !verify {
-            found.add(at(key), "no certificate is looked at").about([at("verify")]);
+            found.add(at(key), "has no effect with `verify: false`").about([at("verify")]);
         }
     }
     let (missing, given) = match (&tls.cert_file, &tls.key_file) {

@@ -41,7 +41,7 @@ pub(crate) const GARP: Object = Object { name: "Garp", planned: &[], keys: &[
 ] };
 
 pub(crate) const ATTACH: Words<Attach> =
-    Words { noun: "way to attach", all: &Attach::ALL, name: Attach::name, planned: &[] };
+    Words { noun: "attach mode", all: &Attach::ALL, name: Attach::name, planned: &[] };
 
 /// Addresses of a VIP group that adverts name: keepalived reads no more from one (`VRRP_MAX_VIP`).
 pub const VIP_ADDRESSES: RangeInclusive<usize> = 1..=20;
@@ -173,7 +173,7 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
         let router = (vip.interface.as_str(), vip.vrrp.vrid, vip.is_ipv6_only());
         if let Some(first) = routers.insert(router, index) {
             let message = format!(
-                "VRID {} on {} belongs to vips[{first}] already",
+                "VRID {} on {} is already used by vips[{first}]",
                 vip.vrrp.vrid, vip.interface
             );
             let about = [first, index].map(|vip| format!("vips[{vip}].interface"));
@@ -207,12 +207,12 @@ fn address_rules(
         let leads = index == 0 && vip.addresses.len() > 1 && vip.is_ipv6_only();
         if is_link_local(address) && !leads {
             found.link_local(&path, address).hint(
-                "use a global or unique local one; only a group of IPv6 addresses may name one first, for VRRP to announce",
+                "use a global or unique local address; only an IPv6-only group may list a link-local address first, for VRRP to advertise",
             );
         }
         if let Some(owner) = owners.get(&address) {
             let owner = owner.clone();
-            found.add(path, format!("{address} is {owner} already")).about([owner]);
+            found.add(path, format!("{address} is already listed as {owner}")).about([owner]);
         } else {
             owners.insert(address, path);
         }
@@ -224,7 +224,7 @@ fn preference(path: &str, names: &[String], found: &mut Findings) {
         let path = format!("{path}.preference[{index}]");
         found.name(&path, name);
         if names[..index].contains(name) {
-            found.add(path, format!("`{name}` is there twice"));
+            found.add(path, format!("`{name}` is listed twice"));
         }
     }
 }
@@ -244,12 +244,12 @@ fn arbiters(path: &str, vip: &Vip, vips: &[Vip], found: &mut Findings) {
         let path = format!("{path}[{index}]");
         found.unicast(&path, arbiter);
         if vip.arbiters[..index].contains(&arbiter) {
-            found.add(path.clone(), format!("{arbiter} is there twice"));
+            found.add(path.clone(), format!("{arbiter} is listed twice"));
         }
         if let Some(vip) = vips.iter().find(|vip| vip.addresses.contains(&arbiter)) {
             found
                 .add(path, format!("{arbiter} is an address of VIP group `{}`", vip.name))
-                .hint("name a router or another machine that is no part of the fleet");
+                .hint("use a router or another host outside the fleet");
         }
     }
 }

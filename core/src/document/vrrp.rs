@@ -39,7 +39,7 @@ pub(crate) const COEXIST: Words<Coexist> =
     Words { noun: "coexist policy", all: &Coexist::ALL, name: Coexist::name, planned: &[] };
 
 pub(crate) const PEERS: Words<&'static str> = Words {
-    noun: "kind of VRRP peers",
+    noun: "VRRP peer mode",
     all: &Peers::WORDS,
     name: std::convert::identity,
     planned: &[],
@@ -103,8 +103,8 @@ fn peers(map: &mut Map<'_, '_>) -> Peers {
     if map.has("unicast_peers") {
         map.refuse(
             "unicast_peers",
-            "adverts go to everybody on the segment",
-            "set `peers: unicast`, or leave it out",
+            "has no effect with multicast adverts",
+            "set `peers: unicast`, or remove it",
         );
     }
     Peers::Multicast
@@ -156,7 +156,7 @@ pub(super) fn rules(path: &str, vrrp: &Vrrp, found: &mut Findings) {
         let message = outside(vrrp.priority, PRIORITY.start(), PRIORITY.end());
         found
             .add(path, message)
-            .hint("0 tells backups to take over, 255 is for routers whose own address is the VIP");
+            .hint("0 tells backups to take over, and 255 is reserved for the address owner");
     }
 
     let version = format!("{path}.version");
@@ -168,7 +168,7 @@ pub(super) fn rules(path: &str, vrrp: &Vrrp, found: &mut Findings) {
     let number = vrrp.version.number();
     if !range.contains(&vrrp.advert_interval) || !whole(vrrp.advert_interval, step) {
         let message = format!(
-            "{} cannot be sent in version {number}: {} to {} in steps of {}",
+            "{} is not valid in VRRP version {number}: expected {} to {} in steps of {}",
             text::duration(vrrp.advert_interval),
             text::duration(*range.start()),
             text::duration(*range.end()),
@@ -183,20 +183,20 @@ pub(super) fn rules(path: &str, vrrp: &Vrrp, found: &mut Findings) {
         if !PASS.contains(&pass.len()) {
             found.length(&path, pass.len(), "bytes", &PASS);
         } else if pass.contains('\0') {
-            found.add(path, "has a zero byte in it, which ends the password on the wire");
+            found.add(path, "contains a NUL byte, which would truncate the password");
         }
     }
     if vrrp.auth.is_some() && vrrp.version != VrrpVersion::V2 {
         found
-            .add(format!("{path}.auth"), format!("version {number} has no authentication"))
-            .hint("leave it out, or set `version: 2`")
+            .add(format!("{path}.auth"), format!("VRRP version {number} has no authentication"))
+            .hint("remove it, or set `version: 2`")
             .about([version.clone()]);
     }
     if vrrp.checksum != Checksum::Pseudo && vrrp.version != VrrpVersion::V3 {
-        let message = format!("version {number} has one kind of checksum only");
+        let message = format!("VRRP version {number} has only one checksum format");
         found
             .add(format!("{path}.checksum"), message)
-            .hint("leave it out, or set `version: 3`")
+            .hint("remove it, or set `version: 3`")
             .about([version]);
     }
 }
@@ -208,7 +208,7 @@ pub(super) fn over_ipv6(path: &str, vrrp: &Vrrp, found: &mut Findings) {
         found
             .add(
                 format!("{path}.vrrp.version"),
-                "is 2, which is for IPv4: a group of IPv6 addresses alone is announced by version 3 (RFC 9568)",
+                "version 2 supports only IPv4; an IPv6-only group needs version 3 (RFC 9568)",
             )
             .hint("set `version: 3`")
             .about([addresses.clone()]);
@@ -219,7 +219,7 @@ pub(super) fn over_ipv6(path: &str, vrrp: &Vrrp, found: &mut Findings) {
                 format!("{path}.vrrp.checksum"),
                 "over IPv6 a checksum always covers the pseudo-header (RFC 9568 §5.2.8)",
             )
-            .hint("leave it out")
+            .hint("remove it")
             .about([addresses]);
     }
 }
@@ -240,7 +240,7 @@ pub(super) fn no_quorum(document: &Document, found: &mut Findings) {
                     format!("vips[{index}].vrrp.priority"),
                     format!("{message} under `no_quorum: {policy}`"),
                 )
-                .hint("without a quorum a holder announces itself with a priority below this one")
+                .hint("without a quorum, a holder advertises a priority below this one")
                 .about(["fleet.no_quorum".to_owned()]);
         }
     }
@@ -255,12 +255,12 @@ pub(super) fn unicast_peers(path: &str, vip: &Vip, vips: &[Vip], found: &mut Fin
         let path = format!("{path}[{index}]");
         found.unicast(&path, peer);
         if listed[..index].contains(&peer) {
-            found.add(path.clone(), format!("{peer} is there twice"));
+            found.add(path.clone(), format!("{peer} is listed twice"));
         }
         if let Some(vip) = vips.iter().find(|vip| vip.addresses.contains(&peer)) {
             found
                 .add(path.clone(), format!("{peer} is an address of VIP group `{}`", vip.name))
-                .hint("name the router by an address of its own");
+                .hint("use the router's own address");
         }
         let (goes, is) = match (vip.is_ipv6_only(), peer.is_ipv6()) {
             (true, false) => ("IPv6", "IPv4"),
@@ -268,8 +268,8 @@ pub(super) fn unicast_peers(path: &str, vip: &Vip, vips: &[Vip], found: &mut Fin
             (true, true) | (false, false) => continue,
         };
         found
-            .add(path, format!("{peer} is {is}, and the group's adverts go over {goes}"))
-            .hint("name the router by an address of the adverts' family")
+            .add(path, format!("{peer} is {is}, but the group's adverts use {goes}"))
+            .hint("use an address of the same family as the adverts")
             .about([addresses.clone()]);
     }
 }

@@ -41,8 +41,8 @@ fn names(all: &[&str]) -> String {
 
 /// What a crash does to two voters under `strict`, and the remedy.
 pub const STRICT_PAIR: (&str, &str) = (
-    "fleet.no_quorum: two voters have no majority when one fails, and under `strict` nobody then answers for the VIPs (a clean stop is no failure)",
-    "add a third voter, or write `auto`",
+    "fleet.no_quorum: two voters lose quorum when one fails, and under `strict` the VIPs then go down (a clean stop is safe)",
+    "add a third voter, or set `no_quorum: auto`",
 );
 
 /// What `fleet.no_quorum` comes to with the voters that there are, so many of them directors. For a status too: voters come and go.
@@ -55,7 +55,7 @@ pub fn advice_on_voters(document: &Document, voters: usize, directors: usize) ->
         (NoQuorum::Strict, 2, _) => Some(format!("{}; {}", STRICT_PAIR.0, STRICT_PAIR.1)),
         // With more directors `auto` is `strict`.
         (NoQuorum::Auto, 3.., ..=2) => Some(format!(
-            "fleet.no_quorum: {voters} voters keep a majority when one fails; `strict` then rules out two holders at no cost"
+            "fleet.no_quorum: {voters} voters keep a quorum when one fails, so `strict` prevents a split brain at no cost"
         )),
         (NoQuorum::Strict | NoQuorum::Sticky | NoQuorum::VrrpFallback | NoQuorum::Auto, ..) => None,
     }
@@ -70,12 +70,12 @@ fn without_quorum(document: &Document) -> Vec<String> {
     let bare = document.vips.iter().filter(|vip| vip.arbiters.is_empty());
     let bare: Vec<_> = bare.map(|vip| vip.name.as_str()).collect();
     let mut lines = vec![format!(
-        "fleet.no_quorum: under `{}` a VIP may have two holders without a quorum if the segment itself is split; `strict` rules that out",
+        "fleet.no_quorum: `{}` allows a split brain if quorum is lost and the client network is also partitioned; `strict` prevents it",
         policy.name()
     )];
     if !bare.is_empty() {
         lines.push(format!(
-            "vips[].arbiters: {} names none, so a director without a quorum relies on its default gateway, and where it has none on carrier alone",
+            "vips[].arbiters: {} has none, so a director without a quorum probes its default gateway, or relies on link state if it has no gateway",
             names(&bare)
         ));
     }
@@ -90,17 +90,17 @@ fn failback(document: &Document) -> Option<String> {
     }
     if document.vips.iter().all(|vip| vip.preference.is_empty()) {
         return Some(format!(
-            "fleet.failback: `{}` moves the VIPs back to directors that `vips[].preference` puts before their holder, and no VIP group has a preference",
+            "fleet.failback: `{}` has no effect, because no VIP group has a `vips[].preference`",
             fleet.failback.name()
         ));
     }
     match (fleet.failback, &fleet.ipvs.sync) {
         (Failback::Delayed(delay), None) if !document.services.is_empty() => Some(format!(
-            "fleet.failback: without `fleet.ipvs.sync` there is nothing to tell whether a preferred director knows the open connections: after {} the VIPs move back all the same",
+            "fleet.failback: without `fleet.ipvs.sync`, the preferred director does not know the open connections; the VIPs move back after {} regardless",
             text::duration(delay)
         )),
         (Failback::Immediate, Some(_)) => Some(
-            "fleet.failback: `immediate` does not wait until a preferred director that came back knows the open connections; `delayed` does".to_owned(),
+            "fleet.failback: `immediate` does not wait until the preferred director has synchronized the open connections; `delayed` does".to_owned(),
         ),
         (Failback::Never | Failback::Delayed(_) | Failback::Immediate, _) => None,
     }
@@ -113,7 +113,7 @@ fn checks_for_nobody(document: &Document) -> impl Iterator<Item = String> {
         let mut named = pool.checks.iter().flat_map(|check| &check.only);
         let unknown = named.find(|at| listed.iter().all(|it| it.socket_addr() != **at))?;
         Some(format!(
-            "pools[{index}].check: `only` names {unknown}, which is no real server of the pool"
+            "pools[{index}].check: `only` names {unknown}, which is not a real server of the pool"
         ))
     })
 }
@@ -136,7 +136,7 @@ fn hashing(document: &Document) -> impl Iterator<Item = String> {
             let shift = (weights().max()? / unit).checked_ilog2()?.saturating_sub(5);
             (4093, weights().map(|weight| ((weight / unit) >> shift).max(1)).sum())
         };
-        (round > slots).then(|| format!("services[{index}].scheduler: the weights of `{name}` need {round} slots and {} has {slots}, so some real servers get too few clients or none; use smaller weights", service.scheduler.name()))
+        (round > slots).then(|| format!("services[{index}].scheduler: the weights of `{name}` need {round} hash slots but {} has {slots}, so some real servers get too few clients or none; use smaller weights", service.scheduler.name()))
     })
 }
 
@@ -162,7 +162,7 @@ fn published_and_found(document: &Document) -> impl Iterator<Item = String> {
     };
     document.pools.iter().enumerate().filter_map(move |(index, pool)| {
         let PoolSource::Discovery(Discovery::Consul(consul)) = &pool.source else { return None };
-        published(&consul.service).then(|| format!("pools[{index}].discovery.consul.service: `{}` is also published in Consul, so its clients get the real servers beside the VIP and bypass the director; rename the service", consul.service))
+        published(&consul.service).then(|| format!("pools[{index}].discovery.consul.service: `{}` is also published in Consul, so its clients would get the real servers as well as the VIP and bypass the director; rename the service", consul.service))
     })
 }
 
@@ -178,19 +178,19 @@ fn unreachable(document: &Document) -> impl Iterator<Item = String> {
             let needed = sorry.needed(true);
             return (all < needed).then(|| {
                 format!(
-                    "pools[{index}].quorum: the real servers of `{name}` weigh {all} together, and {needed} is needed"
+                    "pools[{index}].quorum: the total weight of `{name}` is {all}, but {needed} is needed"
                 )
             });
         };
         if all < sorry.needed(false) {
             return Some(format!(
-                "pools[{index}].quorum: the real servers of `{name}` weigh {all} together, so `{other}` serves in its place for good"
+                "pools[{index}].quorum: the total weight of `{name}` is only {all}, so its sorry pool `{other}` always serves instead"
             ));
         }
         let back = sorry.needed(true);
         (all < back).then(|| {
             format!(
-                "pools[{index}].hysteresis: the real servers of `{name}` weigh {all} together and come back only at {back}: once `{other}` serves, it does for good"
+                "pools[{index}].hysteresis: the total weight of `{name}` is {all} but it recovers only at {back}: once `{other}` serves, it never switches back"
             )
         })
     })
@@ -202,7 +202,7 @@ fn connections(document: &Document) -> Vec<String> {
     let services = services.filter(|(_, service)| !service.one_packet);
     match (ipvs.connections, &ipvs.sync) {
         (_, Some(_)) if ipvs.sysctls.effective().get("sync_qlen_max") == Some(&0) => vec![
-            "fleet.ipvs.sysctls.values: with `sync_qlen_max` 0 the kernel sends nothing, so `fleet.ipvs.sync` keeps no connection".to_owned(),
+            "fleet.ipvs.sysctls.values: with `sync_qlen_max` 0 the kernel sends nothing, so `fleet.ipvs.sync` has no effect".to_owned(),
         ],
         (_, Some(_)) => vec![],
         (Connections::Drop, None) => {
@@ -218,7 +218,7 @@ fn connections(document: &Document) -> Vec<String> {
         (Connections::Keep, None) => brief(services.filter(|(_, service)| !keeps(service)).map(
             |(index, service)| {
                 format!(
-                    "services[{index}].scheduler: {} chooses on each director by itself, so open connections of `{}` will not survive a failover in spite of `connections: keep`; use `mh` with `mh-port`, or `fleet.ipvs.sync`",
+                    "services[{index}].scheduler: {} is not deterministic across directors, so open connections of `{}` will not survive a failover despite `connections: keep`; use `mh` with `mh-port`, or `fleet.ipvs.sync`",
                     service.scheduler.name(),
                     service.name
                 )
@@ -293,7 +293,7 @@ mod tests {
         let cases = [
             // policy                voters  directors  what is recommended
             (NoQuorum::Strict,       1,      1,         None),
-            (NoQuorum::Strict,       2,      2,         Some("write `auto`")),
+            (NoQuorum::Strict,       2,      2,         Some("set `no_quorum: auto`")),
             (NoQuorum::Strict,       3,      2,         None),
             (NoQuorum::Auto,         2,      2,         None),
             (NoQuorum::Auto,         3,      2,         Some("`strict`")),
@@ -369,8 +369,10 @@ mod tests {
             advice(&document).concat()
         };
         assert!(of(Scheduler::Dh, &[1]).contains("dh refuses new clients"));
-        assert!(of(Scheduler::Sh, &[300, 300]).contains("need 600 slots and sh has 256"));
-        assert!(of(Scheduler::Mh, &[&[100; 99][..], &[99]].concat()).contains("need 4999 slots"));
+        assert!(of(Scheduler::Sh, &[300, 300]).contains("need 600 hash slots but sh has 256"));
+        assert!(
+            of(Scheduler::Mh, &[&[100; 99][..], &[99]].concat()).contains("need 4999 hash slots")
+        );
         assert_eq!([of(Scheduler::Sh, &[30, 30]), of(Scheduler::Mh, &[100; 99])], ["", ""]);
     }
 
@@ -380,9 +382,9 @@ mod tests {
         let cases = [
             (2, 0, None),
             (3, 0, None),
-            (4, 0, Some("pools[0].quorum: the real servers of `web` weigh 3")),
+            (4, 0, Some("pools[0].quorum: the total weight of `web` is only 3")),
             (2, 1, None),
-            (3, 1, Some("come back only at 4")),
+            (3, 1, Some("recovers only at 4")),
         ];
         for (quorum, hysteresis, expected) in cases {
             let real_servers = vec![RealServer::new([10, 0, 0, 1].into(), 80, 3)];
@@ -412,7 +414,7 @@ mod tests {
             (delayed,             2, true,  None),
             (delayed,             2, false, Some("without `fleet.ipvs.sync`")),
             (delayed,             1, true,  None),
-            (Failback::Immediate, 0, true,  Some("no VIP group has a preference")),
+            (Failback::Immediate, 0, true,  Some("no VIP group has a `vips[].preference`")),
             (Failback::Immediate, 2, true,  Some("does not wait")),
             (Failback::Immediate, 2, false, None),
         ];

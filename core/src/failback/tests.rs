@@ -14,7 +14,7 @@ fn fit(node: NodeId) -> Sight {
 }
 
 fn unfit(node: NodeId) -> Sight {
-    Sight { node, run: 0, fit: Err("it does not answer".to_owned()) }
+    Sight { node, run: 0, fit: Err("it is unreachable".to_owned()) }
 }
 
 fn secs(secs: u64) -> Duration {
@@ -30,7 +30,7 @@ fn immediate_moves_at_the_second_look_in_a_row() {
     let mut machine = Machine::default();
     let mut look =
         |millis, sight: Sight| machine.look(at(millis), Failback::Immediate, 4, &[sight], true);
-    assert_eq!(look(0, unfit(A)), waits(A, Until::Fit("it does not answer".to_owned())));
+    assert_eq!(look(0, unfit(A)), waits(A, Until::Fit("it is unreachable".to_owned())));
     assert_eq!(look(500, fit(A)), waits(A, Until::Proven(LOOK)));
     assert!(matches!(look(1000, unfit(A)), Verdict::Wait(_)), "it was too early to be sure");
     assert_eq!(look(1500, fit(A)), waits(A, Until::Proven(LOOK)));
@@ -213,7 +213,7 @@ fn nineteen_of_twenty_are_enough() {
     }
     assert_eq!(
         enough(5, 6).unwrap_err(),
-        "it knows 5 of 6 established connections, and needs 19 of 20"
+        "it has synchronized 5 of 6 established connections, and needs 95 %"
     );
     assert!(enough(3, SAMPLE).unwrap_err().contains("3 of 1024 sampled"));
 }

@@ -97,7 +97,7 @@ pub struct Span {
 pub enum RuleBroken {
     /// P is out of range.
     #[error(
-        "a promise of {promise:?} is out of range: {PROMISE_MIN:?} to {PROMISE_MAX:?}, because no voter promises for longer and a shorter one leaves no time for three beats and the removal of an address"
+        "invalid promise {promise:?}: expected {PROMISE_MIN:?} to {PROMISE_MAX:?}; voters promise no longer, and a shorter one leaves no time for three heartbeats and the removal of an address"
     )]
     Promise {
         /// P.
@@ -105,7 +105,7 @@ pub enum RuleBroken {
     },
     /// L would outlive P on clocks that drift apart.
     #[error(
-        "a lease of {lease:?} could outlive a promise of {promise:?}: with clocks {DRIFT_PERCENT} % apart each way and emissions {EMISSION:?} late it may be at most {most:?}"
+        "a lease of {lease:?} could outlive a promise of {promise:?}: with {DRIFT_PERCENT} % clock drift and a send delay of {EMISSION:?}, the maximum is {most:?}"
     )]
     Lease {
         /// L.
@@ -117,7 +117,7 @@ pub enum RuleBroken {
     },
     /// Too few beats in a lease.
     #[error(
-        "a beat of {beat:?} is too slow for a lease of {lease:?}: three in a row may be lost before the release begins, {RELEASE_MARGIN:?} before the lease ends, so at most {most:?}"
+        "a heartbeat interval of {beat:?} is too long for a lease of {lease:?}: three may be lost before the release starts, {RELEASE_MARGIN:?} before expiry, so the maximum is {most:?}"
     )]
     Beat {
         /// The beat.
@@ -128,7 +128,7 @@ pub enum RuleBroken {
         most: Duration,
     },
     /// More datagrams than the network and the voters should be asked to bear.
-    #[error("a beat of {beat:?} is out of range: at least 2ms")]
+    #[error("invalid heartbeat interval {beat:?}: expected at least 2ms")]
     Restless {
         /// The beat.
         beat: Duration,
@@ -310,11 +310,11 @@ mod tests {
             let span = Span { promise: ms(promise), lease: ms(lease), beat: ms(beat) };
             span.checked().unwrap_err().to_string()
         };
-        insta::assert_snapshot!(broken(59, 40, 7), @"a promise of 59ms is out of range: 60ms to 2s, because no voter promises for longer and a shorter one leaves no time for three beats and the removal of an address");
-        insta::assert_snapshot!(broken(2001, 40, 7), @"a promise of 2.001s is out of range: 60ms to 2s, because no voter promises for longer and a shorter one leaves no time for three beats and the removal of an address");
-        insta::assert_snapshot!(broken(200, 190, 25), @"a lease of 190ms could outlive a promise of 200ms: with clocks 2 % apart each way and emissions 10ms late it may be at most 182ms");
-        insta::assert_snapshot!(broken(200, 170, 41), @"a beat of 41ms is too slow for a lease of 170ms: three in a row may be lost before the release begins, 10ms before the lease ends, so at most 40ms");
-        insta::assert_snapshot!(broken(200, 170, 1), @"a beat of 1ms is out of range: at least 2ms");
+        insta::assert_snapshot!(broken(59, 40, 7), @"invalid promise 59ms: expected 60ms to 2s; voters promise no longer, and a shorter one leaves no time for three heartbeats and the removal of an address");
+        insta::assert_snapshot!(broken(2001, 40, 7), @"invalid promise 2.001s: expected 60ms to 2s; voters promise no longer, and a shorter one leaves no time for three heartbeats and the removal of an address");
+        insta::assert_snapshot!(broken(200, 190, 25), @"a lease of 190ms could outlive a promise of 200ms: with 2 % clock drift and a send delay of 10ms, the maximum is 182ms");
+        insta::assert_snapshot!(broken(200, 170, 41), @"a heartbeat interval of 41ms is too long for a lease of 170ms: three may be lost before the release starts, 10ms before expiry, so the maximum is 40ms");
+        insta::assert_snapshot!(broken(200, 170, 1), @"invalid heartbeat interval 1ms: expected at least 2ms");
     }
 
     #[test]

@@ -131,16 +131,16 @@ pub enum Malformed {
     #[error("a datagram of {0} bytes is outside the limits of {min} to {MAX_LEN}", min = HEADER_LEN + AUTHENTICATOR_LEN)]
     Size(usize),
     /// Not ours.
-    #[error("the datagram does not start with the mark of the lease plane")]
+    #[error("not a lease datagram: wrong magic number")]
     Magic,
     /// Another layout.
-    #[error("datagram version {0} is not {VERSION}, the only one known")]
+    #[error("unsupported datagram version {0}: expected {VERSION}")]
     Version(u8),
     /// No such message.
-    #[error("message kind {0} is not known")]
+    #[error("unknown message kind {0}")]
     Kind(u8),
     /// The length does not fit the kind.
-    #[error("a body of {actual} bytes does not fit message kind {kind}, which has {expected}")]
+    #[error("invalid body of {actual} bytes for message kind {kind}: expected {expected}")]
     Length {
         /// Kind byte.
         kind: u8,
@@ -150,7 +150,7 @@ pub enum Malformed {
         actual: usize,
     },
     /// A field has a value that no sender writes.
-    #[error("field {field} has the impossible value {value}")]
+    #[error("invalid value {value} in field {field}")]
     Field {
         /// Its name.
         field: &'static str,

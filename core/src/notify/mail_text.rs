@@ -65,32 +65,34 @@ fn headlines(
         let server = [event.pool.as_str(), &event.real_server, &event.node];
         match event.kind {
             Kind::VipsMoved => holder = Some(format!("VIPs on {}", event.node)),
-            Kind::VipsLost => holder = Some("nobody holds the VIPs".to_owned()),
+            Kind::VipsLost => holder = Some("no director holds the VIPs".to_owned()),
             Kind::RealServerDown => _ = servers.insert(server, false),
             Kind::RealServerUp => _ = servers.insert(server, true),
             Kind::NodeLost => _ = nodes.insert(&event.node, false),
             Kind::NodeBack => _ = nodes.insert(&event.node, true),
             Kind::PoolShort | Kind::PoolBack => _ = pools.insert(event.pool.as_str()),
             Kind::Drained => _ = rest.insert(format!("{} drained", event.real_server)),
-            Kind::Undrained => _ = rest.insert(format!("{} taken back", event.real_server)),
-            Kind::DriftRepaired => _ = rest.insert(format!("{} repaired", event.node)),
+            Kind::Undrained => _ = rest.insert(format!("{} back in service", event.real_server)),
+            Kind::DriftRepaired => _ = rest.insert(format!("drift reverted on {}", event.node)),
             Kind::CertificateEnds => {
-                _ = rest.insert(format!("a certificate ends on {}", event.node));
+                _ = rest.insert(format!("certificate expiring on {}", event.node));
             }
-            Kind::OnTrial => _ = rest.insert("a change on trial".to_owned()),
+            Kind::OnTrial => _ = rest.insert("a change awaits confirmation".to_owned()),
             Kind::Confirmed => _ = rest.insert("a change confirmed".to_owned()),
-            Kind::TakenBack => _ = rest.insert("a change TAKEN BACK".to_owned()),
-            Kind::NoQuorum => _ = rest.insert("there was no quorum".to_owned()),
-            Kind::SourceFailed => _ = rest.insert(format!("discovery for {} fails", event.pool)),
-            Kind::SourceBack => {
-                _ = rest.insert(format!("discovery for {} works again", event.pool));
+            Kind::TakenBack => _ = rest.insert("a change was ROLLED BACK".to_owned()),
+            Kind::NoQuorum => _ = rest.insert("quorum was lost".to_owned()),
+            Kind::SourceFailed => {
+                _ = rest.insert(format!("discovery for {} is failing", event.pool))
             }
-            Kind::PublishingFailed => _ = rest.insert("publishing fails".to_owned()),
-            Kind::PublishingBack => _ = rest.insert("publishing works again".to_owned()),
-            Kind::NotificationFailed => _ = rest.insert("notifications fail".to_owned()),
-            Kind::NotificationBack => _ = rest.insert("notifications work again".to_owned()),
-            Kind::DirectorsDisagree => _ = rest.insert("directors disagree".to_owned()),
-            Kind::DirectorsAgree => _ = rest.insert("directors agree again".to_owned()),
+            Kind::SourceBack => {
+                _ = rest.insert(format!("discovery for {} recovered", event.pool));
+            }
+            Kind::PublishingFailed => _ = rest.insert("publishing is failing".to_owned()),
+            Kind::PublishingBack => _ = rest.insert("publishing recovered".to_owned()),
+            Kind::NotificationFailed => _ = rest.insert("notifications are failing".to_owned()),
+            Kind::NotificationBack => _ = rest.insert("notifications recovered".to_owned()),
+            Kind::DirectorsDisagree => _ = rest.insert("directors disagree on health".to_owned()),
+            Kind::DirectorsAgree => _ = rest.insert("directors agree on health again".to_owned()),
         }
     }
     let services = state.document().services.iter();
@@ -131,7 +133,7 @@ fn headlines(
         holder,
         server(false, "down"),
         node(false, "lost"),
-        service(up, "is well again", "are well again"),
+        service(up, "has recovered", "have recovered"),
         server(true, "up again"),
         node(true, "back"),
     ];
@@ -144,7 +146,7 @@ fn standing(state: &State, facts: &Facts, views: &[ServiceView]) -> String {
     let mut lines = Vec::new();
     let unheld = facts.holding == Holding::Nobody;
     if unheld && !state.document().vips.is_empty() {
-        lines.push("Nobody holds the VIPs: clients reach no service.".to_owned());
+        lines.push("No director holds the VIPs: all services are unreachable.".to_owned());
     } else if !known.holder.is_empty() && !state.document().vips.is_empty() {
         lines.push(format!("{} holds the VIPs.", known.holder));
     }
@@ -160,10 +162,10 @@ fn standing(state: &State, facts: &Facts, views: &[ServiceView]) -> String {
                 (1, format!("Service {name} may be down: {it}."))
             }
             Some(_) | None if ready < total => {
-                (2, format!("Service {name} runs on {ready} of {total} real servers."))
+                (2, format!("Service {name} is served by {ready} of {total} real servers."))
             }
-            Some(it) => (2, format!("Service {name} runs, but {it}.")),
-            None => (3, format!("Service {name} runs.")),
+            Some(it) => (2, format!("Service {name} is up, but {it}.")),
+            None => (3, format!("Service {name} is up.")),
         });
     }
     services.sort_by_key(|(well, _)| *well);
@@ -172,7 +174,7 @@ fn standing(state: &State, facts: &Facts, views: &[ServiceView]) -> String {
     lines.extend(services.into_iter().take(SERVICES).map(|(_, line)| line));
     match worst {
         None => {}
-        Some(3) => lines.push(format!("{more} more services run.")),
+        Some(3) => lines.push(format!("{more} more services are up.")),
         Some(_) => lines.push(format!("{more} more services.")),
     }
     let silent: Vec<&str> = known
@@ -182,7 +184,7 @@ fn standing(state: &State, facts: &Facts, views: &[ServiceView]) -> String {
         .map(|member| member.name.as_str())
         .collect();
     if !silent.is_empty() {
-        lines.push(format!("No answer from {}.", silent.join(", ")));
+        lines.push(format!("Unreachable: {}.", silent.join(", ")));
     }
     lines.into_iter().map(|line| line + "\n").collect()
 }
@@ -329,7 +331,7 @@ mod tests {
 
     #[test]
     fn a_failover_is_told_with_what_it_means() {
-        let why = "lvs-1 does not answer".to_owned();
+        let why = "lvs-1 is unreachable".to_owned();
         let moved = Fact::Holds { node: NodeId(2), why };
         let commands =
             vec![Command::Seen(vec![moved]), Command::Seen(vec![Fact::Silent(NodeId(1))])];
@@ -337,15 +339,15 @@ mod tests {
         blue: VIPs on lvs-2, node lvs-1 lost
 
         lvs-2 holds the VIPs.
-        Service web runs.
-        Service api runs.
-        No answer from lvs-1.
+        Service web is up.
+        Service api is up.
+        Unreachable: lvs-1.
 
         What happened:
         2024-02-29, UTC
-        23:59:50 the VIPs moved from lvs-1 to lvs-2: lvs-1 does not answer
+        23:59:50 the VIPs moved from lvs-1 to lvs-2: lvs-1 is unreachable
         2024-03-01, UTC
-        00:00:00 node lvs-1 does not answer
+        00:00:00 node lvs-1 is unreachable
 
         lvsctl status shows more.
         ");
@@ -354,17 +356,17 @@ mod tests {
     #[test]
     fn a_failed_rack_is_one_line_and_a_list() {
         let mut state = fleet(5);
-        let failed = health("web", 1..=4, Some("no answer within 3s"));
+        let failed = health("web", 1..=4, Some("no response within 3s"));
         insta::assert_snapshot!(told(&mut state, vec![failed]), @r"
         blue: 4 real servers down
 
         lvs-1 holds the VIPs.
-        Service web runs on 1 of 5 real servers.
-        Service api runs.
+        Service web is served by 1 of 5 real servers.
+        Service api is up.
 
         What happened:
         2024-02-29, UTC
-        23:59:50 4 real servers of pool web are down: no answer within 3s
+        23:59:50 4 real servers of pool web are down: no response within 3s
           10.0.0.1:80, 10.0.0.2:80, 10.0.0.3:80, 10.0.0.4:80
 
         lvsctl status shows more.
@@ -381,29 +383,29 @@ mod tests {
         What happened:
         2024-02-29, UTC
         23:59:50 real server 10.0.0.5:80 of pool web is down: Connection refused
-        23:59:50 pool web is short: no real server takes new connections
+        23:59:50 pool web is below its quorum: no real server accepts new connections
         2024-03-01, UTC
         00:00:00 real server 10.0.0.200:81 of pool api is down: Connection refused
-        00:00:00 pool api is short: no real server takes new connections; pool spare stands in
+        00:00:00 pool api is below its quorum: no real server accepts new connections; using sorry pool spare
 
         lvsctl status shows more.
         ");
         let back = vec![health("web", 1..=5, None), health("api", [200], None)];
         insta::assert_snapshot!(told(&mut state, back), @r"
-        blue: 2 services are well again, 6 real servers up again
+        blue: 2 services have recovered, 6 real servers up again
 
         lvs-1 holds the VIPs.
-        Service web runs.
-        Service api runs.
+        Service web is up.
+        Service api is up.
 
         What happened:
         2024-02-29, UTC
         23:59:50 5 real servers of pool web are up
           10.0.0.1:80, 10.0.0.2:80, 10.0.0.3:80, 10.0.0.4:80, 10.0.0.5:80
-        23:59:50 pool web has enough again
+        23:59:50 pool web has recovered
         2024-03-01, UTC
         00:00:00 real server 10.0.0.200:81 of pool api is up
-        00:00:00 pool api has enough again
+        00:00:00 pool api has recovered
 
         lvsctl status shows more.
         ");

@@ -162,31 +162,31 @@ pub struct Bearer<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenRefusal {
     /// No token has that id.
-    #[error("there is no token {id}: it was revoked, or has ended long ago")]
+    #[error("join token {id} not found: it was revoked, or expired long ago")]
     Unknown {
         /// As it was shown.
         id: String,
     },
     /// The id is right and the secret is not.
-    #[error("the secret of token {id} is another one")]
+    #[error("wrong secret for join token {id}")]
     Secret {
         /// The token's.
         id: String,
     },
     /// It is too late.
-    #[error("token {id} has ended")]
+    #[error("join token {id} has expired")]
     Ended {
         /// The token's.
         id: String,
     },
     /// As many machines as may have joined with it.
-    #[error("token {id} is used up")]
+    #[error("join token {id} has no uses left")]
     UsedUp {
         /// The token's.
         id: String,
     },
     /// It is for machines that do something else.
-    #[error("token {id} is for {allowed}, not for {wanted}")]
+    #[error("join token {id} is for {allowed}, not for {wanted}")]
     Roles {
         /// The token's.
         id: String,
@@ -196,7 +196,7 @@ pub enum TokenRefusal {
         wanted: String,
     },
     /// It is for machines of other names.
-    #[error("token {id} is for machines named {names}, not for `{name}`")]
+    #[error("join token {id} is for machines named {names}, not for `{name}`")]
     Name {
         /// The token's.
         id: String,
@@ -206,7 +206,7 @@ pub enum TokenRefusal {
         name: String,
     },
     /// It is for machines of another network.
-    #[error("token {id} is for machines in {allowed}, and {from} is not there")]
+    #[error("join token {id} is for machines in {allowed}, which does not include {from}")]
     Network {
         /// The token's.
         id: String,
@@ -309,12 +309,12 @@ mod tests {
         let cases = [
             // token    name        roles       from    at      refused
             (&token(),  "web-1",    &server,    here,   999,    None),
-            (&token(),  "web-1",    &server,    here,   1000,   Some("token abcd has ended")),
-            (&used,     "web-1",    &server,    here,   999,    Some("token abcd is used up")),
-            (&token(),  "web-1",    &director,  here,   999,    Some("token abcd is for a realserver, not for a director")),
-            (&token(),  "db-1",     &server,    here,   999,    Some("token abcd is for machines named web-*, not for `db-1`")),
-            (&token(),  "web-1",    &server,    away,   999,    Some("token abcd is for machines in 192.0.2.0/24, and 198.51.100.9 is not there")),
-            (&token(),  "web-1",    &server,    None,   999,    Some("token abcd is for machines in 192.0.2.0/24, and the machine is not there")),
+            (&token(),  "web-1",    &server,    here,   1000,   Some("join token abcd has expired")),
+            (&used,     "web-1",    &server,    here,   999,    Some("join token abcd has no uses left")),
+            (&token(),  "web-1",    &director,  here,   999,    Some("join token abcd is for a realserver, not for a director")),
+            (&token(),  "db-1",     &server,    here,   999,    Some("join token abcd is for machines named web-*, not for `db-1`")),
+            (&token(),  "web-1",    &server,    away,   999,    Some("join token abcd is for machines in 192.0.2.0/24, which does not include 198.51.100.9")),
+            (&token(),  "web-1",    &server,    None,   999,    Some("join token abcd is for machines in 192.0.2.0/24, which does not include the machine")),
         ];
         for (token, name, roles, from, now, expected) in cases {
             let refused = token.admits(Bearer { name, roles, from }, now).err();

@@ -12,7 +12,7 @@ use crate::plan::RealServerSide;
 
 /// Why a real server gets no traffic once its node was removed.
 const LEFT: &str =
-    "its agent has left the fleet; let it join again, or take the real server out of the pool";
+    "its node was removed from the fleet; rejoin the node, or remove the real server from the pool";
 
 /// What is decided about one real server, for one VIP.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -187,7 +187,7 @@ fn unfit(service: &Service, forwarding: Forwarding, real_server: &RealServer) ->
     (forwarding.keeps_ports() && real_server.port != port).then(|| {
         let method = forwarding.name();
         format!(
-            "port {} is not the service's, {port}, and {method} does not translate",
+            "port {} differs from the service's port {port}, and {method} does not translate ports",
             real_server.port
         )
     })
@@ -252,7 +252,7 @@ fn impossible(
         && node.is_director()
     {
         return Some(format!(
-            "{name} is a director too: its answers must pass whichever director holds, which needs `gateway` in service `{}`",
+            "{name} is also a director: its replies must pass through the holder, which needs `gateway` in service `{}`",
             service.name
         ));
     }
@@ -265,7 +265,7 @@ fn impossible(
         (have.checksum != want.checksum).then(|| {
             let with = |checksum| if checksum { "with" } else { "without" };
             format!(
-                "{name}: another service sends it GRE {} checksums and this one {}, and the kernel takes one or the other for {}",
+                "{name}: another service sends it GRE {} checksums and this one {}, but the kernel accepts only one kind for {}",
                 with(have.checksum),
                 with(want.checksum),
                 want.local

@@ -97,8 +97,8 @@ impl<'a> Tier<'a> {
         let Self { pool, up, needed, .. } = self;
         let name = &pool.name;
         match up {
-            0 => format!("no real server of pool {name} takes new connections"),
-            _ => format!("weight {up} of pool {name} is up, and {needed} is needed"),
+            0 => format!("no real server of pool {name} accepts new connections"),
+            _ => format!("pool {name} has weight {up} up, but needs {needed}"),
         }
     }
 

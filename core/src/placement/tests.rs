@@ -319,7 +319,7 @@ fn only_what_is_ready_and_well_is_in_the_table_and_the_status_says_why() {
     assert_eq!(
         fleet.told(),
         [
-            "web 192.168.3.3:80 web-1 false check failed: connection refused",
+            "web 192.168.3.3:80 web-1 false health check failed: connection refused",
             "web 192.168.3.102:80 lvs-2 true -",
         ]
     );
@@ -419,7 +419,7 @@ fn a_real_server_whose_agent_has_left_gets_no_traffic() {
     assert_eq!(fleet.table(), [(100, vec![(102, 3)])]);
     assert_eq!(
         fleet.told()[0],
-        "web 192.168.3.3:80 unmanaged false its agent has left the fleet; let it join again, or take the real server out of the pool"
+        "web 192.168.3.3:80 unmanaged false its node was removed from the fleet; rejoin the node, or remove the real server from the pool"
     );
 }
 

@@ -84,7 +84,7 @@ pub fn chains(state: &State, service: &str) -> Option<Vec<PoolChains>> {
                 std::cmp::Ordering::Less => tier.shortage(),
                 std::cmp::Ordering::Equal if place == 0 => String::new(),
                 std::cmp::Ordering::Equal => tiers[0].shortage(),
-                std::cmp::Ordering::Greater => format!("pool {} serves", tiers[best].pool.name),
+                std::cmp::Ordering::Greater => format!("pool {} is active", tiers[best].pool.name),
             };
             if found.len() == place {
                 let (pool, serves) = (tier.pool.name.clone(), tier.serves);
@@ -178,7 +178,7 @@ fn chain(
     let at = real_server.socket_addr();
     let drain = match grounds.drain {
         Some((place, drain)) => {
-            let remedy = format!("`lvsctl undrain {place}` takes it back");
+            let remedy = format!("undrain it with `lvsctl undrain {place}`");
             Link::holds("drain", drained(drain, place.service.as_deref()), remedy)
         }
         None => Link::fine("drain", "not drained"),
@@ -211,7 +211,7 @@ fn chain(
 /// `drained by operator/ann at 2026-03-01T12:00:00Z: new kernel`.
 fn drained(drain: &Drain, service: Option<&str>) -> String {
     let Drain { author, unix_ms, message, for_reboot: _ } = drain;
-    let alone = service.map_or_else(String::new, |service| format!(" for service {service} alone"));
+    let alone = service.map_or_else(String::new, |service| format!(" only for service {service}"));
     let why = if message.is_empty() { String::new() } else { format!(": {message}") };
     format!("drained{alone} by {author} at {}{why}", text::time(*unix_ms))
 }
@@ -220,7 +220,7 @@ fn drained(drain: &Drain, service: Option<&str>) -> String {
 fn overridden(said: &Override, place: &str) -> Link {
     match said.verdict {
         Verdict::Weight(0) | Verdict::Down => {
-            let remedy = format!("`lvsctl override {place} --clear` takes that back");
+            let remedy = format!("clear it with `lvsctl override {place} --clear`");
             Link::holds("override", said.to_string(), remedy)
         }
         Verdict::Weight(_) | Verdict::Up => Link::fine("override", said.to_string()),
@@ -231,12 +231,12 @@ fn overridden(said: &Override, place: &str) -> Link {
 fn weight(state: &State, pool: &Pool, weight: u32, at: SocketAddr) -> Link {
     let (by, remedy) = match &pool.source {
         _ if state.ratings().of(&pool.name, at) == Some(weight) => (
-            "by the exit status of its check".to_owned(),
-            format!("`lvsctl override {at} --weight N` gives it another"),
+            "from the exit status of its health check".to_owned(),
+            format!("override it with `lvsctl override {at} --weight N`"),
         ),
         PoolSource::Listed(_) => (
-            "by the document".to_owned(),
-            format!("`lvsctl realserver set {at} --weight N` gives it another"),
+            "from the document".to_owned(),
+            format!("change it with `lvsctl realserver set {at} --weight N`"),
         ),
         PoolSource::Discovery(_) => {
             let old = match state.discovered(&pool.name).map(|found| &found.status) {
@@ -246,15 +246,15 @@ fn weight(state: &State, pool: &Pool, weight: u32, at: SocketAddr) -> Link {
                 Some(SourceStatus::Synced) | None => String::new(),
             };
             (
-                format!("by the source of pool {}{old}", pool.name),
-                "change it at the source. If that names the real server no more, it leaves when its connections have ended"
+                format!("from the discovery source of pool {}{old}", pool.name),
+                "change it in the discovery source. A real server removed there stays until its connections have ended"
                     .to_owned(),
             )
         }
     };
     let slow = match (pool.slow_start, state.share(&pool.name, at)) {
         (None, _) => String::new(),
-        (Some(_), None) => format!("; {WHOLE} times that in the tables, which count tenths"),
+        (Some(_), None) => format!("; multiplied by {WHOLE} in IPVS for slow start"),
         (Some(_), Some(tenths)) => {
             format!("; slow start: {tenths}/{WHOLE} of it so far")
         }
@@ -311,26 +311,22 @@ fn check(
     };
     let since = if fault.is_some() { began() } else { String::new() };
     match fault {
-        None => Link::fine("check", format!("{kind}: no fault")),
-        Some(fault) if matches!(verdict, Some(Verdict::Up | Verdict::Down)) => Link::fine(
-            "check",
-            format!("{kind}: {fault}{since}; an operator's word counts in its place"),
-        ),
+        None => Link::fine("check", format!("{kind}: passing")),
+        Some(fault) if matches!(verdict, Some(Verdict::Up | Verdict::Down)) => {
+            Link::fine("check", format!("{kind}: {fault}{since}; overridden by an operator"))
+        }
         Some(fault) if kept && tier.serves => {
             let least = tier.pool.min_healthy;
-            Link::fine(
-                "check",
-                format!("{kind}: {fault}{since}; kept all the same by min_healthy {least}"),
-            )
+            Link::fine("check", format!("{kind}: {fault}{since}; kept by min_healthy {least}"))
         }
         Some(fault @ Unhealthy::Unprobed) => {
-            Link::holds("check", format!("{kind}: {fault}"), "it should be soon")
+            Link::holds("check", format!("{kind}: {fault}"), "wait for the first result")
         }
         Some(fault) => {
             let on_agent = matches!(fault, Unhealthy::FailedOnAgent(_));
             let whom = if on_agent { "its agent" } else { "the directors" };
             let remedy = format!(
-                "see why {at} does not answer {whom}; if the check is wrong, `lvsctl override {at} --up`"
+                "check why {at} does not respond to {whom}; if the health check is wrong, run `lvsctl override {at} --up`"
             );
             Link::holds("check", format!("{kind}: {fault}{since}"), remedy)
         }
@@ -347,17 +343,19 @@ fn agent(state: &State, obstacle: Option<&Obstacle>, node: Option<&NodeName>) ->
         return match node {
             Some(node) if is_adopted(node) => Link::fine(
                 "agent",
-                format!("{node} has not reported yet, and serves as before it joined"),
+                format!(
+                    "{node} has not reported readiness yet, and keeps the traffic that it had before it joined"
+                ),
             ),
             Some(node) => Link::fine("agent", format!("{node} is ready")),
-            None => Link::fine("agent", "none: nobody vouches for the machine's addresses"),
+            None => Link::fine("agent", "no agent on this machine; its VIP setup is not verified"),
         };
     };
-    let examine = node.map(|node| format!("`lvsctl doctor {node}` examines the machine"));
+    let examine = node.map(|node| format!("diagnose it with `lvsctl doctor {node}`"));
     let remedy = match (cure, examine) {
         (Cure::Document, _) | (_, None) => String::new(),
         (Cure::Machine, Some(examine)) => examine,
-        (Cure::Time, Some(examine)) => format!("it should be soon; if not, {examine}"),
+        (Cure::Time, Some(examine)) => format!("wait a moment; otherwise {examine}"),
     };
     let of_node = |event: &Event| event.pool.is_empty() && Some(&event.node) == node;
     let since = if *cure == Cure::Machine { since(state, of_node) } else { String::new() };

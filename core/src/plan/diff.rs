@@ -51,7 +51,7 @@ pub fn diff_within(extent: &Extent, observed: &Observed, plan: &NodePlan, owned:
 /// Unlike [`diff`] it also removes marked addresses from interfaces other than `lo`: nobody holds a lease on a node that has left.
 #[must_use]
 pub fn teardown(observed: &Observed, owned: &Owned) -> Plan {
-    let source = "a node that has left";
+    let source = "a removed node";
     let (table, services) = (observed.table.as_ref(), &owned.services);
     order::assemble(
         table::diff(&Extent::All, table, &Table::new(), services, source),

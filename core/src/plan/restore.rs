@@ -27,7 +27,7 @@ pub fn restore(observed: &Table, saved: &Table, ours: &BTreeSet<ServiceKey>) -> 
             if found == Some(wanted) {
                 out.standing += 1 + wanted.destinations.len();
             } else {
-                out.kept.push(format!("{key}: lvsmesh's own, follows the desired state"));
+                out.kept.push(format!("{key}: managed by lvsmesh, so it follows the document"));
             }
             continue;
         }
@@ -36,14 +36,14 @@ pub fn restore(observed: &Table, saved: &Table, ours: &BTreeSet<ServiceKey>) -> 
             Some(found) if found.spec == wanted.spec => out.standing += 1,
             Some(found) => out
                 .kept
-                .push(format!("{key}: stands as `{}`, was saved as `{}`", found.spec, wanted.spec)),
+                .push(format!("{key}: exists as `{}`, was saved as `{}`", found.spec, wanted.spec)),
         }
         for (&real, settings) in &wanted.destinations {
             match found.and_then(|found| found.destinations.get(&real)) {
                 None => out.actions.push(TableAction::AddDestination(key, real, *settings)),
                 Some(found) if found == settings => out.standing += 1,
                 Some(found) => out.kept.push(format!(
-                    "{real} of {key}: stands as `{found}`, was saved as `{settings}`"
+                    "{real} of {key}: exists as `{found}`, was saved as `{settings}`"
                 )),
             }
         }
@@ -118,8 +118,8 @@ mod tests {
         assert_eq!(
             restoration.kept,
             [
-                "tcp 192.0.2.9:80: stands as `wlc`, was saved as `rr`",
-                "198.51.100.1:80 of tcp 192.0.2.9:80: stands as `weight 5, route`, was saved as `weight 3, route`",
+                "tcp 192.0.2.9:80: exists as `wlc`, was saved as `rr`",
+                "198.51.100.1:80 of tcp 192.0.2.9:80: exists as `weight 5, route`, was saved as `weight 3, route`",
             ]
         );
     }
@@ -132,7 +132,7 @@ mod tests {
         for observed in [Table::new(), Table::from([(key(80), service("rr", &[]))])] {
             let observed = observed.into_iter().chain(standing.clone()).collect();
             let restoration = restore(&observed, &saved, &BTreeSet::from([key(80), key(81)]));
-            let kept = vec![format!("{}: lvsmesh's own, follows the desired state", key(80))];
+            let kept = vec![format!("{}: managed by lvsmesh, so it follows the document", key(80))];
             let expected = Restoration { actions: vec![], standing: 2, kept };
             assert_eq!(restoration, expected, "{observed:?}");
         }

@@ -108,7 +108,7 @@ fn a_mark_reads_as_it_is_written_and_others_marks_do_not() {
 fn a_service_is_published_as_its_clients_fare() {
     const WEB: &str = "lvsmesh/shop/web/192.0.2.1/tcp/80";
     let stands_in =
-        "Warning(\"on sorry pool spare: no real server of pool web takes new connections\")";
+        "Warning(\"on sorry pool spare: no real server of pool web accepts new connections\")";
     /// What is down, by pool; what Consul is told; whether DNS has it.
     type Case<'a> = (&'a str, &'a [(&'a str, u8)], String, bool);
     #[rustfmt::skip]

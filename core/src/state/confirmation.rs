@@ -44,8 +44,10 @@ impl State {
             None => (revision, before, well),
         };
         let span = text::duration(Duration::from_millis(within_ms));
-        let reason =
-            format!("revision {} is taken back in {span} unless it is confirmed", self.revision());
+        let reason = format!(
+            "revision {} will be rolled back in {span} unless it is confirmed",
+            self.revision()
+        );
         self.events.note(Event { reason, ..Event::new(Kind::OnTrial) });
         let (index, left_ms) = (self.applied, within_ms);
         self.trial =
@@ -76,10 +78,10 @@ impl State {
             Fate::TakenBack { author, why, unix_ms } => {
                 let (back_to, document) = (trial.back_to, (*trial.before).clone());
                 self.trial = None;
-                let message = format!("revision {revision} is taken back: {why}");
+                let message = format!("revision {revision} was rolled back: {why}");
                 let reason = match back_to {
                     0 => message.clone(),
-                    _ => format!("{message}; revision {back_to} counts again"),
+                    _ => format!("{message}; revision {back_to} is restored"),
                 };
                 self.events.note(Event { reason, ..Event::new(Kind::TakenBack) });
                 let expected_revision = None;
@@ -89,7 +91,7 @@ impl State {
     }
 
     fn note_confirmed(&mut self, revision: u64, author: &str) {
-        let reason = format!("revision {revision} is confirmed by {author}");
+        let reason = format!("revision {revision} was confirmed by {author}");
         self.events.note(Event { reason, ..Event::new(Kind::Confirmed) });
     }
 }

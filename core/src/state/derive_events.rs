@@ -214,8 +214,8 @@ impl Events {
             }
             (Some(true), false) => {
                 let shortage = match up {
-                    0 => "no real server takes new connections".to_owned(),
-                    _ => format!("weight {up} is up, and {needed} is needed"),
+                    0 => "no real server accepts new connections".to_owned(),
+                    _ => format!("weight {up} is up, but {needed} is needed"),
                 };
                 let stands_in =
                     pool.sorry.as_ref().and_then(|sorry| document.pool(sorry.pool.as_deref()?));
@@ -224,7 +224,7 @@ impl Events {
                     up >= needed
                 });
                 let reason = match stands_in {
-                    Some(sorry) => format!("{shortage}; pool {} stands in", sorry.name),
+                    Some(sorry) => format!("{shortage}; using sorry pool {}", sorry.name),
                     None => shortage,
                 };
                 let name = pool.name.clone();

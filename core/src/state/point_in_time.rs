@@ -184,7 +184,7 @@ fn last_fault<'a>(
     same: impl Fn(&Event) -> bool,
 ) -> String {
     let fault = earlier.find(|it| it.kind == Kind::RealServerDown && same(it));
-    fault.map_or_else(|| "why is not remembered".to_owned(), |it| it.reason.clone())
+    fault.map_or_else(|| "the reason is no longer recorded".to_owned(), |it| it.reason.clone())
 }
 
 /// What was drained, or taken back.

@@ -6,7 +6,7 @@ use crate::model::NodeId;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Inconsistent {
     /// Revisions are not consecutive, or more than are kept.
-    #[error("history: revision {found} where {expected} belongs")]
+    #[error("history: found revision {found}, expected {expected}")]
     History {
         /// What the one before it, or the limit, asks for.
         expected: u64,
@@ -14,13 +14,13 @@ pub enum Inconsistent {
         found: u64,
     },
     /// A revision is kept as what it changes of a document that is not the next one.
-    #[error("history: revision {revision} cannot be made from the one after it")]
+    #[error("history: cannot reconstruct revision {revision} from the next one")]
     Document {
         /// Its number.
         revision: u64,
     },
     /// A node's id or name is there twice, or the id is one that was not given yet.
-    #[error("members: node {id} (`{name}`) is there twice or not admitted yet")]
+    #[error("members: node {id} (`{name}`) is listed twice or has not joined yet")]
     Member {
         /// Its id.
         id: NodeId,

@@ -84,7 +84,7 @@ pub enum DecodeError {
     #[error("authentication type {0} is neither 0 (none) nor 1 (password)")]
     AuthType(u8),
     /// No such virtual router.
-    #[error("virtual router id 0 is not valid")]
+    #[error("invalid virtual router ID 0")]
     Vrid,
     /// The checksum is wrong, with a pseudo-header and without.
     #[error("checksum {found:#06x} should be {expected:#06x}")]
@@ -267,7 +267,7 @@ impl Advert {
         if self.auth != other.auth {
             let kind = |auth: &Option<Auth>| if auth.is_some() { "a password" } else { "none" };
             let text = match (&self.auth, &other.auth) {
-                (Some(_), Some(_)) => "another password".to_owned(),
+                (Some(_), Some(_)) => "a different password".to_owned(),
                 (ours, theirs) => {
                     format!("authentication {} instead of {}", kind(theirs), kind(ours))
                 }

@@ -10,11 +10,11 @@ use crate::output::Done;
 
 const EXAMPLES: &str = "\
 Examples:
-  lvsctl apply -f lvs.yaml --dry-run             what it would change
+  lvsctl apply -f lvs.yaml --dry-run             show what would change
   lvsctl apply -f lvs.yaml -m 'one more server'
-  lvsctl apply -f lvs.yaml --confirm-within 5m   taken back unless you run `lvsctl confirm`
-  lvsctl apply -f lvs.yaml --drain 10m           who leaves a pool may finish
-  lvsctl get --revision 7 | lvsctl apply -f -    as `lvsctl rollback 7`";
+  lvsctl apply -f lvs.yaml --confirm-within 5m   roll back unless you run `lvsctl confirm`
+  lvsctl apply -f lvs.yaml --drain 10m           drain removed real servers first
+  lvsctl get --revision 7 | lvsctl apply -f -    same as `lvsctl rollback 7`";
 
 /// Replace the desired state of the fleet with a document.
 #[derive(Debug, clap::Args)]
@@ -27,7 +27,7 @@ pub(crate) struct Apply {
     #[command(flatten)]
     consent: Consent,
 
-    /// Refuse if the desired state is at another revision than this one (0: if there is any).
+    /// Fail unless the fleet is at this revision (0: it has no document yet).
     #[arg(long, value_name = "N")]
     expected_revision: Option<u64>,
 }

@@ -13,22 +13,22 @@ use crate::options::Options;
 use crate::output::{Done, present};
 use crate::render::{self, auth::Answer};
 
-/// Show who you are to the fleet, and what you may do.
+/// Show your identity and permissions.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Auth {
-    /// Show your name, role and fleet, from where you ask, and until when your certificate is good.
+    /// Show your name, role, fleet and source address, and when your certificate expires.
     Whoami,
-    /// Say whether you may run a command: yes, or no and exit code 1.
+    /// Check whether you may run a command. Exits with 1 if not.
     CanI(CanI),
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct CanI {
-    /// A command of lvsctl: apply, node remove.
+    /// An lvsctl command, such as `apply` or `node remove`.
     #[arg(required_unless_present = "list", add = Names::Commands)]
     verb: Vec<String>,
 
-    /// Show every command with the role that it needs.
+    /// List every command with its required role.
     #[arg(long, conflicts_with = "verb")]
     list: bool,
 }
@@ -50,8 +50,8 @@ impl Auth {
             Self::CanI(CanI { verb, list: false }) => {
                 let words = verb.join(" ");
                 let verb = Verb::called(&words).ok_or_else(|| {
-                    Failure::usage(format!("lvsctl has no command `{words}`"))
-                        .hint("`lvsctl auth can-i --list` names them")
+                    Failure::usage(format!("unknown command `{words}`"))
+                        .hint("`lvsctl auth can-i --list` lists the commands")
                 })?;
                 let answer = verb.answer(&ask(options).await?.permissions);
                 let exit = if answer.allowed { Exit::Done } else { Exit::Failed };

@@ -18,27 +18,27 @@ use crate::render;
 /// How often `--wait` looks how far it is.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// The authority that signs the fleet's certificates.
+/// Inspect or rotate the fleet's certificate authority.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Ca {
-    /// Show each node's certificate, which authorities it trusts, and how far their replacement is.
+    /// Show each node's certificate, its trusted CAs, and the progress of a rotation.
     Status,
-    /// Replace the authority; nothing is interrupted, and the old one stays until no node needs it.
+    /// Rotate the built-in CA without downtime. The old CA stays trusted until no node needs it.
     Rotate(Rotate),
 }
 
 /// How to go about it.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Rotate {
-    /// Do not wait for that node; it has to join again with a token if it comes back after the end. May be repeated.
+    /// Do not wait for this node. If it returns after the rotation, it must rejoin with a token. May be repeated.
     #[arg(long, value_name = "NODE", add = Names::Nodes)]
     without: Vec<String>,
 
-    /// Wait until the old authority is gone.
+    /// Wait until the rotation is complete.
     #[arg(long)]
     wait: bool,
 
-    /// With --wait: give up after this long; exits with 8 then, and the replacement goes on.
+    /// Timeout for --wait. Exits with 8; the rotation continues.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = span, requires = "wait")]
     deadline: Duration,
 }
@@ -68,7 +68,7 @@ impl Ca {
                 if !begun.ending.is_empty() {
                     let names: Vec<&str> = begun.ending.iter().map(|it| it.name.as_str()).collect();
                     tell(&format!(
-                        "these logins end with the old CA, and `lvsctl operator create` makes new ones: {}",
+                        "these logins will stop working with the old CA; replace them with `lvsctl operator create`: {}",
                         names.join(", ")
                     ));
                 }
@@ -117,9 +117,9 @@ async fn settle(client: &Client, to: &str, deadline: Duration) -> Result<(), Fai
         };
         if began.elapsed() >= deadline {
             let span = text::duration(deadline);
-            let message = format!("after {span}, the old authority is still there{waits}");
+            let message = format!("the CA rotation did not finish within {span}{waits}");
             return Err(Failure::new(Exit::TimedOut, message).hint(
-                "the replacement goes on by itself; `--without NODE` does not wait for a node, which then has to join again",
+                "the rotation continues in the background; `--without NODE` skips a node, which then has to rejoin",
             ));
         }
         if !waits.is_empty() && told != waits {

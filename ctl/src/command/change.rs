@@ -77,13 +77,13 @@ pub(super) fn table(answer: &v1::ApplyResponse, dry_run: bool, read: &[String]) 
         let confirmed = match (answer.confirms, dry_run) {
             (0, _) => "",
             (_, true) => {
-                "warning: it is on trial, and applying it without --confirm-within would confirm it\n"
+                "warning: it is awaiting confirmation, and applying it without --confirm-within would confirm it\n"
             }
             (_, false) => {
-                "warning: it was on trial, and is confirmed now: it will not be rolled back\n"
+                "warning: it was awaiting confirmation and is now confirmed: it will not be rolled back\n"
             }
         };
-        return format!("revision {revision} already says this; nothing changed\n{confirmed}");
+        return format!("revision {revision} already matches; nothing changed\n{confirmed}");
     }
     let news = warnings(answer).into_iter().filter(|line| !read.contains(line));
     let warnings: String = news.map(|line| format!("warning: {line}\n")).collect();
@@ -105,7 +105,7 @@ fn warnings(answer: &v1::ApplyResponse) -> Vec<String> {
     let confirms = (answer.confirms > 0).then(|| {
         let revision = answer.confirms;
         format!(
-            "revision {revision} is on trial: a change without --confirm-within confirms it too"
+            "revision {revision} is awaiting confirmation: a change without --confirm-within also confirms it"
         )
     });
     answer.warnings.iter().cloned().chain(confirms).collect()
@@ -158,7 +158,7 @@ mod tests {
         for dry_run in [false, true] {
             let same = v1::ApplyResponse { unchanged: true, ..warned.clone() };
             let text = table(&same, dry_run, &[]);
-            assert_eq!(text, "revision 7 already says this; nothing changed\n");
+            assert_eq!(text, "revision 7 already matches; nothing changed\n");
         }
     }
 }

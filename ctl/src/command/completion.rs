@@ -8,12 +8,12 @@ use crate::output::{Done, present};
 use crate::shell::Shell;
 
 const EXAMPLES: &str = "\
-The Debian package has these scripts in place. Elsewhere:
+The packages install these scripts. Otherwise:
   source <(lvsctl completion bash)                 in ~/.bashrc
   source <(lvsctl completion zsh)                  in ~/.zshrc, after compinit
   lvsctl completion fish | source                  in ~/.config/fish/config.fish";
 
-/// Print what a shell reads to complete commands, options, and the names that the fleet has now.
+/// Print a shell completion script.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Completion {

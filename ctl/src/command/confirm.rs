@@ -12,13 +12,13 @@ use crate::output::{Done, present};
 const EXAMPLES: &str = "\
 Examples:
   lvsctl apply -f lvs.yaml --confirm-within 5m
-  lvsctl confirm                                 it works: it stays";
+  lvsctl confirm                                 keep the change";
 
-/// Keep a change that was made with --confirm-within: without this it is taken back.
+/// Confirm a change made with --confirm-within, so that it is not rolled back.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Confirm {
-    /// Only if this revision is the one that waits.
+    /// Confirm only if this is the pending revision.
     #[arg(value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..), add = Names::Revisions)]
     revision: Option<u64>,
 }
@@ -35,7 +35,7 @@ impl Confirm {
             .await?;
         let revision = answer.revision;
         let json = Json { revision };
-        let table = || format!("revision {revision} is confirmed: it stays\n");
+        let table = || format!("revision {revision} confirmed\n");
         present(options.format(), &json, table).map(Done::printed)
     }
 }

@@ -12,20 +12,20 @@ use crate::options::Options;
 use crate::output::{Done, present};
 use crate::render;
 
-/// Choose among several fleets.
+/// Switch between fleets.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Context {
-    /// List the fleets that `lvsctl login` has added, and what config.yaml says as `default`.
+    /// List the contexts from `lvsctl login`, and config.yaml as `default`.
     List,
-    /// Ask that fleet from now on.
+    /// Switch to a context.
     Use {
-        /// As `lvsctl context list` has it.
+        /// A name from `lvsctl context list`.
         #[arg(add = Names::Contexts)]
         name: String,
     },
-    /// Forget a fleet, with the key for it.
+    /// Delete a context and its key.
     Remove {
-        /// As `lvsctl context list` has it.
+        /// A name from `lvsctl context list`.
         #[arg(add = Names::Contexts)]
         name: String,
     },
@@ -34,7 +34,7 @@ pub(crate) enum Context {
 /// Those of whoever runs this.
 pub(super) fn own() -> Result<Contexts, Failure> {
     let home = std::env::var_os("HOME").map(PathBuf::from);
-    let none = || Failure::new(Exit::Failed, "HOME does not say where to keep contexts");
+    let none = || Failure::new(Exit::Failed, "cannot store contexts: HOME is not set");
     home.as_deref().map(Contexts::of).ok_or_else(none)
 }
 
@@ -49,11 +49,11 @@ impl Context {
             Self::List => list(&contexts, options),
             Self::Use { name } => {
                 contexts.choose(&name)?;
-                say(options, &name, format!("{name} is in use\n"))
+                say(options, &name, format!("switched to context {name}\n"))
             }
             Self::Remove { name } => {
                 contexts.remove(&name)?;
-                say(options, &name, format!("{name} is forgotten\n"))
+                say(options, &name, format!("removed context {name}\n"))
             }
         }
     }

@@ -6,7 +6,7 @@ mod collect;
 mod redact_fields;
 mod redact_text;
 
-/// For whoever looks for a fault in lvsmesh.
+/// Collect information for bug reports.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Debug {
     Bundle(bundle::Bundle),

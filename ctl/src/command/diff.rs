@@ -20,30 +20,30 @@ const EXAMPLES: &str = "\
 Examples:
   lvsctl diff 7                what has changed since revision 7
   lvsctl diff 7 8              what revision 8 changed
-  lvsctl diff -f lvs.yaml      what differs between the fleet and a file
-  lvsctl diff --kernel         what each kernel has beside what it should have";
+  lvsctl diff -f lvs.yaml      compare the fleet with a file
+  lvsctl diff --kernel         compare each kernel with its desired state";
 
-/// Show what differs between two revisions, the fleet and a file, or kernels and what they should have; exits with 3 if anything does.
+/// Compare two revisions, the fleet and a file, or the kernels and their desired state. Exits with 3 if they differ.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Diff {
-    /// From this revision; the present one unless given.
+    /// The old revision. Default: the current one.
     #[arg(value_name = "REVISION", add = Names::Revisions)]
     from: Option<u64>,
 
-    /// To this one; the present one unless given.
+    /// The new revision. Default: the current one.
     #[arg(value_name = "REVISION", conflicts_with = "file", add = Names::Revisions)]
     to: Option<u64>,
 
-    /// To the document in that file; `-` reads it from standard input.
+    /// Compare with this file; `-` reads standard input.
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
 
-    /// Between what each node's kernel has and what it should have.
+    /// Compare each node's kernel with its desired state.
     #[arg(long, conflicts_with_all = ["from", "to", "file"])]
     kernel: bool,
 
-    /// Of that node's kernel alone.
+    /// With --kernel: only this node.
     #[arg(long, value_name = "NODE", requires = "kernel", add = Names::Nodes)]
     node: Option<String>,
 }
@@ -54,8 +54,8 @@ impl Diff {
             return kernels(self.node.unwrap_or_default(), options).await;
         }
         if self.from.is_none() && self.file.is_none() {
-            return Err(Failure::usage("there is nothing to compare the fleet with").hint(
-                "name a revision, a file with -f, or --kernel; `lvsctl diff --help` has examples",
+            return Err(Failure::usage("nothing to compare the fleet with").hint(
+                "specify a revision, a file with -f, or --kernel; see `lvsctl diff --help`",
             ));
         }
         let read = self.file.map(|path| Ok((path.display().to_string(), manifest::read(&path)?)));
@@ -90,11 +90,11 @@ async fn kernels(node: String, options: &Options) -> Result<Done, Failure> {
     let nodes = &answer.nodes;
     let json = KernelJson { revision: answer.revision, nodes: &nodes };
     let table = || {
-        let idle = format!("as revision {} has it", answer.revision);
+        let idle = format!("in sync with revision {}", answer.revision);
         let others = nodes.iter().flat_map(|node| {
             node.foreign
                 .iter()
-                .map(|key| format!("{}: {key} is not lvsmesh's, and stays\n", node.node))
+                .map(|key| format!("{}: {key} is not managed by lvsmesh, and is kept\n", node.node))
         });
         plan::operations(nodes, &idle, Paint::of_stdout()) + &others.collect::<String>()
     };
@@ -109,7 +109,7 @@ async fn kernels(node: String, options: &Options) -> Result<Done, Failure> {
 fn table(from: &str, to: &str, changes: &[String]) -> String {
     let lines: String = changes.iter().map(|line| format!("  {line}\n")).collect();
     match changes.len() {
-        0 => format!("{from} and {to} say the same\n"),
+        0 => format!("{from} and {to} are identical\n"),
         1 => format!("{from} to {to}: 1 change\n{lines}"),
         count => format!("{from} to {to}: {count} changes\n{lines}"),
     }
@@ -140,7 +140,7 @@ mod tests {
             let changes: Vec<_> = changes.iter().map(|&line| line.to_owned()).collect();
             table("revision 7", "lvs.yaml", &changes)
         };
-        assert_eq!(said(&[]), "revision 7 and lvs.yaml say the same\n");
+        assert_eq!(said(&[]), "revision 7 and lvs.yaml are identical\n");
         assert_eq!(said(&["a: added"]), "revision 7 to lvs.yaml: 1 change\n  a: added\n");
         assert!(said(&["a: added", "b: removed"]).contains("2 changes"));
     }

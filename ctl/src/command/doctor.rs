@@ -20,27 +20,26 @@ use crate::render::doctor as render;
 /// The program that looks at a machine without an agent that runs.
 const AGENT: &str = "lvs-agent";
 
-/// Find what keeps lvsmesh from working on a machine and what will hurt later, with what to do about it.
+/// Diagnose a machine, and suggest fixes.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Doctor {
-    /// The node that examines itself; the one whose agent is asked if not given.
+    /// The node to diagnose. Default: the one that lvsctl connects to.
     #[arg(add = Names::Nodes)]
     node: Option<String>,
 
-    /// Have every node examine itself.
+    /// Diagnose all nodes.
     #[arg(long, conflicts_with = "node")]
     all: bool,
 
-    /// Examine this machine without its agent: before it joins a fleet, or when its agent does not start.
+    /// Diagnose this machine without an agent: before it joins a fleet, or when its agent does not start.
     #[arg(long, conflicts_with_all = ["node", "all"])]
     local: bool,
 
-    /// With --local: what the machine is to do, if it has no agent.toml yet: director, realserver, or
-    /// both, separated by a comma.
+    /// With --local and no agent.toml: the intended roles, `director`, `realserver`, or both separated by a comma.
     #[arg(long, requires = "local", value_name = "ROLES")]
     roles: Option<String>,
 
-    /// With --local: the agent's configuration, if it is not /etc/lvsmesh/agent.toml.
+    /// With --local: the agent's configuration file. Default: /etc/lvsmesh/agent.toml.
     #[arg(long, requires = "local", value_name = "FILE")]
     config: Option<PathBuf>,
 }
@@ -74,14 +73,14 @@ impl Doctor {
         };
         let output = command.output().map_err(|error| {
             failed(error.to_string())
-                .hint("--local needs lvs-agent on this machine, beside lvsctl or in the path")
+                .hint("--local needs lvs-agent on this machine, next to lvsctl or in PATH")
         })?;
         if !output.status.success() {
             let said = String::from_utf8_lossy(&output.stderr);
             return Err(failed(said.trim().trim_start_matches("error: ").to_owned()));
         }
         let found: Found = serde_json::from_slice(&output.stdout)
-            .map_err(|error| failed(format!("its answer is not understood: {error}")))?;
+            .map_err(|error| failed(format!("invalid output: {error}")))?;
         Ok(found.into())
     }
 
@@ -96,8 +95,8 @@ impl Doctor {
         let mut nodes: Vec<&v1::NodeStatus> =
             status.nodes.iter().filter(|node| self.all || node.name == *name).collect();
         if nodes.is_empty() {
-            return Err(Failure::new(Exit::NotFound, format!("no node is named `{name}`"))
-                .hint("`lvsctl node list` names the nodes"));
+            return Err(Failure::new(Exit::NotFound, format!("node `{name}` not found"))
+                .hint("`lvsctl node list` lists the nodes"));
         }
         nodes.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(join_all(nodes.into_iter().map(|node| examined(client, node, asked))).await)
@@ -117,26 +116,26 @@ pub(super) async fn examined(
     };
     let silent = |reason: String| {
         let remedy =
-            format!("see whether the machine is up, and run `lvsctl doctor --local` on {name}");
+            format!("check that the machine is up, and run `lvsctl doctor --local` on {name}");
         alone(Finding::fault(Check::Unreachable, reason, remedy))
     };
     if !node.reachable {
-        return silent(format!("its agent does not answer {asked}"));
+        return silent(format!("its agent is unreachable from {asked}"));
     }
     match examine(client, name).await {
         Ok(Some(answer)) => answer,
         Err(failure) => silent(failure.message),
         // Either may be the one that does not know the question.
         Ok(None) if name != asked && matches!(examine(client, asked).await, Ok(None)) => {
-            let what =
-                format!("{asked}, whose agent was asked, is too old to pass the question on");
-            let remedy = format!("upgrade {asked}, or ask another agent: --endpoint HOST");
+            let what = format!("the agent on {asked} is too old to forward the request");
+            let remedy = format!("upgrade {asked}, or use another agent: --endpoint HOST");
             alone(Finding::warning(Check::Outdated, what, remedy))
         }
         Ok(None) => {
-            let what = format!("its version, {}, cannot examine itself", node.version);
-            let remedy =
-                format!("upgrade lvs-agent on {name}; until then `lvsctl status` has its warnings");
+            let what = format!("its version, {}, does not support `lvsctl doctor`", node.version);
+            let remedy = format!(
+                "upgrade lvs-agent on {name}; until then, see its warnings in `lvsctl status`"
+            );
             alone(Finding::warning(Check::Outdated, what, remedy))
         }
     }

@@ -17,17 +17,17 @@ use crate::output::{Done, Format, present};
 
 const EXAMPLES: &str = "\
 Examples:
-  lvsctl drain rs-1 -m \"new kernel\" --wait     until nobody uses that machine any more
+  lvsctl drain rs-1 -m \"new kernel\" --wait     wait until its connections have ended
   lvsctl drain --self --wait                    this machine, as root
-  lvsctl drain 192.168.3.3:80                   one real server, whatever pools it is in
-  lvsctl drain rs-1 --service web               for one service; it goes on for the others
+  lvsctl drain 192.168.3.3:80                   one real server, in all its pools
+  lvsctl drain rs-1 --service web               for one service only
   lvsctl undrain rs-1";
 
 /// How often a machine that is up again is asked whether it is ready.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// What a drain for a reboot says for itself.
-const REBOOT: &str = "the machine shuts down";
+const REBOOT: &str = "the machine is shutting down";
 
 /// Which real servers.
 #[derive(Clone, Debug, clap::Args)]
@@ -37,7 +37,7 @@ struct Which {
     #[arg(value_name = "REAL SERVER", add = Names::RealServers)]
     what: Option<String>,
 
-    /// This machine, as root. Asks its own agent, whatever else is configured.
+    /// This machine. Needs root, and always uses the local agent.
     #[arg(long = "self")]
     itself: bool,
 }
@@ -45,7 +45,7 @@ struct Which {
 /// For which services.
 #[derive(Clone, Debug, clap::Args)]
 struct Alone {
-    /// For this service alone.
+    /// Only for this service.
     #[arg(
         long,
         value_name = "NAME",
@@ -67,25 +67,24 @@ pub(crate) struct Drain {
     #[command(flatten)]
     alone: Alone,
 
-    /// The reason, for whoever looks at the status; at most 1000 bytes.
+    /// The reason, shown in the status; at most 1000 bytes.
     #[arg(short, long, value_name = "TEXT", default_value = "")]
     message: String,
 
-    /// Until the machine is up again: leaves alone what is drained already, and is no error where no
-    /// pool has the machine.
+    /// Drain until the machine has rebooted. Keeps existing drains, and succeeds if the machine is in no pool.
     #[arg(long)]
     for_reboot: bool,
 
-    /// Wait until the holder of the VIPs has no connection to it any more.
+    /// Wait until the holder has no connections to it.
     #[arg(long)]
     wait: bool,
 
-    /// With --wait: give up after this long, and leave it drained; exits with 8 then.
+    /// Timeout for --wait. Exits with 8, and leaves it drained.
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = span, requires = "wait")]
     deadline: Duration,
 }
 
-/// Give drained real servers new connections again.
+/// Return drained real servers to service.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Undrain {
     #[command(flatten)]
@@ -94,7 +93,7 @@ pub(crate) struct Undrain {
     #[command(flatten)]
     alone: Alone,
 
-    /// Take back what --for-reboot has drained and nothing else, once the machine's agent is ready.
+    /// Undo only a drain made with --for-reboot, once the machine's agent is ready.
     #[arg(long)]
     for_reboot: bool,
 }
@@ -158,12 +157,10 @@ impl Drain {
             let left = wait::settle(&client, &drained, &services, self.deadline).await?;
             if let Some(left) = left {
                 let span = text::duration(self.deadline);
-                let message = format!("after {span} there are left: {}", wait::counted(&left));
+                let message = format!("connections remain after {span}: {}", wait::counted(&left));
                 let failure =
                     Failure { details: warnings, ..Failure::new(Exit::TimedOut, message) };
-                return Err(
-                    failure.hint("it stays drained: run the command again to go on waiting")
-                );
+                return Err(failure.hint("it stays drained; run the command again to keep waiting"));
             }
         }
         let waited = self.wait;
@@ -174,7 +171,7 @@ impl Drain {
             }
             let end = if waited { ", and has none left" } else { "" };
             format!(
-                "{} gets no new connection{}{end}; `lvsctl undrain {what}{}` takes it back\n",
+                "{} gets no new connections{}{end}; undo with `lvsctl undrain {what}{}`\n",
                 drained.join(", "),
                 alone.of(),
                 alone.option()
@@ -201,7 +198,7 @@ impl Undrain {
         let back = ask(&client, request).await?.real_servers;
         let of = self.alone.of();
         show(options.format(), &back, || match back.as_slice() {
-            [] => format!("nothing was drained at {what}\n"),
+            [] => format!("{what} was not drained\n"),
             back => format!("{} gets new connections{of} again\n", back.join(", ")),
         })
     }
@@ -218,14 +215,14 @@ async fn ready(client: &Client, node: &str, patience: Duration) -> Result<(), Fa
         let node_status = status.nodes.iter().find(|status| status.name == node);
         match node_status {
             None => {
-                return Err(Failure::new(Exit::NotFound, format!("no node is named `{node}`"))
-                    .hint("--for-reboot is for a machine with an agent"));
+                return Err(Failure::new(Exit::NotFound, format!("node `{node}` not found"))
+                    .hint("--for-reboot requires a node with an agent"));
             }
             Some(status) if status.reachable && status.converged => return Ok(()),
             Some(_) if began.elapsed() >= patience => {
                 let message = format!("{node} is not ready yet, and stays drained");
                 return Err(Failure::new(Exit::TimedOut, message)
-                    .hint(format!("`lvsctl doctor {node}` says what is wrong there")));
+                    .hint(format!("diagnose it with `lvsctl doctor {node}`")));
             }
             Some(_) => tokio::time::sleep(LOOK).await,
         }
@@ -275,6 +272,6 @@ mod tests {
         let (args, _) = read("undrain --self --endpoint 192.0.2.1").unwrap();
         let Command::Undrain(undrain) = args.command else { panic!("{:?}", args.command) };
         let refused = undrain.run(&args.options).await.unwrap_err();
-        assert_eq!(refused.message, "--self asks the agent of this machine, by its socket");
+        assert_eq!(refused.message, "--self uses the local agent's socket");
     }
 }

@@ -23,7 +23,7 @@ Examples:
 
 The editor is $VISUAL, else $EDITOR, else vi.";
 
-/// Change the desired state in an editor. Somebody else's change in the meantime is not undone.
+/// Edit the document in an editor. Fails if it was changed concurrently.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Edit {
@@ -38,7 +38,7 @@ impl Edit {
         let Desired { revision, document, warning } = desired(&client).await?;
         if !warning.is_empty() {
             return Err(Failure::new(Exit::NoQuorum, "no quorum: nothing can be changed")
-                .hint("`lvsctl status` shows which nodes answer"));
+                .hint("`lvsctl status` shows which nodes are reachable"));
         }
         let text = format!(
             "# Revision {revision} of fleet {}. Save it unchanged to change nothing.\n{}",
@@ -47,10 +47,10 @@ impl Edit {
         );
         // Readable by its owner alone: there may be a password of VRRP in it.
         let file = tempfile::Builder::new().prefix("lvsctl-").suffix(".yaml").tempfile();
-        let path = file.map_err(failed("make a file to edit"))?.into_temp_path();
-        fs::write(&path, &text).map_err(failed("write the file to edit"))?;
+        let path = file.map_err(failed("create a temporary file"))?.into_temp_path();
+        fs::write(&path, &text).map_err(failed("write the temporary file"))?;
         let Some(document) = edited(&path, &text)? else {
-            return Ok(Done::printed(format!("revision {revision} stays; nothing was edited\n")));
+            return Ok(Done::printed(format!("no edits; still at revision {revision}\n")));
         };
         let change = Change { document, expected: Some(revision), consent: self.consent };
         match change.submit(&client, options.format()).await {
@@ -91,9 +91,9 @@ fn open_editor(path: &Path) -> Result<(), Failure> {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(Failure::new(
             Exit::Failed,
-            format!("`{editor}` ended with {status}; nothing was changed"),
+            format!("`{editor}` exited with {status}; nothing was changed"),
         )
-        .hint("EDITOR names the editor")),
+        .hint("set the editor with EDITOR")),
         Err(error) => Err(failed("run the editor")(error)),
     }
 }
@@ -107,7 +107,7 @@ fn kept(path: tempfile::TempPath, failure: Failure) -> Failure {
 }
 
 fn where_it_is(mut failure: Failure, path: &Path) -> Failure {
-    failure.details.push(format!("what you wrote is in {}", path.display()));
+    failure.details.push(format!("your edits are saved in {}", path.display()));
     failure
 }
 

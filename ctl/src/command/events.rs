@@ -16,14 +16,14 @@ use crate::render;
 /// When no agent answers any more, they are all asked again after this.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// List what happened to the fleet: VIPs that moved, real servers that failed, nodes that were lost.
+/// List events: failovers, health changes, unreachable nodes.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Events {
-    /// At most this many, the last ones; 0: all that are kept.
+    /// Show only the last N events; 0 shows all.
     #[arg(short = 'n', long, value_name = "N", default_value_t = 20)]
     limit: u32,
 
-    /// Go on with each event as it happens, until interrupted.
+    /// Keep printing new events until interrupted.
     #[arg(short, long)]
     watch: bool,
 }
@@ -43,7 +43,7 @@ impl Events {
         let json = answer.events.iter().map(v1::Event::timed).collect::<Vec<_>>();
         let format = options.format();
         let text = present(format, &json, || match answer.events.is_empty() {
-            true => "nothing has happened yet\n".to_owned(),
+            true => "no events yet\n".to_owned(),
             false => render::events::table(&answer.events, format.is_wide()),
         })?;
         let complaint = if answer.stale { STALE.to_owned() } else { String::new() };

@@ -12,14 +12,13 @@ use crate::render::explain as render;
 
 const EXAMPLES: &str = "\
 Examples:
-  lvsctl explain web                    what holds traffic back, for each real server of the service
-  lvsctl explain web rs-1               everything that the weight of one depends on
+  lvsctl explain web                    why each real server does or does not get traffic
+  lvsctl explain web rs-1               all details for one real server
   lvsctl explain web 192.168.3.3:80 -o json";
 
-/// Say why real servers have the weights that they have, and what to do.
+/// Explain why each real server of a service does or does not get traffic.
 ///
-/// Each line is something that new connections depend on; `>` marks what keeps them away. Then comes what
-/// the kernel of each director has now.
+/// Each line is one factor; `>` marks those that block new connections. The current IPVS weight on each director follows.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Explain {
@@ -27,7 +26,7 @@ pub(crate) struct Explain {
     #[arg(add = Names::Services)]
     service: String,
 
-    /// A node's name, ADDRESS or ADDRESS:PORT; all of the service's unless given.
+    /// A node's name, ADDRESS or ADDRESS:PORT. Default: all real servers of the service.
     #[arg(
         value_name = "REAL SERVER",
         default_value = "",

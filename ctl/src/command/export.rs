@@ -15,22 +15,22 @@ use crate::output::Done;
 use lvsmesh_interop::export::keepalived::Known;
 use lvsmesh_interop::export::{Exported, ipvsadm, keepalived};
 
-/// Turn the desired state into another program's configuration.
+/// Convert the document to a keepalived or ipvsadm configuration.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Export {
     /// Print a keepalived.conf for one director.
     Keepalived {
-        /// The director, which decides about priority and state; the most preferred one if not given.
+        /// The director to export for, which sets priority and state. Default: the most preferred one.
         #[arg(long, value_name = "NAME", add = Names::Directors)]
         node: Option<String>,
-        /// That director's agent.toml, whose scripts and tracking are exported too.
+        /// That director's agent.toml, to export its scripts and tracking too.
         #[arg(long, value_name = "FILE")]
         agent_config: Option<PathBuf>,
 
         #[command(flatten)]
         source: ExportSource,
     },
-    /// Print what `ipvsadm -R` takes.
+    /// Print rules for `ipvsadm -R`.
     Ipvsadm {
         #[command(flatten)]
         source: ExportSource,
@@ -80,7 +80,7 @@ impl Export {
 /// Which document is exported.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct ExportSource {
-    /// A document; `-` reads it from standard input. The fleet's desired state if not given.
+    /// Export this document instead of the fleet's; `-` reads standard input.
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -106,8 +106,6 @@ fn is_preferred(document: &Document, node: &str) -> Result<(), Failure> {
     if preferred.is_empty() || preferred.contains(&node) {
         return Ok(());
     }
-    Err(Failure::new(Exit::NotFound, format!("no VIP group prefers `{node}`")).hint(format!(
-        "--node is one of {}, which `vips[].preference` names",
-        preferred.join(", ")
-    )))
+    Err(Failure::new(Exit::NotFound, format!("no VIP group prefers `{node}`"))
+        .hint(format!("--node must be in `vips[].preference`: one of {}", preferred.join(", "))))
 }

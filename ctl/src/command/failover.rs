@@ -11,7 +11,7 @@ use crate::output::{Done, present};
 /// Move the VIPs to another director.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Failover {
-    /// The director to move to; the most preferred eligible one if not given.
+    /// The target director. Default: the best eligible one.
     #[arg(
         long,
         value_name = "NAME",
@@ -38,7 +38,7 @@ impl Failover {
 fn table(answer: &v1::FailoverResponse) -> String {
     let v1::FailoverResponse { from, to, epoch } = answer;
     if from == to {
-        return format!("`{to}` holds the VIPs already (epoch {epoch})\n");
+        return format!("`{to}` already holds the VIPs (epoch {epoch})\n");
     }
     let from = if from.is_empty() { String::new() } else { format!(" from `{from}`") };
     format!("the VIPs moved{from} to `{to}` (epoch {epoch})\n")
@@ -55,6 +55,6 @@ mod tests {
         };
         assert_eq!(moved("lvs-1"), "the VIPs moved from `lvs-1` to `lvs-2` (epoch 4)\n");
         assert_eq!(moved(""), "the VIPs moved to `lvs-2` (epoch 4)\n");
-        assert_eq!(moved("lvs-2"), "`lvs-2` holds the VIPs already (epoch 4)\n");
+        assert_eq!(moved("lvs-2"), "`lvs-2` already holds the VIPs (epoch 4)\n");
     }
 }

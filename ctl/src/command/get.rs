@@ -14,8 +14,8 @@ use crate::output::{Done, Format, present, yaml};
 
 const EXAMPLES: &str = "\
 Examples:
-  lvsctl get >lvs.yaml                 all of it, as `lvsctl apply -f` takes it
-  lvsctl get services web >web.yaml    one service, as `lvsctl service set -f` takes it";
+  lvsctl get >lvs.yaml                 the whole document, for `lvsctl apply -f`
+  lvsctl get services web >web.yaml    one service, for `lvsctl service set -f`";
 
 /// Lists of the document, and what is the whole fleet's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -44,7 +44,7 @@ impl Part {
             let names: Vec<&str> = objects.iter().filter_map(named).collect();
             if !names.contains(&name) {
                 let failure = Failure::new(Exit::NotFound, format!("{key} has no `{name}`"));
-                return Err(failure.hint(format!("it has {}", names.join(", "))));
+                return Err(failure.hint(format!("available names: {}", names.join(", "))));
             }
             objects.retain(|object| named(object) == Some(name));
         }
@@ -52,15 +52,15 @@ impl Part {
     }
 }
 
-/// Print the desired state, as `apply` takes it.
+/// Print the document.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Get {
-    /// That part of it alone.
+    /// Only this section.
     #[arg(value_name = "PART")]
     part: Option<Part>,
 
-    /// That object alone.
+    /// Only this object.
     #[arg(value_name = "NAME", add = Names::Objects)]
     name: Option<String>,
 
@@ -93,7 +93,7 @@ impl Get {
 }
 
 /// For an answer that no leader has confirmed.
-pub(super) const STALE: &str = "warning: no leader could be asked; a newer revision may exist\n";
+pub(super) const STALE: &str = "warning: the leader is unreachable; a newer revision may exist\n";
 
 /// A revision (0: the newest), as the agent tells it.
 async fn ask(client: &Client, revision: u64) -> Result<v1::GetResponse, Failure> {
@@ -126,9 +126,11 @@ fn known(revision: u64, document: Option<v1::Document>) -> Result<Document, Fail
     Document::try_from(document.unwrap_or_default()).map_err(|_| {
         Failure::new(
             Exit::Failed,
-            format!("revision {revision} has settings that this version of lvsctl does not know"),
+            format!(
+                "revision {revision} has settings that this version of lvsctl does not support"
+            ),
         )
-        .hint("use an lvsctl of the agents' version; `lvsctl version` prints both")
+        .hint("use the same version of lvsctl as the agents; `lvsctl version` shows both")
     })
 }
 

@@ -15,12 +15,12 @@ use filter::About;
 
 const EXAMPLES: &str = "\
 Examples:
-  lvsctl history --real-server 192.168.3.3:80    who last touched this weight?
+  lvsctl history --real-server 192.168.3.3:80    who changed this real server
   lvsctl history --service web -n 1              the last change of a service";
 
-/// List who changed the fleet, when, from where, why and what.
+/// Show the revision history and the audit log.
 ///
-/// JSON and YAML have the revisions of the document, or with --acts everything else.
+/// JSON and YAML output has the revisions, or with --acts the audit log.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct History {
@@ -28,7 +28,7 @@ pub(crate) struct History {
     #[arg(short = 'n', long, value_name = "N", default_value_t = 20)]
     limit: u32,
 
-    /// Without changes of the document: drains, failovers, nodes, tokens and operators.
+    /// Show the audit log instead of revisions: drains, failovers, nodes, tokens and operators.
     #[arg(long)]
     acts: bool,
 
@@ -53,7 +53,7 @@ impl History {
         let most = if self.limit == 0 { usize::MAX } else { self.limit as usize };
         let nothing = answer.revisions.is_empty() && answer.acts.is_empty();
         let table = || match nothing && self.about.is_one() {
-            true => format!("nothing that is remembered has touched {}\n", self.about.told()),
+            true => format!("no recorded change affects {}\n", self.about.told()),
             false => render::history::table(&answer.revisions, &answer.acts, self.limit),
         };
         let text = if self.acts {
@@ -85,9 +85,9 @@ impl History {
             .call(Repeat::Freely, request, async |control, request| control.status(request).await)
             .await?;
         if !filter::is_place(name, &status.nodes) {
-            let failure = format!("`{name}` is no node, ADDRESS or ADDRESS:PORT");
+            let failure = format!("`{name}` is not a node, ADDRESS or ADDRESS:PORT");
             return Err(Failure::new(Exit::NotFound, failure)
-                .hint("`lvsctl status` names nodes and real servers"));
+                .hint("`lvsctl status` lists nodes and real servers"));
         }
         Ok(self.about.pick(history, &status.nodes))
     }

@@ -19,12 +19,12 @@ use lvsmesh_interop::import::keepalived::{Source, Text};
 
 use files::Disk;
 
-/// Turn another program's configuration, or a live IPVS table, into a document for `apply`.
+/// Convert a keepalived or ipvsadm configuration, or a live IPVS table, to a document.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Import {
-    /// Read keepalived.conf, of any age; the files of several directors of one cluster become one document.
+    /// Convert keepalived.conf of any version. The files of several directors are merged into one document.
     Keepalived(Keepalived),
-    /// Read what `ipvsadm -Sn` prints, or a script that calls ipvsadm.
+    /// Convert the output of `ipvsadm -Sn`, or a script that calls ipvsadm.
     Ipvsadm {
         /// The rules; `-` reads them from standard input.
         #[arg(value_name = "FILE")]
@@ -33,7 +33,7 @@ pub(crate) enum Import {
         #[command(flatten)]
         given: ImportOptions,
     },
-    /// Read a node's live IPVS table.
+    /// Convert a node's live IPVS table.
     Kernel {
         /// The node's name.
         #[arg(long, value_name = "NAME", add = completion_kinds::Names::Nodes)]
@@ -46,19 +46,18 @@ pub(crate) enum Import {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Keepalived {
-    /// A director's configuration; `-` reads it from standard input. Of several directors, one without a name is known
-    /// by its router_id, if no other file has the same.
+    /// A director's configuration; `-` reads standard input. With several files, each director is named after its router_id, if that is unique.
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
 
-    /// A director's name in the fleet and its configuration; may be given several times.
+    /// A director's node name and its configuration. May be repeated.
     #[arg(long, value_name = "NAME=FILE", value_parser = named_file)]
     node: Vec<(String, PathBuf)>,
 
-    /// keepalived's --config-id, which chooses lines that begin with `@`. Unless given, it is the name in --node.
+    /// keepalived's --config-id, which selects lines that begin with `@`. Default: the name in --node.
     #[arg(long, value_name = "ID")]
     id: Option<String>,
-    /// Write the document, the report and each director's agent.toml into this directory, which must not have them yet.
+    /// Write the document, the report and each director's agent.toml to this directory. Existing files are not overwritten.
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 
@@ -73,20 +72,19 @@ pub(crate) struct ImportOptions {
     #[arg(long, value_name = "NAME", default_value = "imported")]
     fleet: String,
 
-    /// The interface on which directors carry addresses that no VRRP instance has. Without it their services are
-    /// left out; a table, which has no VRRP instances, needs it.
+    /// The directors' interface for addresses that are in no VRRP instance. Without it, their services are skipped. Required for IPVS tables.
     #[arg(long, value_name = "NAME")]
     vip_interface: Option<String>,
 
-    /// Virtual router id of the VIP group made of such addresses; the lowest that is free if not given.
+    /// VRID of the VIP group for those addresses. Default: the lowest free one.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
     vip_vrid: Option<u8>,
 
-    /// Write the report to this file instead of to standard error: as JSON if the name ends in `.json`.
+    /// Write the report to this file instead of standard error; as JSON if the name ends in `.json`.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
 
-    /// Exit with 3 if anything that was read is not imported, or if the holder, a check's result or a script call would differ.
+    /// Exit with 3 if anything is not imported, or if the holder, a health check result or a script call would differ.
     #[arg(long)]
     strict: bool,
 }
@@ -97,7 +95,7 @@ fn named_file(text: &str) -> Result<(String, PathBuf), String> {
             Ok((name.to_owned(), file.into()))
         }
         Some(_) | None => Err(format!(
-            "`{text}` is not NAME=FILE with a name of a-z, 0-9 and `-`; write lvs-1=keepalived.conf"
+            "invalid `{text}`: expected NAME=FILE with a name of a-z, 0-9 and `-`, such as lvs-1=keepalived.conf"
         )),
     }
 }
@@ -136,15 +134,13 @@ fn keepalived(format: Option<Format>, import: &Keepalived) -> Result<Done, Failu
         sources.push(Source { name, text: files::read(file)? });
     }
     if sources.is_empty() {
-        return Err(Failure::usage(
-            "no file is given: name a keepalived.conf, or --node NAME=FILE",
-        ));
+        return Err(Failure::usage("no input: specify a keepalived.conf, or --node NAME=FILE"));
     }
     let names = names(&import.given)?;
     let mut made = import::keepalived::import(&sources, &Disk, import.id.as_deref(), &names);
     let Some(directory) = import.out.as_ref().filter(|_| !made.document.vips.is_empty()) else {
         if made.agents.iter().any(|(_, file)| file.is_needed()) && import.out.is_none() {
-            let why = "scripts and tracking need an `agent.toml` on each director: import with --out DIR, which writes them";
+            let why = "scripts and tracking need an `agent.toml` on each director: import with --out DIR to generate them";
             made.report.lead_differences(vec![why.to_owned()]);
         }
         return print(format, made, &import.given);
@@ -169,8 +165,8 @@ fn needs_interface(given: &ImportOptions) -> Result<(), Failure> {
     if given.vip_interface.is_some() {
         return Ok(());
     }
-    Err(Failure::usage("an IPVS table does not say which interface has its addresses")
-        .hint("name the directors' interface: --vip-interface eth0"))
+    Err(Failure::usage("an IPVS table does not record the interface of its VIPs")
+        .hint("specify the directors' interface: --vip-interface eth0"))
 }
 
 fn names(given: &ImportOptions) -> Result<Names, Failure> {
@@ -221,7 +217,7 @@ fn print(
     };
     if document.vips.is_empty() {
         let exit = if exit == Exit::Done { Exit::Failed } else { exit };
-        let mut failure = Failure::new(exit, "nothing that was read makes a document");
+        let mut failure = Failure::new(exit, "the input contains nothing that can be imported");
         failure.details.extend(report.reason());
         let complaint = complaint + &failure.render();
         return Ok(Done { text: String::new(), complaint, exit });

@@ -9,7 +9,7 @@ mod save_restore;
 mod zero;
 
 commands! {
-    /// Look at IPVS, zero its counters, save and restore its table.
+    /// Inspect IPVS on any node, zero its counters, and save or restore its table.
     Ipvs {
         List(list::List),
         Stats(list::Stats),

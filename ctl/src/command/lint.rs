@@ -12,11 +12,11 @@ use crate::output::{Done, present};
 
 const EXAMPLES: &str = "\
 Examples:
-  lvsctl lint -f lvs.yaml        before a commit; needs no agent";
+  lvsctl lint -f lvs.yaml        validate a file; needs no agent";
 
-/// Check a document without asking any agent: the same faults and advice as `apply` has.
+/// Validate a document offline, with the same errors and warnings as `apply`.
 ///
-/// What depends on the fleet only `apply` and `plan` can say, such as an interface that a director lacks.
+/// Problems that depend on the fleet, such as a missing interface, are found only by `apply` and `plan`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Lint {
@@ -34,7 +34,7 @@ impl Lint {
         let json = Json { warnings: &warnings };
         let table = || {
             let lines: String = warnings.iter().map(|line| format!("warning: {line}\n")).collect();
-            format!("{} has no faults\n{lines}", self.file.display())
+            format!("{} is valid\n{lines}", self.file.display())
         };
         present(options.format(), &json, table).map(Done::printed)
     }

@@ -14,13 +14,13 @@ use crate::options::Options;
 use crate::output::{Done, present};
 use crate::tls::{Certificates, Pem};
 
-/// Ask a fleet from this machine, with the file that `lvsctl operator create` has written.
+/// Add a context from a file written by `lvsctl operator create`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Login {
-    /// That file; - reads standard input.
+    /// The login file; `-` reads standard input.
     file: PathBuf,
 
-    /// What to call the fleet here, if two have one name.
+    /// Name of the context. Default: the fleet's name.
     #[arg(long = "as", value_name = "NAME")]
     name: Option<String>,
 }
@@ -34,38 +34,40 @@ impl Login {
         let (source, text) = manifest::text(&self.file)?;
         let file = File::parse(&source, &text)?;
         let wrong = |why: &str| {
-            Failure::new(Exit::Failed, format!("{source} is no login: {why}")).hint(
-                "`lvsctl operator create NAME --role ROLE`, as root on a director, writes one",
+            Failure::new(Exit::Failed, format!("{source} is not a login file: {why}")).hint(
+                "create one with `lvsctl operator create NAME --role ROLE`, as root on a director",
             )
         };
         let (Some(ca), Some(cert), Some(key)) = (&file.ca, &file.cert, &file.key) else {
             return Err(wrong("it needs `ca`, `cert` and `key`"));
         };
         if [ca, cert, key].into_iter().any(|pem| matches!(pem, Pem::File(_))) {
-            return Err(wrong("its certificates are in other files"));
+            return Err(wrong("it refers to certificates in other files"));
         }
         if file.endpoints.is_empty() {
-            return Err(wrong("it names no agent in `endpoints`"));
+            return Err(wrong("`endpoints` is empty"));
         }
         Certificates::read(ca, cert, key)?.check().map_err(|why| wrong(&why))?;
         let name = self.name.unwrap_or_else(|| file.fleet.clone());
         if !is_name(&name) || name == DEFAULT {
-            return Err(Failure::usage(format!("`{name}` cannot be the name of a context"))
-                .hint("--as gives it one of 1 to 63 characters of a-z, 0-9 and `-`"));
+            return Err(Failure::usage(format!("invalid context name `{name}`"))
+                .hint("set one with --as: 1 to 63 characters of a-z, 0-9 and `-`"));
         }
         let contexts = context::own()?;
         let before = File::read(&contexts.file(&name))?;
         if let Some(before) = before.as_ref().filter(|before| before.operator != file.operator) {
             let (theirs, yours) = (&before.operator, &file.operator);
-            let why = format!("context `{name}` is {theirs}'s, and {source} is {yours}'s");
+            let why = format!(
+                "context `{name}` belongs to operator {theirs}, but {source} is a login for operator {yours}"
+            );
             return Err(Failure::new(Exit::Failed, why).hint(format!(
-                "--as keeps both; `lvsctl context remove {name}` forgets the one that is there, with its key"
+                "use --as to keep both, or delete the existing context and its key with `lvsctl context remove {name}`"
             )));
         }
         if before.is_some_and(|before| before.ca != file.ca) {
-            let why = format!("context `{name}` is of another fleet, or of an older authority");
+            let why = format!("context `{name}` belongs to another fleet, or to an older CA");
             return Err(Failure::new(Exit::Failed, why).hint(format!(
-                "--as keeps both; `lvsctl context remove {name}` forgets the one that is there"
+                "use --as to keep both, or delete the existing context with `lvsctl context remove {name}`"
             )));
         }
         contexts.keep(&name, &file)?;
@@ -74,12 +76,12 @@ impl Login {
             Json { name: &name, operator: &file.operator, role: &file.role, until: &file.until };
         let text = present(options.format(), &json, || {
             let File { operator, role, until, .. } = &file;
-            format!("lvsctl asks fleet {name} as {operator} ({role}) until {until}\n")
+            format!("logged in to {name} as {operator} ({role}), valid until {until}\n")
         })?;
         let mut done = Done::printed(text);
         if self.file.as_os_str() != "-" {
             done.complaint =
-                format!("{source} is not needed any more, and has the key: delete it\n");
+                format!("{source} contains the private key and is no longer needed: delete it\n");
         }
         Ok(done)
     }

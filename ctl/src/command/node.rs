@@ -12,13 +12,13 @@ use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::render;
 
-/// Look at nodes, and take them out.
+/// List or remove nodes.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Node {
     /// List the nodes of the fleet.
     List(Again),
 
-    /// Say whether a machine can be shut down without an outage.
+    /// Check whether a node can be shut down without an outage.
     ///
     /// Exits with 0 if it can, and with 3 if it cannot or if there is an outage already.
     #[command(after_help = "Example:\n  lvsctl node can-stop lvs-2 && ssh lvs-2 reboot")]
@@ -27,7 +27,7 @@ pub(crate) enum Node {
         #[arg(add = Names::Nodes)]
         name: String,
     },
-    /// Take a node out of the fleet for good.
+    /// Permanently remove a node from the fleet.
     Remove {
         /// The node's name.
         #[arg(add = Names::Nodes)]
@@ -37,8 +37,7 @@ pub(crate) enum Node {
         #[arg(short, long)]
         yes: bool,
 
-        /// Also if the node is one of two voters and does not answer. Run it on the other voter,
-        /// and only after making sure that the node is off.
+        /// Remove an unreachable node even if it is one of two voters. Run it on the other voter, after making sure that the node is powered off.
         #[arg(long)]
         force: bool,
     },
@@ -71,12 +70,12 @@ async fn can_stop(client: &Client, format: Format, name: &str) -> Result<Done, F
     let outage = node.and_then(|node| node.stop_outage.clone()).ok_or_else(|| {
         Failure::new(
             Exit::Failed,
-            format!("the agent of {} is too old to tell", status.answered_by),
+            format!("the agent on {} is too old for this command", status.answered_by),
         )
-        .hint("ask an upgraded one: --endpoint HOST")
+        .hint("use an upgraded agent: --endpoint HOST")
     })?;
     let dark = status.vips.iter().find(|vip| vip.holder.is_empty());
-    let reason = dark.map_or(outage, |vip| format!("VIP group {} has no holder already", vip.name));
+    let reason = dark.map_or(outage, |vip| format!("VIP group {} already has no holder", vip.name));
     let json = CanStop { name, can_stop: reason.is_empty(), reason: &reason };
     let text = present(format, &json, || match reason.as_str() {
         "" => format!("{name} can be stopped\n"),
@@ -113,7 +112,7 @@ async fn remove(
         let still = match answer.pools.as_slice() {
             [] => String::new(),
             pools if answer.keeps_traffic => format!(
-                "still listed in pool {}, where it gets traffic until you take it out of the document: the cluster version is below 3\n",
+                "still listed in pool {}, where it gets traffic until you remove it from the document, because the cluster version is below 3\n",
                 pools.join(", ")
             ),
             pools => {
@@ -121,7 +120,7 @@ async fn remove(
             }
         };
         format!(
-            "node `{name}` (id {}) is out of the fleet; run `lvs-agent leave` there to undo what its agent put into its kernel\n{still}",
+            "node `{name}` (id {}) was removed; run `lvs-agent leave` on it to clean up its kernel state\n{still}",
             answer.id
         )
     })?;
@@ -138,16 +137,16 @@ async fn known(client: &Client, name: &str) -> Result<v1::StatusResponse, Failur
         return Ok(answer);
     }
     let names: Vec<&str> = answer.nodes.iter().map(|node| node.name.as_str()).collect();
-    Err(Failure::new(Exit::NotFound, format!("there is no node `{name}`"))
+    Err(Failure::new(Exit::NotFound, format!("node `{name}` not found"))
         .hint(format!("the fleet has {}", names.join(", "))))
 }
 
 /// Says what will happen, and asks if there is somebody to ask.
 fn confirmed(name: &str) -> Result<bool, Failure> {
     prompt::confirmed(
-        &format!("removing node `{name}` takes its vote and its traffic away for good"),
+        &format!("removing node `{name}` permanently ends its vote and its traffic"),
         &format!(
-            "This takes node `{name}` out of the fleet for good: it votes no more, holds no VIP, and gets no traffic as a managed real server.\nRemove it? [y/N] "
+            "This permanently removes node `{name}`: it will no longer vote, hold VIPs, or get traffic as a real server.\nRemove it? [y/N] "
         ),
     )
 }

@@ -33,7 +33,7 @@ pub(super) const VIP: Kind = Kind { list: "vips", noun: "VIP group" };
 /// A new object.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Add {
-    /// The new name.
+    /// Name of the new object.
     name: String,
 
     #[command(flatten)]
@@ -64,7 +64,7 @@ pub(crate) struct Remove {
 
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct Settings {
-    /// As in the document: scheduler=rr, persistence=50s, 'addresses=[192.0.2.1]'. Nothing after `=` gives the default back.
+    /// Document keys, such as scheduler=rr, persistence=50s or 'addresses=[192.0.2.1]'. An empty value restores the default.
     #[arg(value_name = "KEY=VALUE", required = true, value_parser = setting, add = Names::Keys)]
     settings: Vec<Setting>,
 
@@ -82,7 +82,7 @@ pub(super) struct Setting {
 }
 
 pub(super) fn setting(given: &str) -> Result<Setting, String> {
-    let wrong = || format!("`{given}` is not like KEY=VALUE");
+    let wrong = || format!("invalid `{given}`: expected KEY=VALUE");
     let (key, value) = given.split_once('=').ok_or_else(wrong)?;
     let path: Vec<String> = key.split('.').map(ToOwned::to_owned).collect();
     if path.iter().any(String::is_empty) {
@@ -179,8 +179,8 @@ fn add(
 ) -> Result<Document, Failure> {
     changed(document, kind, |objects| {
         if objects.iter().any(|object| is_named(object, name)) {
-            let message = format!("there is a {} `{name}` already", kind.noun);
-            return Err(Failure::new(Exit::Failed, message).hint("`set` changes it"));
+            let message = format!("{} `{name}` already exists", kind.noun);
+            return Err(Failure::new(Exit::Failed, message).hint("change it with `set`"));
         }
         let mut object = Value::Map(vec![("name".to_owned(), name.into())]);
         if kind == POOL && settings.iter().all(|setting| setting.path[0] != "discovery") {
@@ -216,7 +216,7 @@ fn remove(document: &Document, kind: Kind, name: &str) -> Result<Document, Failu
 fn merge(document: &Document, file: &Value, name: &str) -> Result<Document, Failure> {
     let refused = |message: String| Failure::new(Exit::Failed, format!("{name}: {message}"));
     let Value::Map(lists) = file else {
-        return Err(refused("there is no document in it".to_owned()));
+        return Err(refused("it contains no document".to_owned()));
     };
     let mut tree = document::encode(document);
     let mut given: Vec<(&str, &str)> = Vec::new();
@@ -225,7 +225,7 @@ fn merge(document: &Document, file: &Value, name: &str) -> Result<Document, Fail
             (["vips", "pools", "services"].contains(&list.as_str()), objects)
         else {
             return Err(refused(format!(
-                "`{list}` does not belong here: a service's file has lists of services, and of the vips and pools that they name"
+                "`{list}` is not allowed here: a service file contains services, and the vips and pools that they use"
             )));
         };
         let known = list_of(&mut tree, list);
@@ -250,7 +250,7 @@ fn merge(document: &Document, file: &Value, name: &str) -> Result<Document, Fail
         }
     }
     match given.iter().find(|one| !meant.contains(one)) {
-        Some((list, own)) => Err(refused(format!("no service in it names {list}/{own}"))),
+        Some((list, own)) => Err(refused(format!("no service in it uses {list}/{own}"))),
         None => Ok(merged),
     }
 }
@@ -272,7 +272,7 @@ fn list_of<'a>(tree: &'a mut Value, list: &str) -> &'a mut Vec<Value> {
     if !matches!(found, Value::List(_)) {
         *found = Value::List(Vec::new());
     }
-    let Value::List(objects) = found else { unreachable!("it is a list by now") };
+    let Value::List(objects) = found else { unreachable!("it is already a list") };
     objects
 }
 
@@ -281,7 +281,7 @@ fn entry<'a>(tree: &'a mut Value, key: &str) -> &'a mut Value {
     if !matches!(tree, Value::Map(_)) {
         *tree = Value::Map(Vec::new());
     }
-    let Value::Map(entries) = tree else { unreachable!("it is a map by now") };
+    let Value::Map(entries) = tree else { unreachable!("it is already a map") };
     let place = entries.iter().position(|(known, _)| known == key).unwrap_or_else(|| {
         entries.push((key.to_owned(), Value::Null));
         entries.len() - 1
@@ -296,7 +296,7 @@ fn is_named(object: &Value, name: &str) -> bool {
 fn find(objects: &[Value], kind: Kind, name: &str) -> Result<usize, Failure> {
     objects.iter().position(|object| is_named(object, name)).ok_or_else(|| {
         let names: Vec<&str> = objects.iter().filter_map(named).collect();
-        let failure = Failure::new(Exit::NotFound, format!("there is no {} `{name}`", kind.noun));
+        let failure = Failure::new(Exit::NotFound, format!("{} `{name}` not found", kind.noun));
         if names.is_empty() {
             failure
         } else {
@@ -310,7 +310,7 @@ impl Setting {
         let Some((last, way)) = self.path.split_last() else { return Ok(()) };
         if way.is_empty() && last == "name" {
             return Err(Failure::usage(
-                "a name cannot be changed: add another one, and remove this",
+                "objects cannot be renamed: add a new one, and remove this one",
             ));
         }
         let parent = way.iter().fold(object, |parent, key| entry(parent, key));
@@ -395,8 +395,8 @@ mod tests {
         );
         let stranger = "pools: [{name: web, real_servers: [{address: 192.0.2.4, port: 80}]}]";
         let refused = merged(stranger).unwrap_err();
-        assert_eq!(refused.message, "mail.yaml: no service in it names pools/web");
+        assert_eq!(refused.message, "mail.yaml: no service in it uses pools/web");
         let refused = merged("fleet: {name: blue}").unwrap_err();
-        assert!(refused.message.starts_with("mail.yaml: `fleet` does not belong here"));
+        assert!(refused.message.starts_with("mail.yaml: `fleet` is not allowed here"));
     }
 }

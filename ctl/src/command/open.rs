@@ -13,14 +13,14 @@ use crate::output::{Done, present};
 use crate::render::colour::Code;
 use crate::render::time;
 
-/// Print a link that logs a browser in to the fleet's page, and open it where there is a desktop.
+/// Print a login link for the web UI, and open it if there is a desktop.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Open {
-    /// The page of that node; of one that serves it unless given.
+    /// Open the web UI of this node. Default: any node that has it enabled.
     #[arg(long, value_name = "NAME", add = Names::Nodes)]
     node: Option<String>,
 
-    /// Show the link as a picture for a phone's camera, and open no browser here.
+    /// Show the link as a QR code instead of opening a browser.
     #[arg(long)]
     qr: bool,
 }
@@ -53,12 +53,12 @@ fn said(answer: &OpenPageResponse) -> String {
         let minutes = answer.link_seconds / 60;
         let end = time(answer.end_unix_ms);
         text += &format!(
-            "\nIt logs one browser in, within {minutes} minutes; that one may then look until {end}.\n"
+            "\nThe link logs in one browser and is valid for {minutes} minutes. The session lasts until {end}.\n"
         );
     }
     if !answer.fingerprint.is_empty() {
         text += &format!(
-            "The browser does not know the page's certificate and warns of it. Go on if its SHA-256 fingerprint is\n  {}\n",
+            "The browser will warn about the self-signed certificate. Continue if its SHA-256 fingerprint is\n  {}\n",
             answer.fingerprint
         );
     }
@@ -67,8 +67,9 @@ fn said(answer: &OpenPageResponse) -> String {
 
 /// Two rows of the code in one line, dark on light whatever the terminal's colours are.
 fn picture(link: &str) -> Result<String, Failure> {
-    let code = QrCode::encode_text(link, QrCodeEcc::Low)
-        .map_err(|error| Failure::new(Exit::Failed, format!("cannot draw the link: {error}")))?;
+    let code = QrCode::encode_text(link, QrCodeEcc::Low).map_err(|error| {
+        Failure::new(Exit::Failed, format!("cannot create the QR code: {error}"))
+    })?;
     // Cameras need an empty border.
     let (first, last) = (-2, code.size() + 2);
     let mut text = String::new();
@@ -113,8 +114,8 @@ mod tests {
         insta::assert_snapshot!(said(&answer), @r"
         https://192.0.2.1:7403/#abc
 
-        It logs one browser in, within 10 minutes; that one may then look until 2024-02-29T12:34:56Z.
-        The browser does not know the page's certificate and warns of it. Go on if its SHA-256 fingerprint is
+        The link logs in one browser and is valid for 10 minutes. The session lasts until 2024-02-29T12:34:56Z.
+        The browser will warn about the self-signed certificate. Continue if its SHA-256 fingerprint is
           AB:CD
         ");
         let insecure =

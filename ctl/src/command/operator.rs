@@ -19,16 +19,16 @@ use crate::private_file::write_private;
 use crate::render::{self, time};
 use crate::tls::Pem;
 
-/// Let people run a fleet from elsewhere, if it makes its own certificates.
+/// Manage operator certificates of the built-in CA.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Operator {
-    /// Make a certificate, and write a file for `lvsctl login`.
+    /// Issue an operator certificate, and write a file for `lvsctl login`.
     Create(Create),
-    /// List the certificates that have not ended.
+    /// List the valid operator certificates.
     List,
-    /// Withdraw certificates: agents refuse them at once.
+    /// Revoke operator certificates, with immediate effect.
     Revoke {
-        /// An operator's name, for all of their certificates, or one's id.
+        /// An operator's name, to revoke all their certificates, or a certificate ID.
         #[arg(value_name = "NAME", add = Names::Operators)]
         which: String,
     },
@@ -37,22 +37,22 @@ pub(crate) enum Operator {
 /// For whom.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Create {
-    /// The person or program, for the history.
+    /// The person or program, as shown in the history.
     name: String,
 
-    /// What they may do: viewer, operator, editor or admin.
+    /// The role: viewer, operator, editor or admin.
     #[arg(long, value_name = "ROLE", add = Names::Roles)]
     role: String,
 
-    /// How long it is good: 8h, 30d.
+    /// Validity, such as 8h or 30d.
     #[arg(long = "for", value_name = "DURATION", default_value = "30d", value_parser = lifetime)]
     lifetime: Duration,
 
-    /// The file to write, which only you can read; NAME.login unless given, - for standard output.
+    /// Output file, readable only by you; `-` is standard output. Default: NAME.login.
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
 
-    /// Make this directory with ca.pem, cert.pem and key.pem instead, for programs such as Prometheus.
+    /// Instead, create this directory with ca.pem, cert.pem and key.pem, for programs such as Prometheus.
     #[arg(long, value_name = "DIRECTORY", conflicts_with = "file")]
     pem: Option<PathBuf>,
 }
@@ -65,7 +65,7 @@ pub(super) fn lifetime(text: &str) -> Result<Duration, String> {
         None => parse_duration(text),
     };
     span.filter(|span| !span.is_zero())
-        .ok_or_else(|| format!("`{text}` is not a duration; write 8h or 30d"))
+        .ok_or_else(|| format!("invalid duration `{text}`: expected a value such as 8h or 30d"))
 }
 
 impl Operator {
@@ -86,10 +86,11 @@ async fn create(client: &Client, format: Format, wish: Create) -> Result<Done, F
     let printed = !as_pem && file == Path::new("-");
     let shown = file.display().to_string();
     if !printed && file.exists() {
-        return Err(Failure::new(Exit::Failed, format!("{shown} is there already"))
-            .hint(if as_pem { "name a new directory" } else { "-f names another file" }));
+        return Err(Failure::new(Exit::Failed, format!("{shown} already exists"))
+            .hint(if as_pem { "choose a new directory" } else { "choose another file with -f" }));
     }
-    let failed = |error: rcgen::Error| Failure::new(Exit::Failed, format!("no key: {error}"));
+    let failed =
+        |error: rcgen::Error| Failure::new(Exit::Failed, format!("cannot generate a key: {error}"));
     let key = KeyPair::generate().map_err(failed)?;
     // The key stays here: the fleet sees what it signed.
     let request = CertificateParams::default().serialize_request(&key).map_err(failed)?;
@@ -134,19 +135,19 @@ async fn create(client: &Client, format: Format, wish: Create) -> Result<Done, F
     };
     written.map_err(|error| {
         Failure::new(Exit::Failed, format!("cannot write {shown}: {error}"))
-            .hint(format!("`lvsctl operator revoke {}` withdraws the certificate", operator.id))
+            .hint(format!("revoke the certificate with `lvsctl operator revoke {}`", operator.id))
     })?;
     let json = Json { operator: &operator, file: &shown };
     present(format, &json, || {
         let next = match as_pem {
-            true => "It has ca.pem, cert.pem and key.pem, which only you can read.".to_owned(),
+            true => "It contains ca.pem, cert.pem and key.pem, readable only by you.".to_owned(),
             false => format!(
-                "Take it there by a safe way, and run\n\n  lvsctl login {}",
+                "Transfer it securely to the operator's machine, and run\n\n  lvsctl login {}",
                 file.file_name().unwrap_or_default().display()
             ),
         };
         format!(
-            "{shown} is for {} ({}) until {}. {next}\n",
+            "{shown} is for {} ({}), valid until {}. {next}\n",
             operator.name, operator.role, login.until
         )
     })
@@ -173,8 +174,7 @@ async fn revoke(client: &Client, format: Format, which: String) -> Result<Done, 
         })
         .await?;
     let table = || {
-        let line =
-            |one: &v1::Operator| format!("certificate {} of {} is withdrawn\n", one.id, one.name);
+        let line = |one: &v1::Operator| format!("certificate {} of {} revoked\n", one.id, one.name);
         answer.operators.iter().map(line).collect()
     };
     present(format, &answer.operators, table).map(Done::printed)

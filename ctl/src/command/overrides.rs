@@ -15,14 +15,13 @@ use crate::render::time;
 
 const EXAMPLES: &str = "\
 Examples:
-  lvsctl override rs-1 --up --for 2h -m \"the check is wrong\"    traffic although its check fails
-  lvsctl override 192.168.3.3:80 --weight 5                     until it is taken back
-  lvsctl override rs-1 --clear                                  document and checks count again";
+  lvsctl override rs-1 --up --for 2h -m \"the check is wrong\"    force it up for two hours
+  lvsctl override 192.168.3.3:80 --weight 5                     set its weight until cleared
+  lvsctl override rs-1 --clear                                  clear the override";
 
-/// Say what counts for a real server in place of its weight in the document or of its check.
+/// Override a real server's weight or health.
 ///
-/// That stands through restarts and changes of leader until it is cleared, or its time is over. A drain comes
-/// first, and a machine that is not set up gets no traffic all the same.
+/// An override survives restarts and failovers until it is cleared or expires. A drain takes precedence, and a machine that is not ready still gets no traffic.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES, group = clap::ArgGroup::new("verdict").required(true))]
 pub(crate) struct Override {
@@ -30,27 +29,27 @@ pub(crate) struct Override {
     #[arg(value_name = "REAL SERVER", add = Names::RealServers)]
     what: String,
 
-    /// This weight, whatever the document or a source gives; its check counts all the same.
+    /// Override the weight. The health check still applies.
     #[arg(short, long, value_name = "N", group = "verdict")]
     weight: Option<u32>,
 
-    /// It is up, whatever its check finds.
+    /// Force it up, regardless of its health check.
     #[arg(long, group = "verdict")]
     up: bool,
 
-    /// It is down, whatever its check finds.
+    /// Force it down, regardless of its health check.
     #[arg(long, group = "verdict")]
     down: bool,
 
-    /// Take back what was said.
+    /// Clear the override.
     #[arg(long, group = "verdict", conflicts_with = "lifetime")]
     clear: bool,
 
-    /// It ends by itself after this long, such as 2h or 7d; when it is cleared unless given.
+    /// Expire after this long, such as 2h or 7d. Default: never.
     #[arg(long = "for", value_name = "DURATION", value_parser = span)]
     lifetime: Option<Duration>,
 
-    /// The reason, for whoever looks at the status; at most 1000 bytes.
+    /// The reason, shown in the status; at most 1000 bytes.
     #[arg(short, long, value_name = "TEXT", default_value = "")]
     message: String,
 }
@@ -82,12 +81,12 @@ impl Override {
         let all = answer.real_servers.join(", ");
         let said = match (self.weight, self.up) {
             _ if self.clear && all.is_empty() => {
-                return format!("nothing was overridden at {what}\n");
+                return format!("{what} had no override\n");
             }
-            _ if self.clear => return format!("{all}: document and checks count again\n"),
+            _ if self.clear => return format!("{all}: override cleared\n"),
             (Some(weight), _) => format!("weight {weight}"),
-            (None, true) => "up, whatever its check finds".to_owned(),
-            (None, false) => "down, whatever its check finds".to_owned(),
+            (None, true) => "forced up, regardless of its health check".to_owned(),
+            (None, false) => "forced down, regardless of its health check".to_owned(),
         };
         match answer.end_unix_ms {
             0 => format!("{all}: {said}, until `lvsctl override {what} --clear`\n"),

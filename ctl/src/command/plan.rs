@@ -16,9 +16,9 @@ const EXAMPLES: &str = "\
 Examples:
   lvsctl plan -f lvs.yaml";
 
-/// Show what a document would do to every machine, and to the people who are connected; exits with 3 if anything.
+/// Preview a document's effect on each kernel and on open connections. Exits with 3 if there are changes.
 ///
-/// Each node works out its own operations. The last line is the command that does what was shown, and nothing if the fleet has changed meanwhile.
+/// Each node computes its own operations. The last line is a command that applies exactly this plan, and fails if the fleet has changed since.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Plan {
@@ -26,7 +26,7 @@ pub(crate) struct Plan {
     #[arg(short, long, value_name = "FILE")]
     file: PathBuf,
 
-    /// Refuse if the desired state is at another revision than this one (0: if there is any).
+    /// Fail unless the fleet is at this revision (0: it has no document yet).
     #[arg(long, value_name = "N")]
     expected_revision: Option<u64>,
 }

@@ -22,24 +22,24 @@ Examples:
   lvsctl realserver add 192.168.3.4:80 --pool web
   lvsctl realserver set 192.168.3.3 --weight 0             no new connections
   lvsctl realserver set 192.168.3.3:80 --weight 3 --pool web
-  lvsctl realserver remove 192.168.3.3 --drain 10m         when its connections have ended";
+  lvsctl realserver remove 192.168.3.3 --drain 10m         after its connections have ended";
 
-/// Change single real servers.
+/// Add, change or remove one real server.
 #[derive(Debug, clap::Subcommand)]
 #[command(after_help = EXAMPLES)]
 pub(crate) enum Realserver {
-    /// Put a real server into a pool.
+    /// Add a real server to a pool.
     Add(Add),
-    /// Give a real server another weight; 0 gets no new connections.
+    /// Change a real server's weight; 0 gets no new connections.
     #[command(after_help = EXAMPLES)]
     Set(Set),
-    /// Take a real server out of its pools.
+    /// Remove a real server from its pools.
     Remove(Remove),
 }
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Add {
-    /// Its address, and its port unless it has the service's.
+    /// ADDRESS or ADDRESS:PORT. The default port is the service's.
     #[arg(value_name = "ADDRESS[:PORT]")]
     which: Which,
 
@@ -80,11 +80,11 @@ pub(crate) struct Remove {
 /// Real servers that pools list.
 #[derive(Clone, Debug, clap::Args)]
 struct Named {
-    /// A node's name or ADDRESS, for each of its ports, or ADDRESS:PORT.
+    /// A node's name or ADDRESS, for all its ports, or ADDRESS:PORT.
     #[arg(value_name = "REAL SERVER", add = Names::RealServers)]
     which: Which,
 
-    /// In that pool alone; in each that lists it unless given.
+    /// Only in this pool. Default: all pools that list it.
     #[arg(long, value_name = "NAME", add = Names::Pools)]
     pool: Option<String>,
 }
@@ -151,8 +151,8 @@ async fn addresses(client: &Client, name: &str) -> Result<Vec<IpAddr>, Failure> 
         .call(Repeat::Freely, request, async |control, request| control.status(request).await)
         .await?;
     let node = status.nodes.iter().find(|node| node.name == name).ok_or_else(|| {
-        Failure::new(Exit::NotFound, format!("no node is named `{name}`"))
-            .hint("`lvsctl node list` names the nodes")
+        Failure::new(Exit::NotFound, format!("node `{name}` not found"))
+            .hint("`lvsctl node list` lists the nodes")
     })?;
     Ok(node.addresses.iter().filter_map(|address| address.parse().ok()).collect())
 }
@@ -162,21 +162,23 @@ fn add(document: &Document, which: &Which, pool: &str, weight: u32) -> Result<Do
         Which::Address(address) => RealServer::new(*address, usual_port(document, pool), weight),
         Which::Port(at) => RealServer::new(at.ip(), at.port(), weight),
         Which::Node(name) => {
-            let message = format!("`{name}` is no address");
-            return Err(Failure::usage(message).hint("`lvsctl node list` shows the nodes' own"));
+            let message = format!("`{name}` is not an address");
+            return Err(
+                Failure::usage(message).hint("`lvsctl node list` shows the nodes' addresses")
+            );
         }
     };
     let mut document = document.clone();
     let Some(found) = document.pools.iter_mut().find(|one| one.name == pool) else {
-        return Err(Failure::new(Exit::NotFound, format!("there is no pool `{pool}`")));
+        return Err(Failure::new(Exit::NotFound, format!("pool `{pool}` not found")));
     };
     let PoolSource::Listed(listed) = &mut found.source else {
-        let message = format!("the real servers of {pool} come from a source");
-        return Err(Failure::new(Exit::Failed, message).hint("add it there"));
+        let message = format!("the real servers of {pool} come from service discovery");
+        return Err(Failure::new(Exit::Failed, message).hint("add it in the discovery source"));
     };
     if listed.iter().any(|one| one.socket_addr() == new.socket_addr()) {
-        let message = format!("pool `{pool}` lists {which} already");
-        return Err(Failure::new(Exit::Failed, message).hint("`set` changes its weight"));
+        let message = format!("pool `{pool}` already lists {which}");
+        return Err(Failure::new(Exit::Failed, message).hint("change its weight with `set`"));
     }
     listed.push(new);
     Ok(document)
@@ -250,14 +252,14 @@ impl Named {
             Exit::NotFound,
             match &self.pool {
                 None => format!("no pool lists {which}"),
-                Some(pool) if document.pool(pool).is_none() => format!("there is no pool `{pool}`"),
+                Some(pool) if document.pool(pool).is_none() => format!("pool `{pool}` not found"),
                 Some(pool) => format!("pool `{pool}` does not list {which}"),
             },
         );
         Err(match discovered.as_slice() {
             [] => failure.hint("`lvsctl status` shows the real servers"),
             names => failure.hint(format!(
-                "the real servers of {} come from a source: change them there",
+                "the real servers of {} come from service discovery: change them in the source",
                 names.join(", ")
             )),
         })
@@ -303,7 +305,7 @@ mod tests {
         assert_eq!(set("192.0.2.3", None), Ok(vec![vec![0, 0, 1], vec![0]]));
         assert_eq!(set("192.0.2.3:80", Some("web")), Ok(vec![vec![0, 1, 1], vec![1]]));
         assert_eq!(set("192.0.2.9", None), Err("no pool lists 192.0.2.9".into()));
-        assert_eq!(set("192.0.2.3", Some("wbe")), Err("there is no pool `wbe`".into()));
+        assert_eq!(set("192.0.2.3", Some("wbe")), Err("pool `wbe` not found".into()));
         assert_eq!(set("web-1", None), Ok(vec![vec![1, 1, 0], vec![1]]), "it is 192.0.2.4");
         let remove = |which: &str, pool| changed(which, pool, true);
         assert_eq!(remove("192.0.2.3", None), Ok(vec![vec![1], vec![]]));
@@ -320,8 +322,8 @@ mod tests {
         };
         assert_eq!(added("192.0.2.4:80", "mail"), Ok(vec![vec![1, 1, 1], vec![1, 3]]));
         let there = added("192.0.2.3:80", "mail").unwrap_err();
-        assert_eq!(there, "pool `mail` lists 192.0.2.3:80 already");
-        assert_eq!(added("192.0.2.4:80", "mial").unwrap_err(), "there is no pool `mial`");
-        assert_eq!(added("web-1", "mail").unwrap_err(), "`web-1` is no address");
+        assert_eq!(there, "pool `mail` already lists 192.0.2.3:80");
+        assert_eq!(added("192.0.2.4:80", "mial").unwrap_err(), "pool `mial` not found");
+        assert_eq!(added("web-1", "mail").unwrap_err(), "`web-1` is not an address");
     }
 }

@@ -9,15 +9,15 @@ use crate::output::Done;
 
 const EXAMPLES: &str = "\
 Examples:
-  lvsctl history                 which revisions there are, and what each changed
-  lvsctl rollback 7 --dry-run    what would change
+  lvsctl history                 list the revisions and their changes
+  lvsctl rollback 7 --dry-run    show what would change
   lvsctl rollback 7";
 
-/// Make the document of an earlier revision the desired state again, as a new revision.
+/// Roll back to the document of an earlier revision, as a new revision.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Rollback {
-    /// The earlier revision; the last 200 are kept.
+    /// The revision to restore; the last 200 are kept.
     #[arg(value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..), add = Names::Revisions)]
     revision: u64,
 
@@ -32,7 +32,7 @@ impl Rollback {
         let client = options.client()?;
         let document = revision(&client, wanted).await?.document;
         if consent.message.is_empty() {
-            consent.message = format!("back to revision {wanted}");
+            consent.message = format!("rollback to revision {wanted}");
         }
         Change { document, expected: None, consent }.submit(&client, options.format()).await
     }

@@ -13,18 +13,18 @@ const EXAMPLES: &str = "\
 Examples:
   lvsctl service add mail vip=web port=25 protocol=tcp pool=mail
   lvsctl service set web scheduler=rr persistence=50s --dry-run
-  lvsctl service set -f web.yaml                           for one file a service
+  lvsctl service set -f web.yaml                           from a file with one service
   lvsctl service remove mail";
 
-/// Change single services of the desired state.
+/// Add, change or remove one service.
 #[derive(Debug, clap::Subcommand)]
 #[command(after_help = EXAMPLES)]
 pub(crate) enum Service {
     /// Add a service.
     Add(Add),
-    /// Change settings of a service, or apply a file with services and the VIP groups and pools that they name. Nothing else is changed.
+    /// Change keys of a service, or apply a file with services and their VIP groups and pools. Nothing else is changed.
     Set(Set),
-    /// Take a service out. Its pool and its VIP group stay.
+    /// Remove a service. Its pool and VIP group are kept.
     Remove(Remove),
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct Set {
     #[arg(required_unless_present = "file", add = Names::Services)]
     name: Option<String>,
 
-    /// As in the document: scheduler=rr, persistence=50s. Nothing after `=` gives the default back.
+    /// Document keys, such as scheduler=rr or persistence=50s. An empty value restores the default.
     #[arg(
         value_name = "KEY=VALUE",
         required_unless_present = "file",

@@ -24,7 +24,7 @@ Examples:
   lvsctl simulate -f lvs.yaml --node lvs-1=192.168.3.101,director --node lvs-2=192.168.3.102,director
       --node rs-1=192.168.3.3 --kill rs-1                             without any agent";
 
-/// Work out who would hold the VIPs, and which real servers would get traffic, with a document and some machines dead.
+/// Simulate node failures: show the holder and the real servers that would get traffic.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Simulate {
@@ -32,11 +32,11 @@ pub(crate) struct Simulate {
     #[arg(short, long, value_name = "FILE")]
     file: PathBuf,
 
-    /// This node is dead.
+    /// Simulate the failure of this node.
     #[arg(long, value_name = "NODE", num_args = 1.., add = Names::Nodes)]
     kill: Vec<String>,
 
-    /// The fleet has this node, with the role realserver unless given. Without any the nodes are those of the fleet.
+    /// Simulate a fleet with this node; the default role is realserver. Without this option, the fleet's own nodes are used.
     #[arg(long, value_name = "NAME=ADDRESS[,ROLE]")]
     node: Vec<Machine>,
 }
@@ -53,7 +53,11 @@ impl FromStr for Machine {
     type Err = String;
 
     fn from_str(given: &str) -> Result<Self, Self::Err> {
-        let wrong = || format!("`{given}` is not like lvs-1=192.168.3.101,director");
+        let wrong = || {
+            format!(
+                "invalid `{given}`: expected NAME=ADDRESS[,ROLE], such as lvs-1=192.168.3.101,director"
+            )
+        };
         let (name, rest) = given.split_once('=').ok_or_else(wrong)?;
         let mut words = rest.split(',');
         let address = words.next().and_then(|address| address.parse().ok()).ok_or_else(wrong)?;
@@ -93,12 +97,12 @@ impl Simulate {
             return Err(Failure::usage("two nodes have the same name"));
         }
         if let Some(unknown) = self.kill.iter().find(|name| !known.contains(name)) {
-            return Err(Failure::new(Exit::NotFound, format!("there is no node `{unknown}`"))
-                .hint(format!("there are {}", names.join(", "))));
+            return Err(Failure::new(Exit::NotFound, format!("node `{unknown}` not found"))
+                .hint(format!("available nodes: {}", names.join(", "))));
         }
         let dead: BTreeSet<String> = self.kill.into_iter().collect();
         let mut candidates = machines.into_iter().filter_map(Machine::candidate);
-        let first = candidates.next().ok_or_else(|| Failure::usage("the fleet has no node"))?;
+        let first = candidates.next().ok_or_else(|| Failure::usage("the fleet has no nodes"))?;
         let made = simulate(document, first, candidates.collect(), &dead);
         let table = || simulation::table(&made);
         present(options.format(), &simulation::json(&made), table).map(Done::printed)
@@ -114,7 +118,7 @@ async fn members(options: &Options) -> Result<Vec<Machine>, Failure> {
         .await
         .map_err(|failure| match failure.hint {
             Some(_) => failure,
-            None => failure.hint("--node names the nodes, and then nobody is asked"),
+            None => failure.hint("define the nodes with --node; no agent is contacted then"),
         })?;
     let machine = |node: v1::NodeStatus| Machine {
         name: node.name,

@@ -14,24 +14,24 @@ use crate::output::{Done, Format, present};
 use crate::private_file::write_private;
 use crate::render;
 
-/// Save the fleet's state to a file, look into such a file, restore the desired state from one.
+/// Save, inspect or restore a backup of the fleet's state.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Snapshot {
-    /// Write desired state, revisions and members to a file that only you can read.
+    /// Save the document, its history and the membership to a file readable only by you.
     Save {
         /// The file to write; an existing one is replaced.
         file: PathBuf,
 
-        /// Save what this agent has, without asking a majority whether it is the newest.
+        /// Save this agent's state without confirming with a quorum that it is the newest.
         #[arg(long)]
         stale: bool,
     },
-    /// Check a file and show what is in it; asks no agent.
+    /// Verify a snapshot and show its contents. Needs no agent.
     Inspect {
         /// The file.
         file: PathBuf,
     },
-    /// Apply the desired state that is in a file, after showing what that changes. Members and votes stay as they are.
+    /// Apply the document in a snapshot, after showing the changes. The membership is not changed.
     Restore(Restore),
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct Restore {
     /// The file.
     file: PathBuf,
 
-    /// The reason, for the history; at most 1000 bytes. Unless given, it names the restored revision.
+    /// Message for the history; at most 1000 bytes. Default: names the restored revision.
     #[arg(short, long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     message: String,
 
@@ -48,7 +48,7 @@ pub(crate) struct Restore {
     #[arg(short, long)]
     yes: bool,
 
-    /// Show what would change, but change nothing; exits with 3 if something would.
+    /// Show the changes without applying them. Exits with 3 if there are any.
     #[arg(long)]
     dry_run: bool,
 }
@@ -77,7 +77,7 @@ async fn save(client: &Client, format: Format, file: &Path, stale: bool) -> Resu
     while let Some(piece) = client.next(&mut pieces).await? {
         bytes.extend(piece.piece);
     }
-    let backup = decoded("what the agent sent", &bytes)?;
+    let backup = decoded("the snapshot from the agent", &bytes)?;
     // The state has whatever secrets the document has.
     write_private(file, &bytes).map_err(|error| {
         Failure::new(Exit::Failed, format!("cannot write {}: {error}", file.display()))
@@ -88,7 +88,7 @@ async fn save(client: &Client, format: Format, file: &Path, stale: bool) -> Resu
     })?;
     let mut done = Done::printed(text);
     if stale {
-        "warning: no majority was asked; a newer revision may exist\n"
+        "warning: not confirmed by a quorum; a newer revision may exist\n"
             .clone_into(&mut done.complaint);
     }
     Ok(done)
@@ -130,7 +130,7 @@ async fn restore(
     let saved = backup.state.revision();
     if saved == 0 {
         let text = format!(
-            "{name} holds no desired state: none was ever applied to fleet `{}`",
+            "{name} contains no document: none was ever applied to fleet `{}`",
             backup.state.fleet()
         );
         return Err(Failure::new(Exit::Failed, text));
@@ -142,7 +142,7 @@ async fn restore(
         .await?;
     if current.stale {
         return Err(Failure::new(Exit::NoQuorum, "no quorum: nothing can be restored")
-            .hint("`lvsctl status` shows which nodes answer; docs/disasters.md says how to recover a lost majority"));
+            .hint("`lvsctl status` shows which nodes are reachable; docs/recovery.md explains how to recover from a lost quorum"));
     }
     let taken = render::time(backup.header.taken_unix_ms);
     let message = match restore.message.as_str() {
@@ -168,12 +168,12 @@ async fn restore(
         return Ok(Done::printed(text).with_exit(if pending { Exit::Pending } else { Exit::Done }));
     }
     let question = format!(
-        "Revision {saved} of fleet `{}`, saved {taken}, against revision {} of the fleet:\n{}Restore it? [y/N] ",
+        "Revision {saved} of fleet `{}`, saved {taken}, compared with the fleet's revision {}:\n{}Restore it? [y/N] ",
         backup.state.fleet(),
         current.revision,
         rehearsal.changes.iter().map(|change| format!("  {change}\n")).collect::<String>(),
     );
-    let unasked = format!("restoring revision {saved} replaces the desired state of the fleet");
+    let unasked = format!("restoring revision {saved} replaces the fleet's document");
     if !restore.yes && !prompt::confirmed(&unasked, &question)? {
         return Err(Failure::new(Exit::Failed, "nothing was restored"));
     }
@@ -206,11 +206,11 @@ mod tests {
         let file = dir.path().join("a.snapshot");
         fs::write(&file, "fleet: {name: web}\n").unwrap();
         let failure = inspect(Format::Table, &file).unwrap_err();
-        assert!(failure.message.contains("a.snapshot: it is no snapshot"), "{failure:?}");
+        assert!(failure.message.contains("a.snapshot: not an lvsmesh snapshot"), "{failure:?}");
         assert!(failure.hint.unwrap().contains("snapshot save"));
         fs::write(&file, "lvsmesh snaps").unwrap();
         let failure = inspect(Format::Table, &file).unwrap_err();
-        assert!(failure.message.contains("it was cut short"), "{failure:?}");
+        assert!(failure.message.contains("it is truncated"), "{failure:?}");
         let failure = inspect(Format::Table, &dir.path().join("none")).unwrap_err();
         assert!(failure.message.starts_with("cannot read "), "{failure:?}");
     }

@@ -17,7 +17,7 @@ use crate::render;
 /// Between attempts to find an agent that answers.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Show what the fleet is and does, on one screen.
+/// Show the status of VIPs, services and nodes.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Status {
     #[command(flatten)]
@@ -65,18 +65,17 @@ fn without_quorum(answer: &v1::StatusResponse) -> Failure {
     let failure = |message: &str| Failure::new(Exit::NoQuorum, message);
     let own = answer.nodes.iter().find(|node| node.name == answer.answered_by);
     if own.is_some_and(|node| matches!(node.raft.as_str(), "removed" | "copy" | "superseded")) {
-        let message =
-            format!("{} is no node of the fleet: its warnings say why", answer.answered_by);
+        let message = format!("{} is not a fleet member: see its warnings", answer.answered_by);
         return failure(&message)
-            .hint("for the fleet itself, ask one of its nodes: --endpoint HOST");
+            .hint("for the fleet's status, use one of its nodes: --endpoint HOST");
     }
     let voters = answer.nodes.iter().filter(|node| node.raft != "learner");
     let reached = voters.clone().filter(|node| node.reachable).count();
     if reached > voters.count() / 2 {
-        return failure("no leader yet: the voters are electing one").hint("ask again in a moment");
+        return failure("no leader yet: an election is in progress").hint("try again in a moment");
     }
-    failure("no quorum: no majority of voters can be reached")
-        .hint("start the voters that are down, or, if only this part of the network is cut off, ask an agent in the other part: --endpoint HOST. Until then real servers keep their addresses, and directors that are no real servers keep their forwarding tables")
+    failure("no quorum: a majority of the voters is unreachable")
+        .hint("start the voters that are down, or, after a network partition, use an agent on the other side: --endpoint HOST. Meanwhile, real servers keep their VIPs, and directors that are not also real servers keep their IPVS tables")
 }
 
 /// Prints a status whenever an agent sends one, until nobody reads. If that agent stops, the next one that can be reached takes its place.
@@ -95,7 +94,7 @@ async fn watch(client: &Client, format: Format) -> Result<Done, Failure> {
             Some(Ok(status)) => status,
             Some(Err(status)) if !has_stopped(&status) => return Err(Failure::of(&status)),
             Some(Err(_)) | None => {
-                tell("the agent has stopped; waiting for one that answers");
+                tell("the agent has stopped; waiting to reconnect");
                 statuses = loop {
                     match open().await {
                         Ok(statuses) => break statuses,
@@ -140,11 +139,11 @@ mod tests {
         };
         #[rustfmt::skip]
         let cases = [
-            (node("a", "voter", false),  node("b", "voter", true),   "no quorum: no majority of voters can be reached"),
-            (node("a", "voter", true),   node("b", "voter", true),   "no leader yet: the voters are electing one"),
-            (node("a", "voter", true),   node("b", "removed", true), "b is no node of the fleet: its warnings say why"),
+            (node("a", "voter", false),  node("b", "voter", true),   "no quorum: a majority of the voters is unreachable"),
+            (node("a", "voter", true),   node("b", "voter", true),   "no leader yet: an election is in progress"),
+            (node("a", "voter", true),   node("b", "removed", true), "b is not a fleet member: see its warnings"),
             // What others are is not what this one is.
-            (node("a", "removed", true), node("b", "voter", true),   "no leader yet: the voters are electing one"),
+            (node("a", "removed", true), node("b", "voter", true),   "no leader yet: an election is in progress"),
         ];
         for (other, own, expected) in cases {
             assert_eq!(seen(other, own).message, expected);

@@ -15,16 +15,16 @@ use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::render;
 
-/// Let machines into a fleet that makes its own certificates.
+/// Manage join tokens.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Token {
-    /// Make a token, and print the command that a new machine joins with.
+    /// Create a join token, and print the join command.
     Create(Create),
-    /// List the tokens.
+    /// List the join tokens.
     List,
-    /// Take a token back; machines that joined with it stay.
+    /// Revoke a join token. Nodes that joined with it stay.
     Revoke {
-        /// As `lvsctl token list` has it, or the whole token.
+        /// An ID from `lvsctl token list`, or the whole token.
         #[arg(value_parser = id, add = Names::Tokens)]
         id: String,
     },
@@ -33,7 +33,7 @@ pub(crate) enum Token {
 /// What a token is good for.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Create {
-    /// What machines do that join with it: director, realserver, or both, separated by a comma.
+    /// Roles of the joining machines: `director`, `realserver`, or both separated by a comma.
     #[arg(long, value_name = "ROLES", value_delimiter = ',', default_value = "realserver")]
     roles: Vec<String>,
 
@@ -41,15 +41,15 @@ pub(crate) struct Create {
     #[arg(long, value_name = "N", default_value_t = 1)]
     uses: u32,
 
-    /// How long it is good.
+    /// Validity, such as 1h or 7d.
     #[arg(long = "for", value_name = "DURATION", default_value = "1h", value_parser = lifetime)]
     lifetime: Duration,
 
-    /// Only for machines whose names look like that, such as web-*.
+    /// Only for machines whose names match this pattern, such as web-*.
     #[arg(long, value_name = "PATTERN", default_value = "", hide_default_value = true)]
     name: String,
 
-    /// Only for machines in that network, such as 192.0.2.0/24.
+    /// Only for machines in this network, such as 192.0.2.0/24.
     #[arg(long, value_name = "NETWORK", default_value = "", hide_default_value = true)]
     from: String,
 }
@@ -109,7 +109,7 @@ async fn revoke(client: &Client, format: Format, id: String) -> Result<Done, Fai
         })
         .await?;
     let json = Json { id: &id };
-    let table = || format!("token {id} lets nobody in any more\n");
+    let table = || format!("token {id} revoked\n");
     present(format, &json, table).map(Done::printed)
 }
 

@@ -21,14 +21,14 @@ use terminal::{Key, Terminal};
 /// When no agent answers any more, they are all asked again after this.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// Show what services, real servers and directors carry, as it changes; what is wrong comes first.
+/// Show live traffic of services, real servers and directors.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Top {
-    /// Print it so many times and end, for scripts.
+    /// Print N updates and exit, for scripts.
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     iterations: Option<u32>,
 
-    /// Print it once: `-n 1`.
+    /// Print once; the same as `-n 1`.
     #[arg(long, conflicts_with = "iterations")]
     once: bool,
 }

@@ -11,17 +11,17 @@ use crate::render::trace as render;
 
 const EXAMPLES: &str = "\
 Examples:
-  lvsctl trace            how the last change came about
-  lvsctl trace 12         the same of revision 12
+  lvsctl trace            the timeline of the last change
+  lvsctl trace 12         the timeline of revision 12
   lvsctl trace 12 -o json";
 
-/// Show what each node did for a change, and when, down to its kernel.
+/// Show the timeline of a change on each node.
 ///
-/// What a line caused is indented below it. Agents remember the last 200 changes since they were started; this needs no receiver of traces.
+/// Agents keep the last 200 changes since they started. No OTLP collector is needed.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Trace {
-    /// The revision that the change made; the one in force unless given.
+    /// The revision to trace. Default: the current one.
     #[arg(default_value_t = 0, hide_default_value = true, add = Names::Revisions)]
     revision: u64,
 }

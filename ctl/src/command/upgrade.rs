@@ -14,11 +14,11 @@ use crate::render::upgrade as render;
 /// Follow a rolling upgrade, and finalize it.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Upgrade {
-    /// Show each node's version, the cluster version, and what waits for finalizing.
+    /// Show each node's version, the cluster version, and the features that need finalizing.
     Status,
     /// Enable the new version's features. Nodes cannot be downgraded afterwards.
     Finalize {
-        /// Do not ask for confirmation. Without a terminal nobody is asked.
+        /// Do not prompt for confirmation. There is no prompt without a terminal.
         #[arg(short, long)]
         yes: bool,
     },
@@ -47,7 +47,7 @@ impl Upgrade {
             .await?;
         let json = v1::FinalizeUpgradeResponse { from, to };
         let table = || match from == to {
-            true => format!("the cluster version is {to} already; nothing changed\n"),
+            true => format!("the cluster version is already {to}; nothing changed\n"),
             false => format!(
                 "cluster version raised from {from} to {to}; nodes can no longer be downgraded\n"
             ),
@@ -64,7 +64,7 @@ async fn status(client: &Client) -> Result<v1::GetUpgradeResponse, Failure> {
                 Err(status) if status.code() == Code::Unimplemented => {
                     let agent = control.version(v1::VersionRequest {}).await?.into_inner();
                     Err(Status::unavailable(format!(
-                        "node `{}` still runs version {}, which has no `upgrade` commands: upgrade it, or ask an upgraded node with --endpoint",
+                        "node `{}` still runs version {}, which has no `upgrade` commands: upgrade it, or use an upgraded node with --endpoint",
                         agent.node, agent.version
                     )))
                 }

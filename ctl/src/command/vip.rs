@@ -14,11 +14,10 @@ use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::render;
 
-/// Show who answers for the VIPs; change single VIP groups; take one over from a keepalived beside the fleet, and give it back.
+/// Inspect or change VIP groups, and take them over from keepalived.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Vip {
-    /// Show for each VIP group who holds it, what is left of the lease, what keeps everybody else silent, and for how long
-    /// two machines may answer.
+    /// Show each VIP group's holder, remaining lease, and split brain protection.
     Status {
         /// Only this VIP group.
         #[arg(add = Names::Vips)]
@@ -29,30 +28,29 @@ pub(crate) enum Vip {
     },
     /// Add a VIP group: `lvsctl vip add mail 'addresses=[192.0.2.5]' interface=eth0 vrrp.vrid=52`.
     Add(Add),
-    /// Change settings of a VIP group.
+    /// Change keys of a VIP group.
     Set(Set),
-    /// Take a VIP group out that no service needs.
+    /// Remove a VIP group that no service uses.
     Remove(Remove),
-    /// Take a VIP group over from a foreign VRRP master: announce it with a higher priority, and claim it when the
-    /// other has given up. Sets `vrrp.coexist: contest` and `vrrp.priority` in the desired state.
+    /// Take a VIP group over from an external VRRP master: advertise a higher priority, and claim the VIPs when it steps down. Sets `vrrp.coexist: contest`
+    /// and `vrrp.priority` in the document.
     Take {
         /// The VIP group's name.
         #[arg(add = Names::Vips)]
         group: String,
 
-        /// The VRRP priority to announce it with: higher than the foreign master's.
+        /// The VRRP priority to advertise: higher than the external master's.
         #[arg(long, value_name = "N", default_value_t = 254, value_parser = clap::value_parser!(u8).range(1..=254))]
         priority: u8,
     },
-    /// Give a VIP group back to a foreign VRRP router: announce it with a lower priority, and be silent as soon as
-    /// another is master. Sets `vrrp.coexist: yield` and `vrrp.priority` in the desired state.
+    /// Hand a VIP group back to an external VRRP router: advertise a lower priority, and release the VIPs when it becomes master. Sets `vrrp.coexist: yield`
+    /// and `vrrp.priority` in the document.
     Yield {
         /// The VIP group's name.
         #[arg(add = Names::Vips)]
         group: String,
 
-        /// The VRRP priority to announce it with: lower than the foreign router's. Unless given, the lowest that the fleet allows: 1 under
-        /// `no_quorum: strict`, else 2.
+        /// The VRRP priority to advertise: lower than the external router's. Default: 1 under `no_quorum: strict`, otherwise 2.
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=254))]
         priority: Option<u8>,
     },
@@ -127,7 +125,8 @@ async fn status(client: &Client, format: Format, group: Option<&str>) -> Result<
     if answer.quorum {
         return Ok(done);
     }
-    let failure = Failure::new(Exit::NoQuorum, "no quorum: no majority of voters can be reached");
+    let failure =
+        Failure::new(Exit::NoQuorum, "no quorum: a majority of the voters is unreachable");
     Ok(Done { complaint: failure.render(), exit: Exit::NoQuorum, ..done })
 }
 
@@ -138,10 +137,10 @@ fn known(document: &Document, group: &str) -> Result<(), Failure> {
         return Ok(());
     }
     let hint = match names.as_slice() {
-        [] => "the desired state has no VIP group".to_owned(),
+        [] => "the document has no VIP group".to_owned(),
         names => format!("the document has {}", names.join(", ")),
     };
-    Err(Failure::new(Exit::NotFound, format!("no VIP group is named {group:?}")).hint(hint))
+    Err(Failure::new(Exit::NotFound, format!("VIP group {group:?} not found")).hint(hint))
 }
 
 /// The lowest priority that a group may have: a holder without a lease stays below it.
@@ -166,7 +165,7 @@ fn change(
 fn table(answer: &v1::ApplyResponse, group: &str, coexist: Coexist, priority: u8) -> String {
     let v1::ApplyResponse { revision, unchanged, changes, .. } = answer;
     let mut text = if *unchanged {
-        format!("revision {revision} already says this; nothing changed\n")
+        format!("revision {revision} already matches; nothing changed\n")
     } else {
         format!("revision {revision}\n")
     };
@@ -175,11 +174,11 @@ fn table(answer: &v1::ApplyResponse, group: &str, coexist: Coexist, priority: u8
     }
     text += &match coexist {
         Coexist::Contest => format!(
-            "the holder announces `{group}` with priority {priority}, and takes its addresses when the other VRRP router gives up; `lvsctl status` warns of one that does not\n"
+            "the holder advertises `{group}` with priority {priority}, and takes its addresses when the other VRRP router steps down; `lvsctl status` warns if it does not\n"
         ),
         Coexist::Yield => {
             format!(
-                "the holder announces `{group}` with priority {priority}, and falls silent when another VRRP router is master\n"
+                "the holder advertises `{group}` with priority {priority}, and yields when another VRRP router is master\n"
             )
         }
     };
@@ -231,7 +230,7 @@ mod tests {
     fn a_group_that_is_not_there_is_not_found() {
         let failure = change(&mut document(), "wbe", Coexist::Contest, 254).unwrap_err();
         assert_eq!(failure.exit, Exit::NotFound);
-        assert_eq!(failure.message, "no VIP group is named \"wbe\"");
+        assert_eq!(failure.message, "VIP group \"wbe\" not found");
         assert_eq!(failure.hint.as_deref(), Some("the document has web"));
     }
 
@@ -245,7 +244,7 @@ mod tests {
         let text = table(&answer, "web", Coexist::Contest, 254);
         assert!(
             text.starts_with(
-                "revision 7\n  vips/web: vrrp.coexist yield -> contest\nthe holder announces `web` with priority 254, and takes "
+                "revision 7\n  vips/web: vrrp.coexist yield -> contest\nthe holder advertises `web` with priority 254, and takes "
             ),
             "{text}"
         );
@@ -253,7 +252,7 @@ mod tests {
         let text = table(&again, "web", Coexist::Yield, 1);
         assert!(
             text.starts_with(
-                "revision 7 already says this; nothing changed\nthe holder announces `web` with priority 1, and falls silent "
+                "revision 7 already matches; nothing changed\nthe holder advertises `web` with priority 1, and yields "
             ),
             "{text}"
         );

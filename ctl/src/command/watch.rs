@@ -17,7 +17,7 @@ const CLEAR: &str = "\x1b[H\x1b[2J";
 /// Whether once is enough.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub(crate) struct Again {
-    /// Show it again whenever it changes, until interrupted.
+    /// Print again on every change, until interrupted.
     #[arg(short, long)]
     pub(super) watch: bool,
 }

@@ -101,11 +101,11 @@ pub(super) fn there(names: Names, line: &Line) -> Vec<CompletionCandidate> {
             names.iter().map(|name| word(name, &fleet(name))).collect()
         }
         Names::Forms => [
-            ("table", "for people"),
-            ("wide", "a table with more in it"),
-            ("json", "for programs"),
-            ("yaml", "for both"),
-            ("jsonpath=", "parts of it: jsonpath={.services[*].name}"),
+            ("table", "human-readable"),
+            ("wide", "a table with more columns"),
+            ("json", "machine-readable"),
+            ("yaml", "YAML"),
+            ("jsonpath=", "selected fields: jsonpath={.services[*].name}"),
         ]
         .into_iter()
         .map(|(form, about)| word(form, about))

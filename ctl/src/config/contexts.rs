@@ -55,8 +55,8 @@ impl Contexts {
     /// What holds in that context; of the default one perhaps nothing.
     pub(crate) fn read(&self, name: &str) -> Result<File, Failure> {
         let unknown = || {
-            Failure::new(Exit::NotFound, format!("there is no context `{name}`"))
-                .hint("`lvsctl context list` names them; `lvsctl login FILE` adds one")
+            Failure::new(Exit::NotFound, format!("context `{name}` not found"))
+                .hint("`lvsctl context list` lists them; `lvsctl login FILE` adds one")
         };
         if !is_name(name) {
             return Err(unknown());

@@ -65,7 +65,7 @@ impl File {
             | Value::Float(_)
             | Value::Text(_)
             | Value::List(_) => {
-                let why = format!("{name} cannot be used: it has no lines such as `endpoints: …`");
+                let why = format!("invalid {name}: expected keys such as `endpoints: …`");
                 return Err(Failure::usage(why));
             }
         }
@@ -86,13 +86,13 @@ impl File {
             return Ok(file);
         }
         let details = faults.0.iter().map(ToString::to_string).collect();
-        Err(Failure { details, ..Failure::usage(format!("{name} cannot be used")) })
+        Err(Failure { details, ..Failure::usage(format!("invalid {name}")) })
     }
 
     /// As it is written for somebody to take elsewhere.
     pub(crate) fn text(&self) -> String {
         let mut text =
-            "# Whoever has this file is this operator: keep it to yourself.\n".to_owned();
+            "# This file contains an operator's private key. Keep it secret.\n".to_owned();
         let words = [
             ("fleet", &self.fleet),
             ("operator", &self.operator),

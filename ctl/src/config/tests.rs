@@ -77,7 +77,7 @@ fn several_endpoints_may_stand_in_one_text() {
     let socket = load(&flags(&["unix:/run/a,b.sock"], &[]), None).unwrap();
     assert_eq!(socket.endpoints, ["unix:/run/a,b.sock"]);
     let failure = load(&flags(&["lvs-1,"], &[]), None).unwrap_err();
-    assert!(failure.message.contains("endpoint `` is not HOST"), "{failure:?}");
+    assert!(failure.message.contains("invalid endpoint ``: expected HOST"), "{failure:?}");
 }
 
 #[test]
@@ -131,11 +131,11 @@ fn a_wrong_file_is_named_with_everything_that_is_wrong() {
     let home = home("endpoint: [a]\nca: 7\nkey: a\nkey: b\n");
     let failure = load(&flags(&[], &[]), Some(home.path())).unwrap_err();
     assert_eq!(failure.exit, Exit::Usage);
-    assert!(failure.message.ends_with("config.yaml cannot be used"), "{}", failure.message);
+    assert!(failure.message.ends_with("/config.yaml"), "{}", failure.message);
     let faults = [
-        "endpoint: no such key; did you mean \"endpoints\"?",
-        "key: the key is there twice",
-        "ca: expected text, found the number 7; put it in quotes",
+        "endpoint: unknown key; did you mean \"endpoints\"?",
+        "key: duplicate key",
+        "ca: expected a string, found the number 7; put it in quotes",
     ];
     assert_eq!(failure.details, faults);
 }
@@ -165,7 +165,7 @@ fn a_file_may_be_written_in_several_ways() {
 fn certificates_beside_insecure_are_not_left_aside() {
     let home = home("ca: ca.pem\ncert: me.pem\nkey: me.key\ninsecure: true\n");
     let failure = load(&Connection::default(), Some(home.path())).unwrap_err();
-    assert!(failure.message.contains("`insecure: true` stands beside"), "{}", failure.message);
+    assert!(failure.message.contains("`insecure: true` cannot be combined"), "{}", failure.message);
     assert_eq!(load(&flags(&[], &[]), Some(home.path())).unwrap().security, Security::Insecure);
 }
 
@@ -189,7 +189,7 @@ fn the_agent_of_this_machine_is_asked_by_its_socket_if_nothing_else_is_said() {
         (Exit::Usage, "lvs-agent is not running on this machine")
     );
     let elsewhere = super::load(&nothing, Some(empty.path()), &path.join("none")).unwrap_err();
-    assert!(elsewhere.message.starts_with("no certificate"), "{}", elsewhere.message);
+    assert!(elsewhere.message.starts_with("no client certificate"), "{}", elsewhere.message);
 
     let _listener = UnixListener::bind(&path).unwrap();
     let found = ask(&nothing, &empty).unwrap();

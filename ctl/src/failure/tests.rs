@@ -22,14 +22,14 @@ fn every_code_has_its_exit_code() {
     let unconfirmed: &[(&'static str, Vec<u8>)] = &[("lvsmesh-reason", b"unconfirmed".to_vec())];
     #[rustfmt::skip]
     let cases = [
-        (status(Code::NotFound, "no node is named `x`", &[]),           4),
+        (status(Code::NotFound, "node `x` not found", &[]),           4),
         (status(Code::Aborted, "moved on", &[]),                        5),
         (status(Code::Unavailable, "no quorum: waited", no_quorum),     6),
         (status(Code::Unavailable, "may or may not be", unconfirmed),   6),
         (status(Code::Unavailable, "the agent is stopping", &[]),       1),
         (status(Code::DeadlineExceeded, "too slow", &[]),               8),
         (status(Code::Cancelled, "Timeout expired", &[]),               8),
-        (status(Code::Unauthenticated, "a certificate is needed", &[]), 9),
+        (status(Code::Unauthenticated, "a client certificate is required", &[]), 9),
         (status(Code::PermissionDenied, "not you", &[]),                9),
         (status(Code::FailedPrecondition, "no director", &[]),          1),
         (status(Code::Internal, "", &[]),                               1),
@@ -54,11 +54,11 @@ fn a_refused_document_lists_every_fault_with_its_path() {
     };
     let status = status(
         Code::InvalidArgument,
-        "the document has 2 faults",
+        "the document has 2 errors",
         &[("lvsmesh-faults-bin", faults.encode_to_vec())],
     );
     insta::assert_snapshot!(Failure::of(&status).render(), @r#"
-    error: the document has 2 faults; nothing was changed
+    error: the document has 2 errors; nothing was changed
       services[0].scheduler: no scheduler "wlcc"; did you mean "wlc"?
       vips[0].vrrp.vrid: 0 is below the limit of 1
     "#);
@@ -69,7 +69,7 @@ fn a_flood_of_faults_is_counted() {
     let fault = |place| Fault { path: format!("pools[{place}]"), message: "x".into(), hint: None };
     let faults: Vec<Fault> = (0..9000).map(fault).collect();
     let failure = Failure::faults("lvs.yaml", &faults);
-    assert_eq!(failure.message, "lvs.yaml has 9000 faults; nothing was changed");
+    assert_eq!(failure.message, "lvs.yaml has 9000 errors; nothing was changed");
     assert_eq!(failure.details.len(), 51);
     assert_eq!(failure.details[50], "and 8950 more");
 }
@@ -94,17 +94,17 @@ fn a_conflict_says_who_changed_what_since_and_what_to_do() {
     };
     let status = status(
         Code::Aborted,
-        "the desired state is at revision 9, but the change was made against 7",
+        "the document is at revision 9, but the change is based on revision 7",
         &[("lvsmesh-conflict-bin", since.encode_to_vec())],
     );
     insta::assert_snapshot!(Failure::of(&status).render(), @r"
-    error: the desired state is at revision 9, but the change was made against 7
+    error: the document is at revision 9, but the change is based on revision 7
       revision 8 by operator/ann at 2024-02-29T12:34:56Z: rotate
         services/web: scheduler wlc -> rr
       revision 9 by operator/bob at 2024-02-29T12:34:56Z
         pools/web: added
 
-    hint: `lvsctl get` prints the current state; redo the edit on it, and name its revision with --expected-revision
+    hint: run `lvsctl get`, redo the edit on the current document, and pass its revision with --expected-revision
     ");
 }
 
@@ -138,18 +138,18 @@ fn a_chain_says_each_cause_once() {
     let old = "invalid peer certificate: Other(OtherError(UnsupportedCertVersion))";
     let old = Outer(std::io::Error::other(rustls::Error::General(old.into())));
     let told = tls_refusal(&old).unwrap();
-    assert!(told.starts_with("the certificate is of X.509 version 1: issue it"), "{told}");
+    assert!(told.starts_with("the certificate is X.509 version 1: issue it"), "{told}");
     let plain = Outer(std::io::Error::from(std::io::ErrorKind::ConnectionRefused));
     assert_eq!(chain(&plain), "transport error: connection refused");
     assert_eq!(tls_refusal(&plain), None);
     let closed = Outer(std::io::Error::from_raw_os_error(104));
     let told = chain(&closed);
-    assert_eq!(told, "transport error: the agent closed the connection, as a busy one does");
+    assert_eq!(told, "transport error: the agent closed the connection; it may be overloaded");
 }
 
 #[test]
 fn a_connection_that_is_closed_at_once_may_want_certificates() {
     let closed = status(Code::Unknown, "stream closed because of a broken pipe", &[]);
     let hint = Failure::of(&closed).hint.unwrap();
-    assert!(hint.contains("leave out --insecure"), "{hint}");
+    assert!(hint.contains("remove --insecure"), "{hint}");
 }

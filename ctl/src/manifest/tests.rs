@@ -53,12 +53,12 @@ fn a_syntax_error_says_where() {
 fn what_is_no_document_is_called_by_its_name() {
     #[rustfmt::skip]
     let cases: [(&[u8], &str, Option<&str>); 6] = [
-        (b"\n",                                             "lvs.yaml has no document in it", None),
-        (b"# to be written\n",                              "lvs.yaml has no document in it", None),
-        (b"fleet: {name: a}\n---\nfleet: {name: b}\n",      "lvs.yaml:2: a second document begins here (`---`): join them, or leave one out", None),
+        (b"\n",                                             "lvs.yaml contains no document", None),
+        (b"# to be written\n",                              "lvs.yaml contains no document", None),
+        (b"fleet: {name: a}\n---\nfleet: {name: b}\n",      "lvs.yaml:2: a second YAML document begins here (`---`): merge them, or remove one", None),
         (b"fleet: {name: K\xf6ln}\n",                       "lvs.yaml:1: not UTF-8: save the file as UTF-8", None),
-        (b"! ours\nvirtual_server 192.0.2.1 80 {\n}\n",     "lvs.yaml is no document, but keepalived's configuration", Some("lvsctl import keepalived")),
-        (b"-A -t 192.0.2.1:80 -s rr\n",                     "lvs.yaml is no document, but ipvsadm's rules", Some("lvsctl import ipvsadm")),
+        (b"! ours\nvirtual_server 192.0.2.1 80 {\n}\n",     "lvs.yaml is not an lvsmesh document, but a keepalived configuration", Some("lvsctl import keepalived")),
+        (b"-A -t 192.0.2.1:80 -s rr\n",                     "lvs.yaml is not an lvsmesh document, but a list of ipvsadm rules", Some("lvsctl import ipvsadm")),
     ];
     for (bytes, message, hint) in cases {
         let failure = refusal(bytes);

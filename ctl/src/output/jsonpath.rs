@@ -36,13 +36,16 @@ impl JsonPath {
         }
         match pieces.iter().any(|piece| matches!(piece, Piece::Picked(_))) {
             true => Ok(Self(pieces)),
-            false => Err("it picks nothing: expected a path in braces, such as {.revision}".into()),
+            false => {
+                Err("it selects nothing: expected a path in braces, such as {.revision}".into())
+            }
         }
     }
 
     /// What it picks from an answer that was written as JSON.
     pub(crate) fn of(&self, json: &str) -> Result<String, Failure> {
-        let failed = |error| Failure::new(Exit::Failed, format!("cannot read the answer: {error}"));
+        let failed =
+            |error| Failure::new(Exit::Failed, format!("cannot parse the response: {error}"));
         let answer: Value = serde_json::from_str(json).map_err(failed)?;
         let mut text = String::new();
         for piece in &self.0 {

@@ -33,7 +33,7 @@ impl Answer {
         match (self.allowed, self.only.as_str()) {
             (false, _) => "no".to_owned(),
             (true, "") => "yes".to_owned(),
-            (true, node) => format!("yes, for {node} alone"),
+            (true, node) => format!("yes, only for {node}"),
         }
     }
 }

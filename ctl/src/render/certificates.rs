@@ -20,9 +20,9 @@ fn short(id: &str) -> &str {
 /// Who makes the certificates, the authorities, the nodes, and what is under way.
 pub(crate) fn page(answer: &ListCertificatesResponse) -> String {
     let made_by = match answer.made_by.as_str() {
-        "fleet" => "the fleet makes and renews its certificates\n",
-        "files" => "the certificates come from the files that agent.toml names\n",
-        _ => return "there are no certificates: the agents run with --insecure\n".to_owned(),
+        "fleet" => "certificates are issued and renewed by the built-in CA\n",
+        "files" => "certificates come from the files in agent.toml (external CA)\n",
+        _ => return "TLS is disabled: the agents run with --insecure\n".to_owned(),
     };
     let mut page = made_by.to_owned();
     if let Some(rotation) = &answer.rotation {
@@ -34,16 +34,16 @@ pub(crate) fn page(answer: &ListCertificatesResponse) -> String {
 fn progress(rotation: &Rotation) -> String {
     let (from, to) = (short(&rotation.from), short(&rotation.to));
     let step = match rotation.step.as_str() {
-        "trust" => format!("step 1 of 2, every node learns to trust {to}"),
-        _ => format!("step 2 of 2, {to} signs every certificate anew"),
+        "trust" => format!("step 1 of 2, distributing trust in {to}"),
+        _ => format!("step 2 of 2, reissuing all certificates from {to}"),
     };
     let (since, author) = (time(rotation.begun_unix_ms), &rotation.author);
-    let mut lines = format!("authority {to} replaces {from}, since {since} by {author}: {step}\n");
+    let mut lines = format!("CA {to} is replacing {from}, started {since} by {author}: {step}\n");
     for Awaited { node, reason } in &rotation.waits_for {
-        lines.push_str(&format!("  waits for {node}: {reason}\n"));
+        lines.push_str(&format!("  waiting for {node}: {reason}\n"));
     }
     for node in &rotation.without {
-        lines.push_str(&format!("  does not wait for {node}\n"));
+        lines.push_str(&format!("  skipping {node}\n"));
     }
     lines
 }
@@ -72,17 +72,12 @@ fn authorities(nodes: &[NodeCertificate]) -> String {
             short(&authority.id).to_owned(),
             authority.name.clone(),
             time(authority.end_unix_ms),
-            if everybody { "all that answer".to_owned() } else { trusted_by.join(", ") },
+            if everybody { "all reachable nodes".to_owned() } else { trusted_by.join(", ") },
             dash(&keys.join(", ")),
         ]
     });
-    let headings = [
-        ("AUTHORITY", Left),
-        ("NAME", Left),
-        ("ENDS", Left),
-        ("TRUSTED BY", Left),
-        ("KEY ON", Left),
-    ];
+    let headings =
+        [("CA", Left), ("NAME", Left), ("EXPIRES", Left), ("TRUSTED BY", Left), ("KEY ON", Left)];
     columns(headings, &rows.collect::<Vec<_>>(), "")
 }
 
@@ -91,7 +86,7 @@ fn nodes(nodes: &[NodeCertificate]) -> String {
         "" => [node.node.clone(), dash(short(&node.authority)), time(node.end_unix_ms)],
         reason => [node.node.clone(), "-".to_owned(), format!("unknown: {reason}")],
     });
-    let headings = [("NODE", Left), ("CERTIFICATE BY", Left), ("ENDS", Left)];
+    let headings = [("NODE", Left), ("ISSUER", Left), ("EXPIRES", Left)];
     columns(headings, &rows.collect::<Vec<_>>(), "")
 }
 
@@ -101,28 +96,26 @@ pub(crate) fn begun(answer: &RotateAuthorityResponse, over: bool) -> String {
     if over {
         let tokens = match answer.tokens {
             0 => String::new(),
-            1 => "1 token has ended with the old one: `lvsctl token create` makes another\n"
+            1 => "1 join token was invalidated with the old CA: create another with `lvsctl token create`\n"
                 .to_owned(),
             count => format!(
-                "{count} tokens have ended with the old one: `lvsctl token create` makes others\n"
+                "{count} join tokens were invalidated with the old CA: create others with `lvsctl token create`\n"
             ),
         };
         return format!(
-            "authority {to} signs the fleet's certificates, and no other is trusted\n{tokens}"
+            "CA {to} now issues the fleet's certificates, and no other CA is trusted\n{tokens}"
         );
     }
-    let verb = if answer.under_way { "is already taking" } else { "takes" };
+    let verb = if answer.under_way { "is already replacing" } else { "is replacing" };
     let tokens = match answer.tokens {
         0 => String::new(),
-        1 => "1 token ends when it begins to sign: `lvsctl token create` makes another then\n"
+        1 => "1 join token becomes invalid when it starts issuing: create another then with `lvsctl token create`\n"
             .to_owned(),
         count => format!(
-            "{count} tokens end when it begins to sign: `lvsctl token create` makes others then\n"
+            "{count} join tokens become invalid when it starts issuing: create others then with `lvsctl token create`\n"
         ),
     };
-    format!(
-        "authority {to} {verb} the place of the old one; `lvsctl ca status` shows how far it is\n{tokens}"
-    )
+    format!("CA {to} {verb} the old one; `lvsctl ca status` shows the progress\n{tokens}")
 }
 
 #[cfg(test)]
@@ -162,7 +155,7 @@ mod tests {
                 step: "trust".into(),
                 waits_for: vec![Awaited {
                     node: "web-2".into(),
-                    reason: "it does not answer".into(),
+                    reason: "it is unreachable".into(),
                 }],
                 without: vec![],
                 author: "local/lvs-1".into(),
@@ -170,18 +163,18 @@ mod tests {
             }),
         };
         insta::assert_snapshot!(page(&answer), @r"
-        the fleet makes and renews its certificates
-        authority newaaaaa replaces oldaaaaa, since 2025-12-31T23:59:59Z by local/lvs-1: step 1 of 2, every node learns to trust newaaaaa
-          waits for web-2: it does not answer
+        certificates are issued and renewed by the built-in CA
+        CA newaaaaa is replacing oldaaaaa, started 2025-12-31T23:59:59Z by local/lvs-1: step 1 of 2, distributing trust in newaaaaa
+          waiting for web-2: it is unreachable
 
-        AUTHORITY  NAME                  ENDS                  TRUSTED BY       KEY ON
-        newaaaaa   CN=lvsmesh fleet web  2025-12-31T23:59:59Z  lvs-1            lvs-1
-        oldaaaaa   CN=lvsmesh fleet web  2025-12-31T23:59:59Z  all that answer  lvs-1
+        CA        NAME                  EXPIRES               TRUSTED BY           KEY ON
+        newaaaaa  CN=lvsmesh fleet web  2025-12-31T23:59:59Z  lvs-1                lvs-1
+        oldaaaaa  CN=lvsmesh fleet web  2025-12-31T23:59:59Z  all reachable nodes  lvs-1
 
-        NODE   CERTIFICATE BY  ENDS
-        lvs-1  oldaaaaa        2025-12-31T23:59:59Z
-        web-1  oldaaaaa        2025-12-31T23:59:59Z
-        web-2  -               unknown: no answer
+        NODE   ISSUER    EXPIRES
+        lvs-1  oldaaaaa  2025-12-31T23:59:59Z
+        web-1  oldaaaaa  2025-12-31T23:59:59Z
+        web-2  -         unknown: no answer
         ");
     }
 }

@@ -18,7 +18,7 @@ pub(crate) fn table(contexts: &[(bool, [String; 6])], wide: bool) -> String {
         ("CONTEXT", Left),
         ("OPERATOR", Left),
         ("ROLE", Left),
-        ("UNTIL", Left),
+        ("EXPIRES", Left),
         ("AGENTS", Left),
         (if wide { "FLEET" } else { "" }, Left),
     ];

@@ -27,22 +27,22 @@ mod tests {
             number: 7,
             unix_ms: 1_709_210_096_789,
             kind: "node-lost".into(),
-            text: "node lvs-1 does not answer".into(),
+            text: "node lvs-1 is unreachable".into(),
             node: "lvs-1".into(),
             ..Event::default()
         };
         let events = [event];
-        let line = "     7  2024-02-29T12:34:56Z  node lvs-1 does not answer\n";
+        let line = "     7  2024-02-29T12:34:56Z  node lvs-1 is unreachable\n";
         assert_eq!(table(&events, false), line);
         let kind = "node-lost            node lvs-1";
         assert_eq!(table(&events, true), line.replace("node lvs-1", kind));
         insta::assert_snapshot!(present(Format::Yaml, &events[0].timed(), String::new).unwrap(), @r#"
         number: 7
         unix_ms: 1709210096789
-        time: "2024-02-29T12:34:56Z"
         kind: node-lost
-        text: node lvs-1 does not answer
+        text: node lvs-1 is unreachable
         node: lvs-1
+        time: "2024-02-29T12:34:56Z"
         "#);
     }
 }

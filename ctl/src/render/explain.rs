@@ -10,7 +10,7 @@ pub(crate) fn table(answer: &ExplainResponse, whole: bool) -> String {
         answer;
     let mut text = format!("service {service}  {}  {scheduler}\n", listens.join(", "));
     text += &match holder.as_str() {
-        "" => "nobody holds the VIP: no client gets an answer; `lvsctl vip status` says why\n"
+        "" => "no director holds the VIP, so clients get no response; see `lvsctl vip status`\n"
             .to_owned(),
         holder => format!("{holder} holds the VIP\n"),
     };
@@ -20,7 +20,7 @@ pub(crate) fn table(answer: &ExplainResponse, whole: bool) -> String {
         text += &format!("{verdict}{}{}\n", if why.is_empty() { "" } else { ": " }, why.join("; "));
     }
     for KernelWeight { director, reason, .. } in unread {
-        text += &format!("the kernel of {director} cannot be read: {reason}\n");
+        text += &format!("cannot read the IPVS table of {director}: {reason}\n");
     }
     for pool in pools {
         text += &format!("\n{}", head(pool));
@@ -49,9 +49,9 @@ fn headline(real_server: &ExplainedRealServer) -> String {
         links.iter().filter(|link| link.holds_back).map(|link| link.name.as_str()).collect();
     let by = held.join(", ");
     let verdict = match weight {
-        Some(0) => format!("no new connections, open ones go on; held back by: {by}"),
+        Some(0) => format!("no new connections, open ones continue; blocked by: {by}"),
         Some(weight) => format!("new connections, with weight {weight}"),
-        None => format!("no traffic; held back by: {by}"),
+        None => format!("no traffic; blocked by: {by}"),
     };
     format!("{address}{node}  {verdict}\n")
 }
@@ -127,7 +127,7 @@ mod tests {
 
     fn answer() -> ExplainResponse {
         let fine = [
-            link("weight", false, "3, by the document", ""),
+            link("weight", false, "3, from the document", ""),
             link("pool", false, "web serves", ""),
         ];
         let drained = ExplainedRealServer {
@@ -140,7 +140,7 @@ mod tests {
                     "drain",
                     true,
                     "drained by operator/ann: new kernel",
-                    "`lvsctl undrain rs-1` takes it back",
+                    "undrain it with `lvsctl undrain rs-1`",
                 ),
                 fine[1].clone(),
             ],
@@ -189,20 +189,23 @@ mod tests {
         lvs-1 holds the VIP
 
         pool web serves
-        192.168.3.3:80 (rs-1)  no new connections, open ones go on; held back by: drain
-          weight  3, by the document
+        192.168.3.3:80 (rs-1)  no new connections, open ones continue; blocked by: drain
+          weight  3, from the document
         > drain   drained by operator/ann: new kernel
-                  `lvsctl undrain rs-1` takes it back
+                  undrain it with `lvsctl undrain rs-1`
           pool    web serves
           lvs-1   weight 3, 12 connections, 2 inactive ones, 1 persistence template: is to be 0
           lvs-2   weight 0, 2 inactive ones, 1 persistence template
         192.168.3.4:80  new connections, with weight 3
 
         pool spare does not serve: pool web serves
-        192.168.3.9:80  no traffic; held back by: pool
+        192.168.3.9:80  no traffic; blocked by: pool
         ");
         let nobody = ExplainResponse { holder: String::new(), ..answer() };
-        assert!(table(&nobody, false).contains("\nnobody holds the VIP: no client gets an answer"));
+        assert!(
+            table(&nobody, false)
+                .contains("\nno director holds the VIP, so clients get no response")
+        );
     }
 
     #[test]
@@ -210,7 +213,7 @@ mod tests {
         let mut answer = answer();
         answer.pools.truncate(1);
         answer.pools[0].real_servers.remove(0);
-        assert!(!table(&answer, false).contains("by the document"));
-        assert!(table(&answer, true).contains("by the document"));
+        assert!(!table(&answer, false).contains("from the document"));
+        assert!(table(&answer, true).contains("from the document"));
     }
 }

@@ -7,7 +7,7 @@ use super::time;
 /// One block a revision or an act, newest first; at most so many, or all for 0.
 pub(crate) fn table(revisions: &[Revision], acts: &[Act], limit: u32) -> String {
     if revisions.is_empty() && acts.is_empty() {
-        return "nothing was ever changed\n".to_owned();
+        return "no changes yet\n".to_owned();
     }
     // What was done at a revision came after it. Clocks of machines differ, so times do not say it.
     let mut blocks: Vec<((u64, bool), String)> =

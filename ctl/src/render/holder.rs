@@ -21,9 +21,9 @@ pub(super) fn lease(seen: &VipStatus) -> String {
 /// Who holds, and whether it is silent.
 pub(super) fn holder(seen: &VipStatus) -> String {
     match (seen.holder.as_str(), seen.silent) {
-        ("", _) => "nobody".to_owned(),
+        ("", _) => "none".to_owned(),
         (holder, false) => holder.to_owned(),
-        (holder, true) => format!("{holder} (silent)"),
+        (holder, true) => format!("{holder} (not announcing)"),
     }
 }
 
@@ -34,12 +34,12 @@ pub(super) fn pending(waiting: &FailbackStatus) -> String {
     match waits_for.as_str() {
         "time" => format!("failback to {to} in {seconds} s"),
         "pause" => {
-            format!("failback to {to} in {seconds} s at the earliest: the last move to it failed")
+            format!("failback to {to} in {seconds} s at the earliest: the last attempt failed")
         }
-        "fit" => format!("failback to {to} when it can hold: {reason}"),
+        "fit" => format!("failback to {to} when it is eligible: {reason}"),
         "connections" => format!("failback to {to} when it has caught up: {reason}"),
         "operator" => format!(
-            "no failback to {to} until the VIPs move or it has been down: an operator moved them here (`lvsctl failover --to {to}` moves them back)"
+            "failback to {to} is suspended after a manual failover, until the VIPs move or {to} restarts (`lvsctl failover --to {to}` moves them back)"
         ),
         "move" => format!("failback to {to} now"),
         // A newer agent's.

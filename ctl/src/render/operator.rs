@@ -14,6 +14,6 @@ pub(crate) fn table(operators: &[Operator]) -> String {
     };
     let rows: Vec<[String; 5]> = operators.iter().map(row).collect();
     let headings =
-        [("OPERATOR", Left), ("ROLE", Left), ("UNTIL", Left), ("MADE BY", Left), ("ID", Left)];
+        [("OPERATOR", Left), ("ROLE", Left), ("EXPIRES", Left), ("CREATED BY", Left), ("ID", Left)];
     columns(headings, &rows, "")
 }

@@ -10,7 +10,9 @@ pub(crate) fn line(trial: &Trial) -> String {
         back_to => format!(", to revision {back_to}"),
     };
     let left = span(trial.left_ms);
-    format!("revision {revision} is taken back in {left}{back}, unless you run `lvsctl confirm`\n")
+    format!(
+        "revision {revision} will be rolled back in {left}{back}, unless you run `lvsctl confirm`\n"
+    )
 }
 
 /// As people count: `45 s`, `3 min`, `2 h`.
@@ -34,9 +36,9 @@ mod tests {
         let told = trial(179_200, 11);
         assert_eq!(
             told,
-            "revision 12 is taken back in 3 min, to revision 11, unless you run `lvsctl confirm`\n"
+            "revision 12 will be rolled back in 3 min, to revision 11, unless you run `lvsctl confirm`\n"
         );
-        let first = "revision 12 is taken back in 90 s, unless you run `lvsctl confirm`\n";
+        let first = "revision 12 will be rolled back in 90 s, unless you run `lvsctl confirm`\n";
         assert_eq!(trial(89_001, 0), first);
         assert_eq!((span(0), span(10_000_000)), ("0 s".into(), "3 h".into()));
     }

@@ -14,7 +14,7 @@ const SHOWN: usize = 30;
 pub(crate) fn table(answer: &PlanResponse, apply: &str, paint: Paint) -> String {
     let PlanResponse { revision, unchanged, changes, warnings, nodes, outages } = answer;
     if *unchanged {
-        return format!("revision {revision} already says this; there is nothing to change\n");
+        return format!("revision {revision} already matches; there is nothing to change\n");
     }
     let count = if changes.len() == 1 { "1 change" } else { &format!("{} changes", changes.len()) };
     let outage = |line: &String| {
@@ -32,17 +32,17 @@ pub(crate) fn table(answer: &PlanResponse, apply: &str, paint: Paint) -> String 
     }
     text += &format!("\n{}", operations(nodes, "nothing to do", paint));
     text += &match cut(nodes) {
-        0 => "\nno live connection is cut\n".to_owned(),
-        1 => format!("\n{}\n", paint.tone(Tone::Removed, "1 live connection is cut")),
+        0 => "\nno open connections are dropped\n".to_owned(),
+        1 => format!("\n{}\n", paint.tone(Tone::Removed, "1 open connection is dropped")),
         count => {
-            let line = format!("{count} live connections are cut");
+            let line = format!("{count} open connections are dropped");
             format!("\n{}\n", paint.tone(Tone::Removed, &line))
         }
     };
     for warning in warnings {
         text += &format!("{}\n", paint.tone(Tone::Changed, &format!("warning: {warning}")));
     }
-    text + &format!("\nTo do exactly this:\n  {apply}\n")
+    text + &format!("\nTo apply exactly this plan:\n  {apply}\n")
 }
 
 /// What each node does to its kernel. `idle`: what is said of one that does nothing.
@@ -52,7 +52,7 @@ pub(crate) fn operations(nodes: &[PlannedNode], idle: &str, paint: Paint) -> Str
         let holds = if node.holding { ", which holds the VIPs" } else { "" };
         let name = format!("{}{holds}", node.node);
         if !node.fault.is_empty() {
-            let line = format!("! {name} did not say what it would do: {}", node.fault);
+            let line = format!("! no plan from {name}: {}", node.fault);
             text += &format!("{}\n", paint.tone(Tone::Changed, &line));
             continue;
         }
@@ -63,7 +63,7 @@ pub(crate) fn operations(nodes: &[PlannedNode], idle: &str, paint: Paint) -> Str
             node.count > 0 && other.count == node.count && whats(other) == whats(node)
         });
         text += &match (same, node.count) {
-            (_, 0) if !node.withheld.is_empty() => format!("{name}: cannot do what it should\n"),
+            (_, 0) if !node.withheld.is_empty() => format!("{name}: cannot apply the change\n"),
             (_, 0) => format!("{name}: {idle}\n"),
             (Some(other), _) => format!("{name}: the same as {}\n", other.node),
             (None, 1) => format!("{name}: 1 operation\n"),
@@ -74,7 +74,7 @@ pub(crate) fn operations(nodes: &[PlannedNode], idle: &str, paint: Paint) -> Str
                 &node.operations.iter().take(SHOWN).map(|it| line(it, paint)).collect::<String>();
             let more = node.count.saturating_sub(SHOWN as u64);
             if more > 0 {
-                text += &format!("  and {more} more; -o json has them\n");
+                text += &format!("  and {more} more; -o json lists all\n");
             }
         }
         for line in &node.withheld {
@@ -94,8 +94,8 @@ fn line(operation: &PlannedOperation, paint: Paint) -> String {
     let later = if *later { ", once its agent is ready" } else { "" };
     let cut = match connections_cut {
         0 => String::new(),
-        1 => ", which cuts 1 live connection".to_owned(),
-        count => format!(", which cuts {count} live connections"),
+        1 => ", which drops 1 open connection".to_owned(),
+        count => format!(", which drops {count} open connections"),
     };
     format!("  {}\n", paint.tone(tone, &format!("{sign} {what}{later}{cut}")))
 }
@@ -144,7 +144,7 @@ mod tests {
             ]
         };
         let standby = node("lvs-2", operations());
-        let silent = PlannedNode { fault: "no answer in time".into(), ..node("web-2", vec![]) };
+        let silent = PlannedNode { fault: "request timed out".into(), ..node("web-2", vec![]) };
         PlanResponse {
             revision: 7,
             unchanged: false,
@@ -171,22 +171,22 @@ mod tests {
 
         lvs-1, which holds the VIPs: 3 operations
           ~ set service tcp 192.168.3.100:80 to rr
-          - remove real server 192.168.3.4:80 from tcp 192.168.3.100:80, which cuts 214 live connections
+          - remove real server 192.168.3.4:80 from tcp 192.168.3.100:80, which drops 214 open connections
           + add real server 192.168.3.5:80 to tcp 192.168.3.100:80, once its agent is ready
         lvs-2: the same as lvs-1
         web-1: nothing to do
-        lvs-3: cannot do what it should
+        lvs-3: cannot apply the change
           ! no IPVS
-        ! web-2 did not say what it would do: no answer in time
+        ! no plan from web-2: request timed out
 
-        214 live connections are cut
+        214 open connections are dropped
         warning: services/web: beware
 
-        To do exactly this:
+        To apply exactly this plan:
           lvsctl apply -f lvs.yaml --expected-revision 7
         ");
         let same = PlanResponse { revision: 7, unchanged: true, ..PlanResponse::default() };
-        let text = "revision 7 already says this; there is nothing to change\n";
+        let text = "revision 7 already matches; there is nothing to change\n";
         assert_eq!(table(&same, "", Paint(true)), text);
     }
 

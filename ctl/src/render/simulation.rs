@@ -9,8 +9,8 @@ use super::columns;
 
 pub(crate) fn table(made: &Simulation) -> String {
     let Simulation { holder, voters, living, services, unnoticed } = made;
-    let holder = holder.as_deref().unwrap_or("nobody, unless `fleet.no_quorum` allows it");
-    let mut text = format!("holder  {holder}\nvoters  {living} of {voters} live\n");
+    let holder = holder.as_deref().unwrap_or("none, unless `fleet.no_quorum` allows it");
+    let mut text = format!("holder  {holder}\nvoters  {living} of {voters} alive\n");
     let mut rows: Vec<[String; 3]> = Vec::new();
     for service in services {
         let instead = service.stand_in().map(|it| format!("on sorry pool {}", it.pool));
@@ -25,7 +25,9 @@ pub(crate) fn table(made: &Simulation) -> String {
         text += &format!("\n{}", columns([("SERVICE", Left), ("", Left), ("", Left)], &rows, ""));
     }
     for line in unnoticed {
-        text += &format!("warning: {line} is dead and still gets traffic: its pool has no check\n");
+        text += &format!(
+            "warning: {line} is dead but still gets traffic: its pool has no health check\n"
+        );
     }
     text
 }

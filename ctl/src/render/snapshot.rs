@@ -34,10 +34,10 @@ pub(crate) fn table(name: &str, backup: &Backup) -> String {
     let revision = match state.revision() {
         0 => "none was ever applied".to_owned(),
         revision if oldest == revision => revision.to_string(),
-        revision => format!("{revision} ({oldest} to {revision} are in it)"),
+        revision => format!("{revision} (contains {oldest} to {revision})"),
     };
     let stale = if header.stale {
-        "\nmajority  was not asked; the fleet may have had a newer revision"
+        "\nquorum    not confirmed; the fleet may have had a newer revision"
     } else {
         ""
     };
@@ -57,7 +57,7 @@ pub(crate) fn table(name: &str, backup: &Backup) -> String {
     let headings =
         [("NODE", Left), ("ID", Right), ("ROLES", Left), ("RAFT", Left), ("ADDRESS", Left)];
     format!(
-        "snapshot  {name}, whole\nfleet     {}\nepoch     {}\nrevision  {revision}\nentry     {} (term {})\ntaken     {} by {} ({}){stale}\nholds     {} VIP groups, {} pools, {} services\n\n{}",
+        "snapshot  {name}, intact\nfleet     {}\nepoch     {}\nrevision  {revision}\nentry     {} (term {})\ntaken     {} by {} ({}){stale}\ncontains  {} VIP groups, {} pools, {} services\n\n{}",
         state.fleet(),
         header.epoch,
         header.index,

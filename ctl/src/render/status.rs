@@ -62,7 +62,7 @@ fn vips(vips: &[VipStatus], wide: bool) -> String {
             let [name, addresses, holder, epoch, lease] = row(vip);
             let promise =
                 if vip.promise_ms == 0 { "-".into() } else { format!("{} ms", vip.promise_ms) };
-            let gate = if vip.gated { "in force" } else { "-" }.to_owned();
+            let gate = if vip.gated { "in use" } else { "-" }.to_owned();
             [name, addresses, holder, epoch, lease, promise, gate, dash(&vip.also_on.join(", "))]
         });
         let [name, addresses, holder, epoch, lease] = headings;
@@ -107,13 +107,13 @@ fn sorry_pool(sorry: &SorryStatus, wide: bool) -> Vec<[String; 4]> {
     let SorryStatus { pool, reason, real_servers } = sorry;
     let stands_by = |it: &&RealServerStatus| !it.serving && it.reason.is_empty();
     let fit = real_servers.iter().filter(|it| it.weight > 0 && (it.serving || stands_by(it)));
-    let state = if reason.is_empty() { "stands by" } else { "serves" };
+    let state = if reason.is_empty() { "standby" } else { "serves" };
     let count = format!("{}/{} ready", fit.count(), real_servers.len());
     let mut rows = vec![[format!("  sorry pool {pool}"), count, String::new(), state.to_owned()]];
     let told = real_servers.iter().filter(|it| wide || !stands_by(it));
     rows.extend(told.map(|it| {
         let [address, weight, node, state] = real_server(it);
-        let state = if stands_by(&it) { "stands by".to_owned() } else { state };
+        let state = if stands_by(&it) { "standby".to_owned() } else { state };
         [address, weight, node, state]
     }));
     rows
@@ -126,7 +126,7 @@ fn real_server(real_server: &RealServerStatus) -> [String; 4] {
     let state = match (serving, reason.as_str()) {
         (true, "") if *weight == 0 => "drained".to_owned(),
         (true, reason) if *weight == 0 => reason.to_owned(),
-        (true, "") if unmanaged => "serving; no agent vouches for it".to_owned(),
+        (true, "") if unmanaged => "serving (no agent)".to_owned(),
         (true, "") => "serving".to_owned(),
         (true, reason) => format!("serving: {reason}"),
         (false, "") => "out".to_owned(),
@@ -190,7 +190,7 @@ fn overrides(overrides: &[OverrideStatus]) -> String {
         return String::new();
     }
     let headings =
-        [("OVERRIDE", Left), ("COUNTS AS", Left), ("BY", Left), ("UNTIL", Left), ("", Left)];
+        [("OVERRIDE", Left), ("SET TO", Left), ("BY", Left), ("UNTIL", Left), ("", Left)];
     columns(headings, &rows, "")
 }
 
@@ -233,7 +233,7 @@ fn of_node(node: &NodeStatus, told: impl Fn(&str) -> bool) -> Vec<String> {
     let foreign: Vec<&str> =
         node.foreign.iter().map(String::as_str).filter(|key| !told(key)).collect();
     if !foreign.is_empty() {
-        lines.push(format!("foreign services, left alone: {}", foreign.join(", ")));
+        lines.push(format!("unmanaged IPVS services: {}", foreign.join(", ")));
     }
     match node.drift_repaired {
         0 => {}
@@ -254,7 +254,7 @@ pub(crate) fn degraded(status: &StatusResponse) -> Vec<String> {
         if vip.holder.is_empty() {
             lines.push(format!("VIP group {name} has no holder"));
         } else if vip.silent {
-            lines.push(format!("VIP group {name} is held by {} in silence", vip.holder));
+            lines.push(format!("VIP group {name} is held but not announced by {}", vip.holder));
         } else if !holder::is_leased(vip) {
             lines.push(format!("VIP group {name} is held without a lease"));
         }

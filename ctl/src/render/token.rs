@@ -25,10 +25,10 @@ pub(crate) fn table(tokens: &[Token]) -> String {
         ("TOKEN", Left),
         ("ROLES", Left),
         ("USES", Right),
-        ("UNTIL", Left),
+        ("EXPIRES", Left),
         ("NAMES", Left),
         ("FROM", Left),
-        ("MADE BY", Left),
+        ("CREATED BY", Left),
     ];
     columns(headings, &rows, "")
 }
@@ -58,7 +58,7 @@ mod tests {
             author: "local/lvs-1".into(),
         };
         insta::assert_snapshot!(table(std::slice::from_ref(&token)), @r"
-        TOKEN     ROLES                 USES  UNTIL                 NAMES  FROM  MADE BY
+        TOKEN     ROLES                 USES  EXPIRES               NAMES  FROM  CREATED BY
         aqcd2mzw  director, realserver     3  2025-12-31T23:59:59Z  lvs-*  -     local/lvs-1
         ");
         for (address, shown) in [

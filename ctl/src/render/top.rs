@@ -76,11 +76,11 @@ impl View {
     pub(crate) fn screen(&mut self, width: usize, height: usize, colours: bool) -> Vec<String> {
         let paint = |line: &Line| line.painted(width, colours);
         let Some(seen) = &self.seen else {
-            return vec![cut("asking the fleet", width)];
+            return vec![cut("connecting to the fleet", width)];
         };
         let mut lines = head(seen, CONCERNS);
         if self.silent {
-            lines.insert(0, Line::bad("no agent answers; these are the last figures".to_owned()));
+            lines.insert(0, Line::bad("no agent is reachable; showing the last data".to_owned()));
         }
         lines.extend(
             self.moves
@@ -123,14 +123,14 @@ fn head(seen: &WatchTrafficResponse, most: usize) -> Vec<Line> {
     let of = |weight: &str| status.concerns.iter().filter(|it| it.weight == weight).count();
     let (outages, troubles) = (of("outage"), of("trouble"));
     let serves = match outages {
-        0 if status.vips.is_empty() && status.services.is_empty() => "nothing is served yet",
+        0 if status.vips.is_empty() && status.services.is_empty() => "no services yet",
         0 => "serving",
-        _ => "NOT ALL IS SERVED",
+        _ => "NOT ALL SERVICES ARE UP",
     };
     let to_do = match outages + troubles {
         0 => "nothing to do".to_owned(),
-        1 => "1 thing to look at".to_owned(),
-        count => format!("{count} things to look at"),
+        1 => "1 warning".to_owned(),
+        count => format!("{count} warnings"),
     };
     let said = format!(
         "{}: {serves}, {to_do}   (seen by {} at {})",

@@ -41,7 +41,7 @@ fn remark(node: &TracedNode) -> Option<String> {
     let way = if *clock_ahead_us > 0 { "ahead" } else { "behind" };
     (difference > *clock_error_us).then(|| {
         let (by, error) = (ms(difference), ms(*clock_error_us));
-        format!("{node}'s clock is {by} ms {way}, give or take {error} ms; its times are corrected by that\n")
+        format!("{node}'s clock is {by} ms {way} (± {error} ms); its times are adjusted\n")
     })
 }
 
@@ -88,7 +88,7 @@ mod tests {
             nodes: vec![
                 node("lvs-1", "", 0, 0),
                 node("lvs-2", "", -3100, 200),
-                node("rs-1", "no answer in time", 0, 0),
+                node("rs-1", "request timed out", 0, 0),
             ],
         };
         insta::assert_snapshot!(table(&trace), @r"
@@ -99,8 +99,8 @@ mod tests {
           8.1      0.0  lvs-2      raft.apply: entry 9 of term 2
           9.0      0.1  lvs-2        kernel.perform: add service tcp 192.0.2.1:80; failed: no such scheduler
 
-        lvs-2's clock is 3.1 ms behind, give or take 0.2 ms; its times are corrected by that
-        rs-1 is missing: no answer in time
+        lvs-2's clock is 3.1 ms behind (± 0.2 ms); its times are adjusted
+        rs-1 is missing: request timed out
         ");
     }
 }

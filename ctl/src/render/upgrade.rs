@@ -10,7 +10,7 @@ pub(crate) fn table(status: &GetUpgradeResponse) -> String {
     let GetUpgradeResponse { cluster_version, latest, nodes, pending } = status;
     let row = |node: &NodeVersion| {
         let state = match node.error.as_str() {
-            "" if node.level < *latest => "to be upgraded".to_owned(),
+            "" if node.level < *latest => "needs upgrade".to_owned(),
             "" => "up to date".to_owned(),
             error => format!("unreachable: {error}"),
         };
@@ -88,7 +88,7 @@ cluster version 3, not finalized: nodes can be downgraded to a release of featur
 
 NODE   VERSION  COMMIT   LEVEL  STATE
 lvs-1  0.2.0    1a2b3c4      4  up to date
-lvs-2  0.1.0    -            3  to be upgraded
+lvs-2  0.1.0    -            3  needs upgrade
 rs-1   -        -            -  unreachable: connection refused
 
 available after finalizing to 4:

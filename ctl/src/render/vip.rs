@@ -35,7 +35,7 @@ fn answers(attach: Attach) -> &'static str {
 /// For people.
 pub(crate) fn table(document: &Document, status: &StatusResponse, groups: &[Group<'_>]) -> String {
     if groups.is_empty() {
-        return "the desired state has no VIP group\n".to_owned();
+        return "the document has no VIP group\n".to_owned();
     }
     let rows: Vec<[String; 6]> = groups
         .iter()
@@ -73,8 +73,8 @@ pub(crate) fn table(document: &Document, status: &StatusResponse, groups: &[Grou
         let replaced: Vec<&str> = replaced.iter().map(String::as_str).collect();
         let blocks: [(&str, &[&str]); 5] = [
             ("failover", &replaced),
-            ("fences", &fences),
-            ("two may answer", &two),
+            ("fencing", &fences),
+            ("split brain", &two),
             ("no quorum", &policy),
             ("failback", &back),
         ];

@@ -113,7 +113,10 @@ impl Control for Agent {
         let operation = v1::PlannedOperation { what, kind: "add".into(), ..Default::default() };
         let node = |node: &str| v1::PlannedNode { node: node.into(), ..Default::default() };
         let busy = v1::PlannedNode { operations: vec![operation], count: 1, ..node("rs-1") };
-        let old = v1::PlannedNode { fault: "its version cannot look ahead".into(), ..node("rs-2") };
+        let old = v1::PlannedNode {
+            fault: "its version does not support `lvsctl plan`".into(),
+            ..node("rs-2")
+        };
         let changes = vec!["services/web: added".to_owned()];
         let nodes = vec![busy, old];
         self.take(request, v1::PlanResponse { revision: 4, changes, nodes, ..Default::default() })
@@ -350,7 +353,7 @@ impl Control for Agent {
     ) -> Result<Response<v1::ExamineResponse>, Status> {
         // An older one among them.
         if request.get_ref().node == "lvs-2" {
-            return Err(Status::unimplemented("there is no call /lvsmesh.v1.Control/Examine"));
+            return Err(Status::unimplemented("unknown gRPC method /lvsmesh.v1.Control/Examine"));
         }
         let node = request.get_ref().node.clone();
         self.take(request, v1::ExamineResponse { node, findings: self.some() }).await

@@ -14,17 +14,15 @@ async fn a_change_on_trial_says_until_when_it_can_be_confirmed() {
     };
     let tried = lvsctl(&["apply", "-f", &path, "--confirm-within", "5m"]).await;
     assert_eq!(tried.code, 0, "{}", tried.err);
-    let end = "revision 4 is taken back in 5 min, to revision 3, unless you run `lvsctl confirm`\n";
+    let end =
+        "revision 4 will be rolled back in 5 min, to revision 3, unless you run `lvsctl confirm`\n";
     assert!(tried.out.ends_with(end), "{}", tried.out);
     assert_eq!(seen.lock().unwrap().applied.take().unwrap().document.unwrap().pools.len(), 1);
     let tried = lvsctl(&["apply", "-f", &path, "--confirm-within", "2h", "-o", "json"]).await;
     let answer: serde_json::Value = serde_json::from_str(&tried.out).unwrap();
     assert_eq!(answer["trial"]["left_ms"], 7_200_000);
     let confirmed = lvsctl(&["confirm"]).await;
-    assert_eq!(
-        (confirmed.code, confirmed.out.as_str()),
-        (0, "revision 4 is confirmed: it stays\n")
-    );
+    assert_eq!((confirmed.code, confirmed.out.as_str()), (0, "revision 4 confirmed\n"));
     let wrong = lvsctl(&["apply", "-f", &path, "--confirm-within", "5"]).await;
     assert_eq!(wrong.code, 2, "{}", wrong.err);
 }
@@ -39,7 +37,7 @@ async fn a_plan_names_every_operation_and_the_command_that_does_it() {
     let planned = lvsctl(&["plan", "-f", &path]).await;
     assert_eq!(planned.code, 3, "{}", planned.err);
     assert!(planned.out.contains("  + add address 192.168.3.100 to lo\n"), "{}", planned.out);
-    assert!(planned.out.contains("rs-2 did not say what it would do"), "{}", planned.out);
+    assert!(planned.out.contains("no plan from rs-2"), "{}", planned.out);
     let apply = format!("lvsctl apply -f {path} --expected-revision 4\n");
     assert!(planned.out.ends_with(&apply), "{}", planned.out);
     let differs = lvsctl(&["diff", "--kernel", "-o", "json"]).await;
@@ -54,13 +52,13 @@ async fn a_plan_names_every_operation_and_the_command_that_does_it() {
     let calls = seen.lock().unwrap().calls;
     let linted = lvsctl(&["lint", "-f", &path]).await;
     assert_eq!((linted.code, linted.err.as_str()), (0, ""));
-    assert!(linted.out.starts_with(&format!("{path} has no faults\n")), "{}", linted.out);
+    assert!(linted.out.starts_with(&format!("{path} is valid\n")), "{}", linted.out);
     let nodes = ["lvs-1=192.168.3.1,director", "lvs-2=192.168.3.2,director", "rs-1=192.168.3.3"];
     let mut killed = vec!["simulate", "-f", &path, "--kill", "lvs-1"];
     killed.extend(nodes.iter().flat_map(|node| ["--node", node]));
     let killed = lvsctl(&killed).await;
     assert_eq!(killed.code, 0, "{}", killed.err);
-    assert!(killed.out.starts_with("holder  lvs-2\nvoters  2 of 3 live\n"), "{}", killed.out);
+    assert!(killed.out.starts_with("holder  lvs-2\nvoters  2 of 3 alive\n"), "{}", killed.out);
     assert!(killed.out.contains("1/1 ready"), "{}", killed.out);
     let unknown = lvsctl(&["simulate", "-f", &path, "--node", nodes[0], "--kill", "lvs-9"]).await;
     assert_eq!(unknown.code, 4, "{}", unknown.err);
@@ -98,11 +96,7 @@ async fn one_service_is_changed_alone() {
     assert_eq!(applied().document.unwrap().services.len(), 2);
     let removed = lvsctl(&["service", "remove", "mail", "--max-delete", "0"]).await;
     assert_eq!(removed.code, 1);
-    assert!(
-        removed.err.contains("this takes 1 service away, more than 0 objects"),
-        "{}",
-        removed.err
-    );
+    assert!(removed.err.contains("this removes 1 service, more than 0 objects"), "{}", removed.err);
     assert_eq!(lvsctl(&["service", "remove", "mail"]).await.code, 0);
     assert_eq!(applied().document.unwrap().services.len(), 1);
     assert_eq!(lvsctl(&["vip", "set", "wbe", "interface=eth1"]).await.code, 4);
@@ -123,9 +117,9 @@ async fn a_real_server_that_drains_stays_until_somebody_says_that_it_is_idle() {
     // This agent knows of no holder.
     let waited = lvsctl(&["apply", "-f", &after, "--drain", "1s"]).await;
     assert_eq!(waited.code, 8, "{}", waited.err);
-    let first = "revision 4: 1 real server drains before it leaves, for 1s at most\n";
+    let first = "revision 4: draining 1 real server before its removal, for up to 1s\n";
     assert!(waited.err.starts_with(first), "{}", waited.err);
-    assert!(waited.err.contains("the same command goes on"), "{}", waited.err);
+    assert!(waited.err.contains("run the same command to continue"), "{}", waited.err);
     let applied = seen.lock().unwrap().applied.clone().unwrap();
     assert_eq!(applied.expected_revision, Some(4));
     let pool = &applied.document.unwrap().pools[0];

@@ -63,7 +63,7 @@ async fn a_login_becomes_a_context_beside_others_and_config_yaml_stays() {
 
     let taken = at(home, &["login", "a"]).await;
     assert_eq!(taken.code, 0, "{}", taken.err);
-    assert_eq!(taken.out, "lvsctl asks fleet web as ada (editor) until 2030-01-01T00:00:00Z\n");
+    assert_eq!(taken.out, "logged in to web as ada (editor), valid until 2030-01-01T00:00:00Z\n");
     assert!(taken.err.contains("delete it"), "{}", taken.err);
     let kept = home.join(".config/lvsmesh/contexts/web.yaml");
     assert_eq!(std::fs::metadata(kept).unwrap().permissions().mode() & 0o777, 0o600);
@@ -72,12 +72,16 @@ async fn a_login_becomes_a_context_beside_others_and_config_yaml_stays() {
 
     assert_eq!(at(home, &["login", "b"]).await.code, 0);
     let other = at(home, &["login", "c"]).await;
-    assert!(other.code == 1 && other.err.contains("--as keeps both"), "{}", other.err);
+    assert!(other.code == 1 && other.err.contains("use --as to keep both"), "{}", other.err);
     assert_eq!(at(home, &["login", "c", "--as", "web-2"]).await.code, 0);
     let hers = std::fs::read_to_string(home.join("a")).unwrap();
     std::fs::write(home.join("e"), hers.replace("ada", "bob")).unwrap();
     let other = at(home, &["login", "e"]).await;
-    assert!(other.code == 1 && other.err.contains("context `web` is ada's"), "{}", other.err);
+    assert!(
+        other.code == 1 && other.err.contains("context `web` belongs to operator ada"),
+        "{}",
+        other.err
+    );
     assert_eq!(at(home, &["login", "a"]).await.code, 0, "the same again");
     let list = at(home, &["context", "list", "-o", "json"]).await.out;
     let list: serde_json::Value = serde_json::from_str(&list).unwrap();
@@ -90,7 +94,7 @@ async fn a_login_becomes_a_context_beside_others_and_config_yaml_stays() {
         assert_eq!(at(home, &["--context", name, "version"]).await.code, 0);
     }
     let wrong = at(home, &["--context", "db", "version"]).await;
-    assert!(wrong.code == 4 && wrong.err.contains("there is no context `db`"), "{}", wrong.err);
+    assert!(wrong.code == 4 && wrong.err.contains("context `db` not found"), "{}", wrong.err);
     assert_eq!(at(home, &["context", "use", "default"]).await.code, 0);
     assert_eq!(at(home, &["version"]).await.code, 0);
     assert_eq!(seen.lock().unwrap().calls, 2);
@@ -102,7 +106,7 @@ async fn a_login_becomes_a_context_beside_others_and_config_yaml_stays() {
     assert_eq!(at(home, &["version"]).await.code, 0, "the default one is back");
     std::fs::write(home.join("d"), text).unwrap();
     let wrong = at(home, &["login", "d"]).await;
-    assert!(wrong.code == 1 && wrong.err.contains("d is no login"), "{}", wrong.err);
+    assert!(wrong.code == 1 && wrong.err.contains("d is not a login file"), "{}", wrong.err);
     std::fs::write(home.join("k"), "-----BEGIN PRIVATE KEY-----\nsecret\n").unwrap();
     let wrong = at(home, &["login", "k"]).await;
     assert!(wrong.code != 0 && !wrong.err.contains("secret"), "{}", wrong.err);

@@ -162,7 +162,7 @@ async fn a_document_is_changed_in_an_editor_by_one_weight_and_back() {
         finish(command).await
     };
     let same = edit("true").await;
-    assert_eq!((same.code, same.out.contains("nothing was edited")), (0, true), "{}", same.err);
+    assert_eq!((same.code, same.out.contains("no edits")), (0, true), "{}", same.err);
     assert_eq!(applied().expected_revision, None, "nothing was sent");
     let edited = edit("sed -i s/192.168.3.100/192.168.3.200/").await;
     assert_eq!(edited.code, 0, "{}", edited.err);
@@ -172,7 +172,7 @@ async fn a_document_is_changed_in_an_editor_by_one_weight_and_back() {
     let broken = edit("sed -i s/scheduler:/schedluer:/").await;
     assert_eq!(broken.code, 1);
     assert!(broken.err.contains("did you mean \"scheduler\""), "{}", broken.err);
-    let (_, kept) = broken.err.split_once("what you wrote is in ").unwrap();
+    let (_, kept) = broken.err.split_once("your edits are saved in ").unwrap();
     let kept = kept.lines().next().unwrap().trim();
     assert!(std::fs::read_to_string(kept).unwrap().contains("schedluer"));
     std::fs::remove_file(kept).unwrap();
@@ -192,7 +192,7 @@ async fn a_document_is_changed_in_an_editor_by_one_weight_and_back() {
     let back = run(&[&connection[..], &["rollback", "2"]].concat()).await;
     assert_eq!(
         (back.code, applied().message),
-        (0, "back to revision 2".to_owned()),
+        (0, "rollback to revision 2".to_owned()),
         "{}",
         back.err
     );
@@ -218,7 +218,7 @@ async fn an_old_node_and_a_silent_one_are_lines_of_the_doctors_and_no_failure() 
     assert_eq!((all.code, all.err.as_str()), (3, ""));
     let lines: Vec<&str> = all.out.lines().collect();
     let [silent, old, count] = lines.as_slice() else { panic!("{}", all.out) };
-    assert!(silent.starts_with("fault: rs-1: its agent does not answer"), "{silent}");
+    assert!(silent.starts_with("fault: rs-1: its agent is unreachable"), "{silent}");
     assert!(old.starts_with("warning: lvs-2: its version"), "{old}");
     assert_eq!(*count, "3 nodes: 1 fault, 1 warning");
     let well = ask(&["lvs-1"]).await;
@@ -283,7 +283,7 @@ async fn a_node_is_not_removed_unasked() {
     assert_eq!(refused.code, 2, "{}", refused.err);
     let unknown = remove(&["web-1"]).await;
     assert_eq!(unknown.code, 4, "{}", unknown.err);
-    assert!(unknown.err.contains("no node `web-1`"), "{}", unknown.err);
+    assert!(unknown.err.contains("node `web-1` not found"), "{}", unknown.err);
     let before = seen.lock().unwrap().calls;
     let removed = remove(&["rs-1", "--yes"]).await;
     assert_eq!((removed.code, seen.lock().unwrap().calls - before), (0, 1), "{}", removed.err);
@@ -326,7 +326,7 @@ async fn top_prints_as_often_as_asked_and_outlives_its_agent() {
     let connection = ["--insecure", "--endpoint", &agent, "top"];
     let once = run(&[&connection[..], &["--once"]].concat()).await;
     assert_eq!(once.code, 0, "{}", once.err);
-    assert!(once.out.starts_with("blue: nothing is served yet, nothing to do"), "{}", once.out);
+    assert!(once.out.starts_with("blue: no services yet, nothing to do"), "{}", once.out);
 
     // The agent hangs up after three.
     let four = run(&[&connection[..], &["-n", "4", "-o", "json"]].concat()).await;
@@ -387,7 +387,7 @@ TCP 14:59  ESTABLISHED 192.0.2.9:2        192.0.2.1:80       192.0.2.3:80
     let zeroed = ask(&["ipvs", "zero", "--all", "-f", "7"]).await;
     assert_eq!(
         zeroed.out,
-        "counters of node `lvs-1` are zero\ncounters of node `lvs-2` are zero\n"
+        "zeroed the counters of node `lvs-1`\nzeroed the counters of node `lvs-2`\n"
     );
     let all = ask(&["ipvs", "zero", "--node", "lvs-1"]).await;
     assert_eq!(all.code, 0, "{}", all.err);
@@ -409,7 +409,7 @@ async fn a_saved_table_is_restored_and_what_was_kept_is_told() {
     let restored = restore(&["--node", "lvs-1"]).await;
     assert_eq!(
         (restored.code, restored.out.as_str()),
-        (0, "add 192.0.2.1\nnode `lvs-1`: 1 added, 0 stood already\n"),
+        (0, "add 192.0.2.1\nnode `lvs-1`: 1 added, 0 already present\n"),
         "{}",
         restored.err
     );
@@ -423,7 +423,7 @@ async fn a_saved_table_is_restored_and_what_was_kept_is_told() {
     let (_directory, path) = file("-A -t 192.0.2.1:80\n-a -t 192.0.2.2:80 -r 192.0.2.3\n-C\n");
     let faulty = run(&[&connection[..], &[&path, "--node", "lvs-1"]].concat()).await;
     assert_eq!(faulty.code, 1);
-    for fault in ["line 2: its service was not added above", "line 3: only -A and -a"] {
+    for fault in ["line 2: its service has not been added", "line 3: only -A and -a"] {
         assert!(faulty.err.contains(fault), "{}", faulty.err);
     }
     assert_eq!(seen.lock().unwrap().calls, calls, "nobody was asked");
@@ -438,7 +438,7 @@ async fn a_snapshot_has_its_name_only_once_it_is_whole() {
     let save = ["--endpoint", &endpoint, "--insecure", "snapshot", "save", name, "--stale"];
     let cut = run(&save).await;
     assert_eq!(cut.code, 1, "{}", cut.err);
-    assert!(cut.err.contains("what the agent sent: it is "), "{}", cut.err);
+    assert!(cut.err.contains("the snapshot from the agent: it is "), "{}", cut.err);
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "half a file is none");
 
     let saved = run(&["--endpoint", &endpoint, "--insecure", "snapshot", "save", name]).await;
@@ -449,12 +449,12 @@ async fn a_snapshot_has_its_name_only_once_it_is_whole() {
     assert!(shown.out.contains("\"taken_by\": \"lvs-1\""), "{}", shown.out);
     let nothing = run(&["--endpoint", &endpoint, "--insecure", "snapshot", "restore", name]).await;
     assert_eq!(nothing.code, 1, "{}", nothing.out);
-    assert!(nothing.err.contains("holds no desired state"), "{}", nothing.err);
+    assert!(nothing.err.contains("contains no document"), "{}", nothing.err);
     std::fs::write(&file, "fleet: {name: blue}").unwrap();
     for command in ["inspect", "restore"] {
         let foreign = run(&["snapshot", command, name]).await;
         assert_eq!(foreign.code, 1, "{}", foreign.out);
-        assert!(foreign.err.contains("it is no snapshot of lvsmesh"), "{}", foreign.err);
+        assert!(foreign.err.contains("not an lvsmesh snapshot"), "{}", foreign.err);
     }
     let (endpoint, _) = start(no_quorum()).await;
     let refused = run(&["--endpoint", &endpoint, "--insecure", "snapshot", "save", name]).await;
@@ -488,7 +488,11 @@ async fn other_programs_files_are_read_without_asking_anybody() {
     let servers = servers.to_str().unwrap();
     let empty = run(&["import", "keepalived", servers]).await;
     assert_eq!((empty.code, empty.out.as_str()), (1, ""), "{}", empty.err);
-    assert!(empty.err.contains("error: nothing that was read makes a document"), "{}", empty.err);
+    assert!(
+        empty.err.contains("error: the input contains nothing that can be imported"),
+        "{}",
+        empty.err
+    );
 
     for (wrong, code) in [
         (&["import", "keepalived", "/nowhere/k.conf"][..], 1),
@@ -509,7 +513,7 @@ async fn a_live_table_is_imported_through_its_agent() {
     let read = run(&[&asked[..], &["--vip-interface", "eth0"]].concat()).await;
     // The table is empty, and an empty document is none.
     assert_eq!((read.code, read.out.as_str()), (1, ""), "{}", read.err);
-    assert!(read.err.contains("nothing was read"), "{}", read.err);
+    assert!(read.err.contains("the input is empty"), "{}", read.err);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -592,7 +596,7 @@ async fn certificates_are_checked_on_both_sides() {
     assert_eq!(impostor.code, 9, "{}", impostor.err);
     let bare = run(&["--endpoint", &agent, "--insecure", "version"]).await;
     assert_eq!(bare.code, 9, "{}", bare.err);
-    assert!(bare.err.contains("this agent wants certificates"), "{}", bare.err);
+    assert!(bare.err.contains("this agent requires a client certificate"), "{}", bare.err);
 }
 
 /// `https://` in the environment, and an authority that the system trusts.

@@ -19,7 +19,12 @@ pub fn export(document: &Document) -> Exported {
         .pools
         .iter()
         .filter(|pool| matches!(pool.source, PoolSource::Discovery(_)))
-        .map(|pool| format!("pool {}: its real servers are found, and not in the rules", pool.name))
+        .map(|pool| {
+            format!(
+                "pool {}: its real servers come from service discovery, and are not exported",
+                pool.name
+            )
+        })
         .collect();
     let marked = document
         .services
@@ -27,13 +32,13 @@ pub fn export(document: &Document) -> Exported {
         .filter(|service| matches!(service.listen, Listen::Mark { marking: Some(_), .. }));
     notes.extend(marked.map(|service| {
         format!(
-            "service {}: nothing in the rules marks packets: rules of the firewall must",
+            "service {}: ipvsadm rules do not mark packets; add firewall rules for that",
             service.name
         )
     }));
     let Saved { text, unsaid, refused } = save(&listing(&table(document)), false);
     notes.extend(unsaid);
-    notes.extend(refused.iter().map(|why| format!("`ipvsadm -R` stops at {why}")));
+    notes.extend(refused.iter().map(|why| format!("`ipvsadm -R` would fail at {why}")));
     Exported { text, notes }
 }
 

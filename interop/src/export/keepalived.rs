@@ -63,7 +63,7 @@ pub fn export(document: &Document, node: Option<&str>, known: &Known) -> Exporte
             Listen::Mark { mark, marking } => {
                 if marking.is_some() {
                     out.note(format!(
-                        "service {}: keepalived marks no packets: rules of the firewall must",
+                        "service {}: keepalived does not mark packets; add firewall rules for that",
                         service.name
                     ));
                 }
@@ -81,7 +81,7 @@ pub fn export(document: &Document, node: Option<&str>, known: &Known) -> Exporte
         out.note(format!("VIP group {}: keepalived needs an address on {}, or its VIPs in another instance with `dev`", vip.name, vip.interface));
     }
     for vip in document.vips.iter().filter(|vip| !vip.arbiters.is_empty()) {
-        out.note(format!("VIP group {}: keepalived asks no arbiters", vip.name));
+        out.note(format!("VIP group {}: keepalived has no arbiters", vip.name));
     }
     let pools = document.pools.iter();
     let checks = pools.flat_map(|pool| pool.checks.iter().map(move |check| (pool, check)));
@@ -99,16 +99,19 @@ pub fn export(document: &Document, node: Option<&str>, known: &Known) -> Exporte
         let Some(behind) = behind else { continue };
         if matches!(&behind.source, PoolSource::Listed(listed) if listed.len() > 1) {
             out.note(format!(
-                "pool {}: keepalived has one sorry server, the first of pool {}",
+                "pool {}: keepalived supports one sorry server; using the first of pool {}",
                 pool.name, behind.name
             ));
         }
         if !behind.checks.is_empty() {
-            out.note(format!("pool {}: keepalived probes no sorry server", behind.name));
+            out.note(format!(
+                "pool {}: keepalived does not health-check sorry servers",
+                behind.name
+            ));
         }
         if behind.stand_in().is_some() {
             out.note(format!(
-                "pool {}: nothing stands in for a sorry server of keepalived",
+                "pool {}: keepalived has no fallback for a sorry server",
                 behind.name
             ));
         }
@@ -142,7 +145,7 @@ impl Writer {
                 out.mail(mail);
             }
             if !document.fleet.notifications.webhooks.is_empty() {
-                out.note("webhooks: keepalived posts nothing; its notify scripts can".to_owned());
+                out.note("webhooks: keepalived has none; use its notify scripts".to_owned());
             }
             let ipvs = &document.fleet.ipvs;
             let timeouts = [
@@ -180,7 +183,7 @@ impl Writer {
         // Of every change, as here.
         self.line("smtp_alert true");
         if mail.tls != MailTls::None {
-            self.note("mail: keepalived encrypts none, and shows no password".to_owned());
+            self.note("mail: keepalived supports neither TLS nor authentication".to_owned());
         }
     }
 
@@ -303,14 +306,14 @@ impl Writer {
             PoolSource::Listed(listed) if !listed.is_empty() => listed,
             PoolSource::Listed(_) | PoolSource::Discovery(_) => {
                 self.note(format!(
-                    "service {}: its real servers are found, and keepalived needs them listed",
+                    "service {}: its real servers come from service discovery, but keepalived needs a static list",
                     service.name
                 ));
                 return;
             }
         };
         if service.gateway.is_some() {
-            self.note(format!("service {}: the way back of answers is not set up", service.name));
+            self.note(format!("service {}: return routes are not exported", service.name));
         }
         // As `notify.script` names it.
         let key = match (head.split(' ').collect::<Vec<_>>().as_slice(), protocol) {
@@ -367,7 +370,7 @@ impl Writer {
         let Some(RealServer { address, port, forwarding, .. }) = listed else {
             let version = if ipv6 { "IPv6" } else { "IPv4" };
             self.note(format!(
-                "pool {}: it has no sorry server, because pool {} lists none of {version}",
+                "pool {}: no sorry server, because pool {} has no {version} real server",
                 pool.name, stand_in
             ));
             return;

@@ -75,7 +75,7 @@ fn homeless(
             let at_home = known.contains(&address);
             if !at_home {
                 let why = format!(
-                    "left out: no VIP group has {address}; it needs --vip-interface, the interface that is to carry it"
+                    "skipped: no VIP group has {address}; specify its interface with --vip-interface"
                 );
                 outcomes.unsupported(entry.listen, why.clone());
                 outcomes.unsupported(entry.origin, why);
@@ -141,7 +141,7 @@ fn build(
                 // Only the VRID matters here; a copy of all addresses for each part would be quadratic.
                 taken.push(Group::bare(&group.name, &group.interface, vrrp.vrid, group.origin));
                 report.remark(format!(
-                    "{}: more addresses than one VIP group can have; {} of them became a group with VRID {}, which no other router of that network may use",
+                    "{}: too many addresses for one VIP group; {} of them became a group with VRID {}, which no other router on that network may use",
                     group.name,
                     addresses.len(),
                     vrrp.vrid
@@ -150,7 +150,7 @@ fn build(
             let (all, named) = (addresses.len(), addresses.len() - excluded);
             if addresses[named..].iter().any(|(address, _)| !group.excluded.contains(address)) {
                 report.remark(format!(
-                    "{}: adverts name {named} of {all} addresses; the others are in `vips[].excluded`",
+                    "{}: adverts list {named} of {all} addresses; the others are in `vips[].excluded`",
                     group.name
                 ));
             }

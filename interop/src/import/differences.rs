@@ -22,7 +22,7 @@ fn unprobed(document: &Document) -> Option<String> {
     let (pools, have) = if names.len() == 1 { ("pool", "has") } else { ("pools", "have") };
     (!names.is_empty()).then(|| {
         format!(
-            "{pools} {} {have} no `check`: a dead real server goes on getting traffic",
+            "{pools} {} {have} no `check`: a dead real server keeps getting traffic",
             some(&names)
         )
     })

@@ -43,7 +43,7 @@ fn entry(row: &Row, outcomes: &mut Outcomes) -> Option<Entry> {
     };
     let named = |scheduler: &Scheduler| scheduler.name() == spec.scheduler;
     let Some(scheduler) = Scheduler::ALL.into_iter().find(named) else {
-        lose(row, &format!("no scheduler `{}`", spec.scheduler), outcomes);
+        lose(row, &format!("unknown scheduler `{}`", spec.scheduler), outcomes);
         return None;
     };
     let engine = match &spec.engine {
@@ -51,7 +51,7 @@ fn entry(row: &Row, outcomes: &mut Outcomes) -> Option<Entry> {
         Some(name) => match Engine::ALL.into_iter().find(|engine| engine.name() == name) {
             Some(engine) => Some(engine),
             None => {
-                lose(row, &format!("no persistence engine `{name}`"), outcomes);
+                lose(row, &format!("unknown persistence engine `{name}`"), outcomes);
                 return None;
             }
         },
@@ -78,7 +78,7 @@ fn entry(row: &Row, outcomes: &mut Outcomes) -> Option<Entry> {
     let usual = methods.iter().flatten().next().copied().unwrap_or_default();
     for ((at, destination, origin), method) in destinations.iter().zip(methods) {
         let Some(method) = method else {
-            let why = format!("no forwarding method {}", destination.method);
+            let why = format!("unknown forwarding method {}", destination.method);
             outcomes.unsupported(*origin, why);
             continue;
         };
@@ -113,7 +113,7 @@ fn entry(row: &Row, outcomes: &mut Outcomes) -> Option<Entry> {
 fn lose(row: &Row, why: &str, outcomes: &mut Outcomes) {
     outcomes.unsupported(row.origin, why);
     for (_, _, origin) in &row.destinations {
-        outcomes.unsupported(*origin, format!("its service is left out: {why}"));
+        outcomes.unsupported(*origin, format!("its service was skipped: {why}"));
     }
 }
 

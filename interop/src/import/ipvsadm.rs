@@ -42,7 +42,11 @@ fn rows(text: &str, outcomes: &mut Outcomes) -> Vec<Row> {
         let added = match normalize::rule(&line) {
             Rule::Command(line) => rules.add(&line),
             Rule::Clear => {
-                outcomes.set(number, Outcome::Idle, "the document is the whole table anyway");
+                outcomes.set(
+                    number,
+                    Outcome::Idle,
+                    "the document always describes the whole table",
+                );
                 continue;
             }
             Rule::Named(fault) => Err(fault),

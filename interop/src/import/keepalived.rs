@@ -94,14 +94,14 @@ fn settle(
             Inner::Words(context) if word.is_none() => {
                 let meant = context.nearest(node.keyword());
                 let meant = meant.map(|word| format!("; did you mean `{word}`?"));
-                format!("keepalived has no such word here{}", meant.unwrap_or_default())
+                format!("unknown keepalived keyword here{}", meant.unwrap_or_default())
             }
             Inner::Words(_) | Inner::Nothing | Inner::Lines => String::new(),
         };
         let stated = match (word, inner) {
             (Some(word), _) => (word.fate, word.note),
             (None, Inner::Lines) => (Outcome::Taken, ""),
-            (None, Inner::Nothing) => (Outcome::Unknown, "no block belongs here"),
+            (None, Inner::Nothing) => (Outcome::Unknown, "unexpected block"),
             (None, Inner::Words(_)) => (Outcome::Unknown, unknown.as_str()),
         };
         let (fate, note) = match (own, above) {

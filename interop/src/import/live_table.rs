@@ -92,26 +92,26 @@ fn key(service: &v1::IpvsService) -> Result<ServiceKey, String> {
     let protocol = Protocol::ALL
         .into_iter()
         .find(number)
-        .ok_or_else(|| format!("no protocol {}", service.protocol))?;
+        .ok_or_else(|| format!("unknown protocol {}", service.protocol))?;
     let text = &service.address;
-    let address = text.parse().map_err(|_| format!("`{text}` is no address"))?;
+    let address = text.parse().map_err(|_| format!("invalid address `{text}`"))?;
     Ok(ServiceKey::Address { protocol, address, port: port(service.port)? })
 }
 
 fn port(number: u32) -> Result<u16, String> {
-    u16::try_from(number).map_err(|_| format!("no port {number}"))
+    u16::try_from(number).map_err(|_| format!("invalid port {number}"))
 }
 
 fn read(destination: &v1::IpvsDestination) -> Result<(SocketAddr, Destination), String> {
     let text = &destination.address;
-    let address = text.parse().map_err(|_| format!("`{text}` is no address"))?;
+    let address = text.parse().map_err(|_| format!("invalid address `{text}`"))?;
     let method = match destination.method {
         0 => Method::Masq,
         1 => Method::Local,
         2 => Method::Tunnel(encapsulation(destination)?),
         3 => Method::Route,
         4 => Method::Bypass,
-        other => return Err(format!("no forwarding method {other}")),
+        other => return Err(format!("unknown forwarding method {other}")),
     };
     let made = Destination {
         weight: destination.weight,
@@ -127,13 +127,13 @@ fn encapsulation(destination: &v1::IpvsDestination) -> Result<Encapsulation, Str
         0 => TunnelChecksum::None,
         1 => TunnelChecksum::Csum,
         2 => TunnelChecksum::Remcsum,
-        other => return Err(format!("no tunnel flags {other:#x}")),
+        other => return Err(format!("unknown tunnel flags {other:#x}")),
     };
     match destination.tunnel_type {
         0 => Ok(Encapsulation::Ipip),
         1 => Ok(Encapsulation::Gue { port: port(destination.tunnel_port)?, checksum }),
         2 => Ok(Encapsulation::Gre { checksum }),
-        other => Err(format!("no tunnel type {other}")),
+        other => Err(format!("unknown tunnel type {other}")),
     }
 }
 

@@ -211,7 +211,7 @@ impl Report {
             .map(|(fate, count)| format!("{count} {}", fate.words()))
             .collect();
         match counts.as_slice() {
-            [] => "nothing was read".to_owned(),
+            [] => "the input is empty".to_owned(),
             counts => format!("{} lines: {}", self.lines.len(), counts.join(", ")),
         }
     }
@@ -316,28 +316,28 @@ mod tests {
         let file: Arc<str> = "a.conf".into();
         let block = Place::new(&file, 1);
         let mut report = Report::default();
-        report.add(block.clone(), "virtual_server x 80", Outcome::Wrong, "`x` is no address");
+        report.add(block.clone(), "virtual_server x 80", Outcome::Wrong, "invalid address `x`");
         for line in 2..5 {
             report.add_inside(&block, Place::new(&file, line), "weight 1", Outcome::Wrong, "");
         }
         assert_eq!(
             report.text(),
-            "a.conf:1  wrong          virtual_server x 80  # `x` is no address (with 3 lines inside)\n\
+            "a.conf:1  wrong          virtual_server x 80  # invalid address `x` (with 3 lines inside)\n\
              4 lines: 4 wrong\n"
         );
-        assert_eq!(report.reason().unwrap(), "a.conf:1: virtual_server x 80: `x` is no address");
+        assert_eq!(report.reason().unwrap(), "a.conf:1: virtual_server x 80: invalid address `x`");
     }
 
     #[test]
     fn notes_and_remarks_have_no_control_characters() {
-        let (place, quoted) = (Place::new(&"a.conf".into(), 1), "`x\n\u{1b}[2J` is no address");
+        let (place, quoted) = (Place::new(&"a.conf".into(), 1), "invalid address `x\n\u{1b}[2J`");
         let mut report = Report::default();
         report.add(place.clone(), "x", Outcome::Wrong, quoted);
         report.add_inside(&place, place.clone(), "x", Outcome::Wrong, quoted);
         report.remark(quoted);
         report.lead([quoted.to_owned()]);
         for text in report.lines.iter().map(|line| &line.note).chain(&report.remarks) {
-            assert_eq!(text, "`x\u{fffd}\u{fffd}[2J` is no address");
+            assert_eq!(text, "invalid address `x\u{fffd}\u{fffd}[2J`");
         }
     }
 

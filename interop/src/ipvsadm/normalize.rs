@@ -51,7 +51,7 @@ pub fn rule(line: &str) -> Rule {
                 Some(endpoint) => words.push(endpoint),
                 None => {
                     return Rule::Named(format!(
-                        "`{word}` is a name: save the table with `ipvsadm -Sn`"
+                        "`{word}` is a name, not a number: save the table with `ipvsadm -Sn`"
                     ));
                 }
             }
@@ -89,8 +89,11 @@ mod tests {
     #[test]
     fn a_script_says_what_a_saved_table_says() {
         let command = |line: &str| Rule::Command(line.to_owned());
-        let named =
-            |word| Rule::Named(format!("`{word}` is a name: save the table with `ipvsadm -Sn`"));
+        let named = |word| {
+            Rule::Named(format!(
+                "`{word}` is a name, not a number: save the table with `ipvsadm -Sn`"
+            ))
+        };
         #[rustfmt::skip]
         let cases = [
             ("-A -t 192.0.2.5:80 -s rr",              command("-A -t 192.0.2.5:80 -s rr")),

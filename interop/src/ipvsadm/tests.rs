@@ -103,7 +103,7 @@ fn what_ipvsadm_refuses_comes_last_and_is_told() {
     assert_eq!(
         saved.refused,
         [
-            "-t 10.0.0.1:0: port 0, which is every port, needs -p",
+            "-t 10.0.0.1:0: port 0 (all ports) needs -p",
             "10.0.0.8:80 of -t 10.0.0.2:80: -w 65536 is above 65535",
             "10.0.0.9:80 of -t 10.0.0.2:80: -x 2147483648 is above 2147483647",
             "-t 10.0.0.3:80: -p 2678401 is not between 1 and 2678400",
@@ -127,7 +127,7 @@ fn every_fault_is_told_with_its_line() {
         read(text).unwrap_err(),
         [
             "line 2: only -A and -a can be restored, not `nonsense`",
-            "line 4: its service was not added above"
+            "line 4: its service has not been added"
         ]
     );
 }
@@ -138,38 +138,38 @@ fn what_cannot_be_is_refused_by_name() {
     #[rustfmt::skip]
     let cases = [
         ("-D -t 10.0.0.1:80",                                "only -A and -a can be restored, not `-D`"),
-        ("-A -s rr",                                         "a service is named by one of -t, -u, --sctp-service and -f"),
-        ("-A -t 10.0.0.3:80 -u 10.0.0.3:80",                 "a service is named by one of -t, -u, --sctp-service and -f"),
-        ("-A -t 10.0.0.1:80 -s wlc",                         "this service was added above"),
-        ("-A -t www:80",                                     "`www:80` is a name: save the table with `ipvsadm -Sn`"),
-        ("-A -t 10.0.0.3:gopher",                            "`10.0.0.3:gopher` is a name: save the table with `ipvsadm -Sn`"),
+        ("-A -s rr",                                         "specify the service with one of -t, -u, --sctp-service and -f"),
+        ("-A -t 10.0.0.3:80 -u 10.0.0.3:80",                 "specify the service with one of -t, -u, --sctp-service and -f"),
+        ("-A -t 10.0.0.1:80 -s wlc",                         "this service was already added"),
+        ("-A -t www:80",                                     "`www:80` is a name, not a number: save the table with `ipvsadm -Sn`"),
+        ("-A -t 10.0.0.3:gopher",                            "`10.0.0.3:gopher` is a name, not a number: save the table with `ipvsadm -Sn`"),
         ("ipvsadm -C",                                       "only -A and -a can be restored, not `-C`"),
-        ("-A -t 2001:db8::1:80",                             "`2001:db8::1:80` is not an address with a port, as 192.0.2.1:80 or [2001:db8::1]:80"),
+        ("-A -t 2001:db8::1:80",                             "invalid `2001:db8::1:80`: expected ADDRESS:PORT, such as 192.0.2.1:80 or [2001:db8::1]:80"),
         ("-A -t 10.0.0.3",                                   "`10.0.0.3` has no port"),
-        ("-A -t 10.0.0.3:80 -6",                             "-6 is for firewall marks: an address says its family"),
+        ("-A -t 10.0.0.3:80 -6",                             "-6 is only valid with a firewall mark"),
         ("-A -f 0",                                          "--fwmark-service: `0` is not a number from 1 to 4294967295"),
         ("-A -f -1",                                         "--fwmark-service: `-1` is not a number from 1 to 4294967295"),
-        ("-A -t 10.0.0.3:80 -z",                             "no option `-z`"),
+        ("-A -t 10.0.0.3:80 -z",                             "unknown option `-z`"),
         ("-A -t 10.0.0.3:80 -s",                             "-s needs a value"),
-        ("-A -t 10.0.0.3:80 -o -o",                          "--ops comes twice"),
+        ("-A -t 10.0.0.3:80 -o -o",                          "--ops is given twice"),
         ("-A -t 10.0.0.3:80 --ops=1",                        "--ops takes no value"),
-        ("-A -t 10.0.0.3:80 -w 1",                           "--weight has no place in this command"),
+        ("-A -t 10.0.0.3:80 -w 1",                           "--weight is not valid in this command"),
         ("-A -t 10.0.0.3:80 -p 0",                           "--persistent: `0` is not a number from 1 to 2147483647"),
         ("-A -t 10.0.0.3:80 -M 64",                          "--netmask: `64` is not a mask such as 255.255.255.0"),
         ("-A -t [2001:db8::1]:80 -M 129",                    "--netmask: `129` is not a number from 1 to 128"),
         ("-A -t 10.0.0.3:80 -s rr -b sh-port",               "--sched-flags: scheduler `rr` has no flag `sh-port`"),
-        ("-a -t 10.0.0.1:80",                                "a real server is named by -r"),
-        ("-a -t 10.0.0.1:80 -r 10.0.0.2:80 -s rr",           "--scheduler has no place in this command"),
-        ("-a -t 10.0.0.1:80 -r 10.0.0.2:80 -g -m",           "-g, -i and -m exclude each other"),
-        ("-a -t 10.0.0.1:80 -r [2001:db8::2]:80 -g",         "only a tunnel (-i) leads to another family than the service's"),
+        ("-a -t 10.0.0.1:80",                                "specify the real server with -r"),
+        ("-a -t 10.0.0.1:80 -r 10.0.0.2:80 -s rr",           "--scheduler is not valid in this command"),
+        ("-a -t 10.0.0.1:80 -r 10.0.0.2:80 -g -m",           "-g, -i and -m are mutually exclusive"),
+        ("-a -t 10.0.0.1:80 -r [2001:db8::2]:80 -g",         "only a tunnel (-i) can reach a real server of another address family"),
         ("-a -t 10.0.0.1:80 -r 10.0.0.2:80 -w 2147483648",   "--weight: `2147483648` is not a number from 0 to 2147483647"),
         ("-a -t 10.0.0.1:80 -r 10.0.0.2:80 --tun-type gue",  "the --tun-… options need -i"),
         ("-a -t 10.0.0.1:80 -r 10.0.0.2:80 -i --tun-csum",   "an ipip tunnel has neither port nor checksum"),
         ("-a -t 10.0.0.1:80 -r 10.0.0.2:80 -i --tun-type gue", "a gue tunnel needs --tun-port"),
         ("-a -t 10.0.0.1:80 -r 10.0.0.2:80 -i --tun-type gre --tun-remcsum", "a gre tunnel has neither port nor remote checksum"),
-        ("-a -t 10.0.0.1:80 -r 10.0.0.2:80 -i --tun-type x", "--tun-type: `x` is none of ipip, gue and gre"),
-        ("-a -t 10.0.0.1:80 -r 10.0.0.2:80 -i --tun-csum --tun-nocsum", "only one of the --tun-…csum options makes sense"),
-        ("-a -t 10.0.0.1:80 -r 10.0.0.2:80\n-a -t 10.0.0.1:80 -r 10.0.0.2", "this real server was added to the service above"),
+        ("-a -t 10.0.0.1:80 -r 10.0.0.2:80 -i --tun-type x", "invalid --tun-type `x`: expected ipip, gue or gre"),
+        ("-a -t 10.0.0.1:80 -r 10.0.0.2:80 -i --tun-csum --tun-nocsum", "the --tun-…csum options are mutually exclusive"),
+        ("-a -t 10.0.0.1:80 -r 10.0.0.2:80\n-a -t 10.0.0.1:80 -r 10.0.0.2", "this real server was already added to the service"),
     ];
     for (line, expected) in cases {
         let faults = read(&format!("{add}{line}")).unwrap_err();

@@ -235,7 +235,7 @@ pub(super) fn decode_destination(
 
 /// Reads the answer to `IPVS_CMD_GET_INFO`.
 pub(super) fn decode_info(answer: &Attributes) -> Result<Info, Malformed> {
-    let fields = Fields::parse(answer.as_bytes(), "the answer")?;
+    let fields = Fields::parse(answer.as_bytes(), "the response")?;
     let [_, major, minor, patch] =
         fields.u32(INFO_VERSION, "IPVS_INFO_ATTR_VERSION")?.to_be_bytes();
     Ok(Info {
@@ -411,7 +411,7 @@ impl<'a> Fields<'a> {
 
     /// The attributes inside one of `outer`.
     fn nested(outer: &'a Attributes, kind: u16, name: &str) -> Result<Self, Malformed> {
-        let outer = Self::parse(outer.as_bytes(), "the answer")?;
+        let outer = Self::parse(outer.as_bytes(), "the response")?;
         Self::parse(outer.require(kind, name)?, name)
     }
 

@@ -272,7 +272,7 @@ fn messages(datagram: &[u8]) -> impl Iterator<Item = Result<Message<'_>, Failure
             return None;
         }
         let Some((message, length)) = message(rest) else {
-            let detail = format!("{} bytes of it are no message", rest.len());
+            let detail = format!("{} trailing bytes are not a netlink message", rest.len());
             rest = &[];
             return Some(Err(Failure::Malformed(detail)));
         };
@@ -295,7 +295,7 @@ fn refusal(payload: &[u8]) -> Result<Option<Errno>, Failure> {
     match payload.first_chunk().map(|bytes| i32::from_ne_bytes(*bytes)) {
         Some(code) if code < 0 => Ok(Some(Errno::from_raw(-code))),
         Some(_) => Ok(None),
-        None => Err(Failure::Malformed("an acknowledgement without its code".into())),
+        None => Err(Failure::Malformed("an acknowledgement without an error code".into())),
     }
 }
 

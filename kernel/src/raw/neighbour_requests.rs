@@ -89,8 +89,9 @@ impl QuestionSocket {
         groups: Option<Socket>,
     ) -> Result<Self, KernelError> {
         let refused = |error: std::io::Error| {
-            let object =
-                format!("a packet socket for questions on the interface with index {ifindex}");
+            let object = format!(
+                "a packet socket for ARP and NDP requests on the interface with index {ifindex}"
+            );
             KernelError::io("open", object, &error)
         };
         let address = link_address(ifindex, protocol).map_err(|errno| refused(errno.into()))?;

@@ -21,7 +21,7 @@ use crate::v1;
 
 /// Why a document was not taken.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the document has {} fault{}: {}", .0.len(), if .0.len() == 1 { "" } else { "s" }, list(.0))]
+#[error("the document has {} error{}: {}", .0.len(), if .0.len() == 1 { "" } else { "s" }, list(.0))]
 pub struct Refused(
     /// Every fault; never empty.
     pub Vec<Fault>,

@@ -102,13 +102,14 @@ impl TryFrom<&v1::IpvsService> for ServiceKey {
             17 => Protocol::Udp,
             132 => Protocol::Sctp,
             other => {
-                let reason = format!("{other} is none of 6 (TCP), 17 (UDP) and 132 (SCTP)");
+                let reason =
+                    format!("invalid protocol {other}: expected 6 (TCP), 17 (UDP) or 132 (SCTP)");
                 return Err(impossible("protocol", &reason));
             }
         };
         let address = ip("address", &wire.address)?;
         if address.is_ipv6() != wire.ipv6 {
-            let reason = format!("{} does not go with the family of {address}", wire.ipv6);
+            let reason = format!("{} does not match the address family of {address}", wire.ipv6);
             return Err(impossible("ipv6", &reason));
         }
         Ok(Self::Address { protocol, address, port: port("port", wire.port)? })
@@ -136,7 +137,7 @@ impl TryFrom<&v1::IpvsService> for VirtualService {
                 ..error
             })?;
             if destinations.insert(real, settings).is_some() {
-                let reason = format!("{real} comes twice");
+                let reason = format!("{real} is listed twice");
                 return Err(impossible(&format!("destinations[{number}]"), &reason));
             }
         }
@@ -199,7 +200,7 @@ fn ip(field: &str, text: &str) -> Result<IpAddr, Impossible> {
 
 fn port(field: &str, number: u32) -> Result<u16, Impossible> {
     u16::try_from(number)
-        .map_err(|_| impossible(field, &format!("{number} is above the limit of 65535")))
+        .map_err(|_| impossible(field, &format!("{number} exceeds the limit of 65535")))
 }
 
 fn impossible(field: &str, reason: &str) -> Impossible {
@@ -270,20 +271,20 @@ mod tests {
         #[rustfmt::skip]
         let cases = [
             (with(|s| s.mark = 7),                          "mark: a service has a mark or an address, not both"),
-            (with(|s| s.protocol = 1),                      "protocol: 1 is none of 6 (TCP), 17 (UDP) and 132 (SCTP)"),
+            (with(|s| s.protocol = 1),                      "protocol: invalid protocol 1: expected 6 (TCP), 17 (UDP) or 132 (SCTP)"),
             (with(|s| s.address = "web".into()),            "address: `web` is not an IP address"),
-            (with(|s| s.ipv6 = false),                      "ipv6: false does not go with the family of 2001:db8::1"),
-            (with(|s| s.port = 65_536),                     "port: 65536 is above the limit of 65535"),
+            (with(|s| s.ipv6 = false),                      "ipv6: false does not match the address family of 2001:db8::1"),
+            (with(|s| s.port = 65_536),                     "port: 65536 exceeds the limit of 65535"),
             (with(|s| s.flags = 0x40),                      "flags: 0x40 has bits beyond 0x3d"),
             (with(|s| s.scheduler.clear()),                 "scheduler: it is empty"),
-            (with(|s| s.destinations[2].port = 65_536),     "destinations[2].port: 65536 is above the limit of 65535"),
+            (with(|s| s.destinations[2].port = 65_536),     "destinations[2].port: 65536 exceeds the limit of 65535"),
             (with(|s| s.destinations[0].address.clear()),   "destinations[0].address: `` is not an IP address"),
             (with(|s| s.destinations[1].method = 5),        "destinations[1].method: 5 is above 4"),
             (with(|s| s.destinations[4].tunnel_type = 3),   "destinations[4].tunnel_type: 3 is above 2"),
             (with(|s| s.destinations[4].tunnel_flags = 3),  "destinations[4].tunnel_flags: 3 is above 2"),
-            (with(|s| s.destinations[5].tunnel_port = 65_536), "destinations[5].tunnel_port: 65536 is above the limit of 65535"),
+            (with(|s| s.destinations[5].tunnel_port = 65_536), "destinations[5].tunnel_port: 65536 exceeds the limit of 65535"),
             (with(|s| s.destinations[7].tunnel_flags = 2),  "destinations[7].tunnel_flags: a gre tunnel has no remote checksum offload"),
-            (with(|s| s.destinations[1] = s.destinations[0].clone()), "destinations[1]: [2001:db8::1]:8080 comes twice"),
+            (with(|s| s.destinations[1] = s.destinations[0].clone()), "destinations[1]: [2001:db8::1]:8080 is listed twice"),
         ];
         for (error, expected) in cases {
             assert_eq!(error, expected);

@@ -155,7 +155,7 @@ pub(crate) fn bear(
         states.filter(|state| state == "MASTER").count()
     };
     let counts = || {
-        let lapses = said("the lease had run out and is renewed");
+        let lapses = said("the lease expired and was renewed");
         [said(": holding epoch="), lapses, masters()]
     };
     // What happens while the one comes up beside the other is not what the load does.

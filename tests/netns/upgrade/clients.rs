@@ -24,7 +24,7 @@ fn a_new_key_survives_get_and_apply_by_the_previous_client() {
     assert_eq!(before[1]["url_file"], "/etc/lvsmesh/secrets/chat");
 
     let seen = old.run(&["get"]).succeeded();
-    assert!(seen.contains(&format!("# {URL_FILE} is left out")), "{seen}");
+    assert!(seen.contains(&format!("# {URL_FILE} is omitted")), "{seen}");
     assert!(old.apply(&seen, &[]).succeeded().contains("nothing changed"));
     let changed = old.apply(&seen.replace("weight: 1", "weight: 2"), &[]).succeeded();
     assert!(changed.contains("1 change") && changed.contains(URL_FILE), "{changed}");

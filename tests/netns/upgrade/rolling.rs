@@ -9,6 +9,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use super::{NODES, URL_FILE, Upgrade, assert_refused, document, json, release, with_url_file};
+use crate::stored::events_are_kept;
 
 /// What a fleet has stored, as lvsctl prints it.
 #[derive(Debug)]
@@ -33,7 +34,7 @@ impl Stored {
     fn assert_kept(&self, upgrade: &Upgrade) {
         let now = Self::of(&upgrade.fleet.ctl);
         assert_eq!((&now.document, &now.history), (&self.document, &self.history));
-        assert!(now.events.starts_with(&self.events), "{now:#?}");
+        assert!(events_are_kept(&self.events, &now.events), "{now:#?}");
         let file = upgrade.fleet.ctl.directory.join("own.snapshot");
         let file = file.to_string_lossy();
         for name in NODES {

@@ -150,7 +150,7 @@ impl Consul {
     pub fn resume(&mut self) {
         self.registered.clear();
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/peers/usr/bin/consul");
-        assert!(program.exists(), "there is no Consul: `tests/install consul` brings it");
+        assert!(program.exists(), "Consul: `tests/install consul` not found brings it");
         let address = self.node.address.to_string();
         let mut command = Command::new(program);
         command.args([

@@ -165,7 +165,7 @@ impl Kubernetes {
 
     fn run(&mut self) {
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/peers/kubernetes");
-        assert!(program.exists(), "there is no Kubernetes: `tests/install kubernetes` brings it");
+        assert!(program.exists(), "Kubernetes: `tests/install kubernetes` not found brings it");
         let address = self.node.address;
         let mut command = Command::new(program);
         command

@@ -99,7 +99,7 @@ impl Nacos {
     pub fn resume(&mut self) {
         self.registered.clear();
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/peers/bin/rnacos");
-        assert!(program.exists(), "there is no Nacos: `tests/install nacos` brings it");
+        assert!(program.exists(), "Nacos: `tests/install nacos` not found brings it");
         let data = self.directory.join("nacos");
         let _absent = std::fs::remove_dir_all(&data);
         let mut command = Command::new(program);

@@ -41,7 +41,7 @@ fn ask(words: &[&str], found: &mut Commands) {
     let mut arguments = words[1..].to_vec();
     arguments.push("--help");
     let help = String::from_utf8(output(words[0], &arguments)).expect("help is text");
-    let options = ["Options", "Options of every command"];
+    let options = ["Options", "Global options"];
     let options = options.into_iter().flat_map(|heading| listed(&help, heading));
     let options: BTreeSet<String> = options
         .filter(|option| !["-h, --help", "-V, --version"].contains(&option.as_str()))
@@ -73,7 +73,7 @@ fn page_commands(heading: &str, program: &str) -> Commands {
             continue;
         };
         if row[0].starts_with("**") {
-            assert!(!found.contains_key(&name), "{name} is there twice");
+            assert!(!found.contains_key(&name), "{name} is listed twice");
             found.insert(name.clone(), BTreeSet::new());
             command = Some(name);
         } else if let Some(options) = command.as_ref().and_then(|name| found.get_mut(name)) {

@@ -46,13 +46,13 @@ async fn another_server_gets_no_token_however_often_it_redirects_and_no_body() {
     let url = format!("{first}/to?url={second}/to?url=/echo");
     assert_eq!(text(request(url.clone())).await.unwrap(), "none, ");
     let refused = text(request(url).post("password")).await.unwrap_err();
-    assert_eq!(refused, format!("redirects to another server, {second}"));
+    assert_eq!(refused, format!("refusing a redirect to another server, {second}"));
 }
 
 #[tokio::test]
 async fn a_loop_of_redirects_ends() {
     let url = format!("{}/loop", server().await);
-    assert_eq!(text(request(url)).await.unwrap_err(), "redirects more than 10 times");
+    assert_eq!(text(request(url)).await.unwrap_err(), "refusing a redirect after 10 others");
 }
 
 #[tokio::test]

@@ -97,7 +97,7 @@ impl Api {
 
     pub(super) async fn list(&self) -> Result<Slices, String> {
         let answer = timeout(PATIENCE, self.listed()).await;
-        let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {PATIENCE:?}")));
+        let answer = answer.unwrap_or_else(|_| Err(format!("no response within {PATIENCE:?}")));
         answer.map_err(|reason| self.failed(&reason))
     }
 
@@ -125,7 +125,7 @@ impl Api {
         let lines = lines.map_err(|error| lost(error.into()))?;
         match lines.status {
             StatusCode::OK => Ok(lines),
-            status => Err(Lost { reason: format!("answered {status}"), for_good: status != GONE }),
+            status => Err(Lost { reason: format!("HTTP {status}"), for_good: status != GONE }),
         }
     }
 
@@ -136,7 +136,9 @@ impl Api {
         // Whoever may change the document must not have the pod's own token sent somewhere.
         let inside = if url.is_none() { self.inside.url.as_ref() } else { None };
         let Some(url) = url.as_ref().or(inside) else {
-            return Err("`url` is missing, and this agent does not run in a Kubernetes".to_owned());
+            return Err(
+                "`url` is required because this agent does not run in a Kubernetes pod".to_owned()
+            );
         };
         let own = |file: &str| inside.map(|_| self.inside.read(file)).transpose();
         let token = match token_file {
@@ -165,5 +167,5 @@ impl Api {
 fn refusal(answer: &HttpResponse) -> String {
     let said = read::<Status>(&answer.body).map(|status| status.message).unwrap_or_default();
     let colon = if said.is_empty() { "" } else { ": " };
-    format!("answered {}{colon}{said}", answer.status)
+    format!("HTTP {}{colon}{said}", answer.status)
 }

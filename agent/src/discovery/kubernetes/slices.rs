@@ -117,7 +117,7 @@ pub(super) enum WatchEvent {
 
 pub(super) fn read<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     serde_json::from_slice(bytes)
-        .map_err(|error| format!("this is no answer of a Kubernetes: {error}"))
+        .map_err(|error| format!("invalid response from Kubernetes: {error}"))
 }
 
 impl Slices {
@@ -182,8 +182,9 @@ impl Slices {
             let weight = slice.metadata.labels.get(WEIGHT);
             let weight = weight.map_or(Ok(1), |weight| weight.parse::<u16>());
             let Ok(weight) = weight else {
-                ignored
-                    .insert(format!("slice {name}: label {WEIGHT} is no weight from 0 to 65535"));
+                ignored.insert(format!(
+                    "slice {name}: invalid label {WEIGHT}: expected a weight from 0 to 65535"
+                ));
                 continue;
             };
             for endpoint in slice.endpoints.iter().flatten() {
@@ -192,9 +193,7 @@ impl Slices {
                     endpoint.addresses.first().map(|first| first.parse::<IpAddr>())
                 else {
                     let kind = &slice.address_type;
-                    ignored.insert(format!(
-                        "slice {name}: no addresses of machines, but of type {kind}"
-                    ));
+                    ignored.insert(format!("slice {name}: unsupported address type {kind}"));
                     continue;
                 };
                 let own = (phase, u32::from(weight));
@@ -240,16 +239,15 @@ impl Slice {
             fitting.filter_map(|port| port.port).filter(|&port| port > 0).collect();
         match (fitting.len(), fitting.first(), wanted) {
             (1, Some(&port), _) => Ok(port),
-            (0, _, Some(wanted)) => Err(format!("has no port `{wanted}`, but {}", self.ports())),
+            (0, _, Some(wanted)) => Err(format!("has no port `{wanted}`; it has {}", self.ports())),
             (0, _, None) => Err("has no port".to_owned()),
-            _ => Err(format!("has {}: `port` says which one counts", self.ports())),
+            _ => Err(format!("has several ports ({}); choose one with `port`", self.ports())),
         }
     }
 
     fn ports(&self) -> String {
         let told = |port: &Port| {
-            let name =
-                port.name.as_deref().filter(|name| !name.is_empty()).unwrap_or("without a name");
+            let name = port.name.as_deref().filter(|name| !name.is_empty()).unwrap_or("unnamed");
             port.port.map_or_else(|| name.to_owned(), |port| format!("{name} ({port})"))
         };
         let all: Vec<String> = self.ports.iter().flatten().map(told).collect();

@@ -83,13 +83,13 @@ fn slices_of_one_service_are_one_set() {
     insta::assert_snapshot!(
         [Some("http"), None, Some("web")].map(|port| shown(&slices, port)).join("\n"),
         @"
-    10.0.0.1:8080=1 10.0.0.2:81=5 slice web-c: no addresses of machines, but of type FQDN slice web-d: label lvsmesh/weight is no weight from 0 to 65535
-    10.0.0.2:81=5 slice web-a: has http (8080), metrics (9090): `port` says which one counts slice web-c: has http (8080), metrics (9090): `port` says which one counts slice web-d: has http (8080), metrics (9090): `port` says which one counts slice web-e: has http (8080), metrics (9090): `port` says which one counts
-    failed: slice web-a: has no port `web`, but http (8080), metrics (9090)
+    10.0.0.1:8080=1 10.0.0.2:81=5 slice web-c: unsupported address type FQDN slice web-d: invalid label lvsmesh/weight: expected a weight from 0 to 65535
+    10.0.0.2:81=5 slice web-a: has several ports (http (8080), metrics (9090)); choose one with `port` slice web-c: has several ports (http (8080), metrics (9090)); choose one with `port` slice web-d: has several ports (http (8080), metrics (9090)); choose one with `port` slice web-e: has several ports (http (8080), metrics (9090)); choose one with `port`
+    failed: slice web-a: has no port `web`; it has http (8080), metrics (9090)
     "
     );
     assert_eq!(shown(&Slices::listed(&list(7, &Value::Null)).unwrap(), None), "");
-    assert!(Slices::listed(b"{}").unwrap_err().starts_with("this is no answer of a Kubernetes: "));
+    assert!(Slices::listed(b"{}").unwrap_err().starts_with("invalid response from Kubernetes: "));
 }
 
 #[test]
@@ -232,8 +232,7 @@ async fn a_service_is_listed_once_and_then_watched() {
         (Secrets::below(directory.path()), InCluster { url: None, account: "/".into() });
     let source = source(Some(url.clone()), Some(token.display().to_string()));
     let mut web = Kubernetes::within(outside, &source, &secrets);
-    let refused =
-        format!("kubernetes at {url}: answered 403 Forbidden: endpointslices is forbidden");
+    let refused = format!("kubernetes at {url}: HTTP 403 Forbidden: endpointslices is forbidden");
     assert_eq!(found(web.snapshot().await), refused);
     std::fs::write(&token, "open").unwrap();
     assert_eq!(found(web.snapshot().await), "10.0.0.1=1");
@@ -302,10 +301,9 @@ async fn an_agent_in_a_pod_knows_its_kubernetes() {
     assert_eq!(mock.with(|inner| inner.namespace.clone()), "shop");
     assert_eq!(
         ask(None, None).await,
-        "kubernetes: `url` is missing, and this agent does not run in a Kubernetes"
+        "kubernetes: `url` is required because this agent does not run in a Kubernetes pod"
     );
     // Whoever writes the document gets the pod's token sent nowhere.
-    let refused =
-        format!("kubernetes at {url}: answered 403 Forbidden: endpointslices is forbidden");
+    let refused = format!("kubernetes at {url}: HTTP 403 Forbidden: endpointslices is forbidden");
     assert_eq!(ask(Some(&url), Some(&url)).await, refused);
 }

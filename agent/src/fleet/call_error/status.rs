@@ -60,7 +60,7 @@ fn first_fitting(mut faults: v1::Faults) -> v1::Faults {
         faults.faults.push(v1::Fault {
             path: String::new(),
             message: format!("and {} more", total - faults.faults.len()),
-            hint: "correct these first".to_owned(),
+            hint: "fix these first".to_owned(),
         });
     }
     faults
@@ -116,7 +116,7 @@ mod tests {
     fn of_very_many_faults_the_first_are_told_and_the_rest_counted() {
         let fault = |n: usize| v1::Fault {
             path: format!("services[{n}].scheduler"),
-            message: "no scheduler `wlcc`".into(),
+            message: "unknown scheduler `wlcc`".into(),
             hint: "did you mean `wlc`?".into(),
         };
         let faults = v1::Faults { faults: (0..1000).map(fault).collect() };
@@ -127,7 +127,7 @@ mod tests {
         let told = v1::Faults::decode(trailer).unwrap().faults;
         assert_eq!(told[0], fault(0));
         assert_eq!(told.last().unwrap().message, format!("and {} more", 1000 - (told.len() - 1)));
-        assert_eq!(status.message(), "the document has 1000 faults");
+        assert_eq!(status.message(), "the document has 1000 errors");
     }
 
     #[test]

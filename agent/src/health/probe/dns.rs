@@ -38,7 +38,7 @@ pub(in crate::health) struct Question(Query);
 impl Question {
     /// `asking 10.0.0.3:53 for www.example.org. A`.
     pub(super) fn what(&self, target: SocketAddr) -> String {
-        format!("asking {target} for {} {}", self.0.name(), self.0.query_type())
+        format!("querying {target} for {} {}", self.0.name(), self.0.query_type())
     }
 
     pub(super) async fn ask(&self, target: &Target) -> ProbeResult {
@@ -80,7 +80,7 @@ impl Question {
             return None;
         }
         if metadata.message_type != MessageType::Response {
-            return Some(Err("it sends the question back".to_owned()));
+            return Some(Err("it echoed the query".to_owned()));
         }
         // Some errors come without the question.
         if metadata.response_code != ResponseCode::NoError {
@@ -88,7 +88,11 @@ impl Question {
         }
         let answered = counts.queries == 1
             && Query::read(&mut decoder).is_ok_and(|question| question == self.0);
-        Some(if answered { Ok(()) } else { Err("it answers another question".to_owned()) })
+        Some(if answered {
+            Ok(())
+        } else {
+            Err("the response does not match the query".to_owned())
+        })
     }
 }
 
@@ -151,15 +155,15 @@ mod tests {
             ("no such name",     |q| { let mut a = answer(q); a.metadata.response_code = ResponseCode::NXDomain; vec![bytes(&a)] },
                                                                                                          long,  Some("Non-Existent Domain")),
             ("another question", |q| { let mut a = answer(q); a.queries[0].set_name(Name::root()); vec![bytes(&a)] },
-                                                                                                         long,  Some("it answers another question")),
-            ("an echo",          |q| vec![bytes(&q)],                                                    long,  Some("it sends the question back")),
-            ("another id",       |q| { let mut a = answer(q); a.metadata.id ^= 1; vec![bytes(&a)] },     brief, Some("no answer within 300ms")),
-            ("silence",          |_| vec![],                                                             brief, Some("no answer within 300ms")),
+                                                                                                         long,  Some("the response does not match the query")),
+            ("an echo",          |q| vec![bytes(&q)],                                                    long,  Some("it echoed the query")),
+            ("another id",       |q| { let mut a = answer(q); a.metadata.id ^= 1; vec![bytes(&a)] },     brief, Some("no response within 300ms")),
+            ("silence",          |_| vec![],                                                             brief, Some("no response within 300ms")),
         ];
         for (why, answers, patience, fault) in cases {
             let at = answering(answers).await;
             let expected = fault.map_or(ProbeResult::Well, |fault| {
-                ProbeResult::Failed(format!("asking {at} for www.lab.test. A: {fault}"))
+                ProbeResult::Failed(format!("querying {at} for www.lab.test. A: {fault}"))
             });
             assert_eq!(probe(at, patience).await, expected, "{why}");
         }
@@ -169,13 +173,15 @@ mod tests {
     async fn junk_without_end_is_no_answer() {
         let at = answering(|_| vec![vec![9; 300]; 2000]).await;
         let found = probe(at, Duration::from_millis(300)).await;
-        assert!(matches!(found, ProbeResult::Failed(fault) if fault.contains("no answer within")));
+        assert!(
+            matches!(found, ProbeResult::Failed(fault) if fault.contains("no response within"))
+        );
     }
 
     #[tokio::test]
     async fn a_closed_port_is_told_at_once() {
         let at = UdpSocket::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-        let fault = format!("asking {at} for www.lab.test. A: Connection refused");
+        let fault = format!("querying {at} for www.lab.test. A: Connection refused");
         assert_eq!(probe(at, Duration::from_secs(20)).await, ProbeResult::Failed(fault));
     }
 

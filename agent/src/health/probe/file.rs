@@ -14,7 +14,7 @@ const MOST: u64 = 32;
 pub(super) async fn ask(file: &Arc<Path>) -> ProbeResult {
     match number(file).await {
         Ok(0) => ProbeResult::Well,
-        Ok(number) => ProbeResult::Failed(format!("{} says {number}", file.display())),
+        Ok(number) => ProbeResult::Failed(format!("{} contains {number}", file.display())),
         Err(why) => ProbeResult::Unasked(why),
     }
 }
@@ -27,7 +27,7 @@ pub(in crate::health) async fn number(file: &Arc<Path>) -> Result<i64, String> {
     match read.unwrap_or_else(|error| Err(io::Error::other(error))) {
         Ok(text) if text.trim().is_empty() => Ok(0),
         // What else is in it is nobody's business: the agent may read files that the document's author may not.
-        Ok(text) => text.trim().parse().map_err(|_| format!("{shown} has no number")),
+        Ok(text) => text.trim().parse().map_err(|_| format!("{shown} does not contain a number")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             sandbox_paths::why(file).map_or(Ok(0), |why| Err(format!("{shown}: {why}")))
         }
@@ -38,7 +38,7 @@ pub(in crate::health) async fn number(file: &Arc<Path>) -> Result<i64, String> {
 fn read(path: &Path) -> io::Result<String> {
     // A pipe would wait for its writer.
     if !fs::metadata(path)?.is_file() {
-        return Err(io::Error::other("is no file"));
+        return Err(io::Error::other("is not a regular file"));
     }
     let mut text = Vec::new();
     File::open(path)?.take(MOST).read_to_end(&mut text)?;
@@ -54,16 +54,16 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file: Arc<Path> = directory.path().join("out").into();
         let shown = file.display();
-        assert_eq!(ask(&file).await, ProbeResult::Well, "there is none");
+        assert_eq!(ask(&file).await, ProbeResult::Well, "there is no other director");
         let endless = "7".repeat(100);
         #[rustfmt::skip]
         let cases = [
             ("",        ProbeResult::Well),
             ("0\n",     ProbeResult::Well),
-            ("1\n",     ProbeResult::Failed(format!("{shown} says 1"))),
-            ("-253",    ProbeResult::Failed(format!("{shown} says -253"))),
-            ("secret",  ProbeResult::Unasked(format!("{shown} has no number"))),
-            (&endless,  ProbeResult::Unasked(format!("{shown} has no number"))),
+            ("1\n",     ProbeResult::Failed(format!("{shown} contains 1"))),
+            ("-253",    ProbeResult::Failed(format!("{shown} contains -253"))),
+            ("secret",  ProbeResult::Unasked(format!("{shown} does not contain a number"))),
+            (&endless,  ProbeResult::Unasked(format!("{shown} does not contain a number"))),
         ];
         for (text, expected) in cases {
             fs::write(&file, text).unwrap();
@@ -72,7 +72,7 @@ mod tests {
         let found = ask(&directory.path().into()).await;
         assert_eq!(
             found,
-            ProbeResult::Unasked(format!("{}: is no file", directory.path().display()))
+            ProbeResult::Unasked(format!("{}: is not a regular file", directory.path().display()))
         );
     }
 }

@@ -76,7 +76,7 @@ impl Question {
 fn reason(status: &Status) -> String {
     #[expect(clippy::wildcard_enum_match_arm, reason = "the others have words of their own")]
     match status.code() {
-        Code::Unimplemented => "the server has no such service as grpc.health.v1.Health".to_owned(),
+        Code::Unimplemented => "the server does not implement grpc.health.v1.Health".to_owned(),
         Code::NotFound => "the server does not know this service".to_owned(),
         code => format!("{code:?}: {}", first_line(status.message().as_bytes())),
     }
@@ -91,7 +91,7 @@ async fn channel(
     let mut connection = Some(connection);
     let connector = tower::service_fn(move |_: Uri| {
         let connection = connection.take().map(TokioIo::new);
-        async { connection.ok_or_else(|| io::Error::other("the connection has ended")) }
+        async { connection.ok_or_else(|| io::Error::other("the connection was closed")) }
     });
     // An `https` here would have tonic make a handshake of its own.
     Endpoint::from_static("http://real-server")

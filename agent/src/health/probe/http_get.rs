@@ -77,7 +77,7 @@ impl Question {
                 Some(fault) => ProbeResult::Failed(format!("{url} {fault}")),
             },
             Err(error) if self.page.http2 => {
-                ProbeResult::Failed(format!("{url}: no answer in HTTP/2: {error}"))
+                ProbeResult::Failed(format!("{url}: no HTTP/2 response: {error}"))
             }
             Err(error) => ProbeResult::Failed(format!("{url}: {error}")),
         }
@@ -91,8 +91,9 @@ impl Question {
                 model::HeaderValue::Text(text) => (text.into(), "the document"),
                 model::HeaderValue::File(file) => (self.allowed.secret(file)?, file.as_str()),
             };
-            let wrong =
-                |_| ProbeResult::Unasked(format!("{source}: no value for the header `{name}`"));
+            let wrong = |_| {
+                ProbeResult::Unasked(format!("{source}: invalid value for the header `{name}`"))
+            };
             let mut value = HeaderValue::try_from(value.expose()).map_err(wrong)?;
             value.set_sensitive(true);
             let name = HeaderName::try_from(name)
@@ -129,16 +130,16 @@ impl Question {
         let HttpResponse { status, body, whole, .. } = answer;
         let expected = |range: &Statuses| (range.first..=range.last).contains(&status.as_u16());
         if !self.page.status.iter().any(expected) {
-            return Some(format!("answered {status}"));
+            return Some(format!("returned HTTP {status}"));
         }
         if let Some(expression) = &self.expression
             && !expression.is_match(&String::from_utf8_lossy(body))
         {
-            return Some("does not have what `check.body` asks for".to_owned());
+            return Some("does not match `check.body`".to_owned());
         }
         let digest = self.page.digest.as_ref()?;
         if !whole {
-            return Some(format!("is larger than {MOST} bytes, so its sum is unknown"));
+            return Some(format!("is larger than {MOST} bytes, so its MD5 sum cannot be checked"));
         }
         let sum = Md5::digest(body).iter().fold(String::new(), |mut text, byte| {
             // Writing to a string cannot fail.
@@ -203,16 +204,16 @@ mod tests {
         #[rustfmt::skip]
         let cases = [
             (page("/ready"),                                                    None),
-            (page("/down"),                                                     url("/down answered 503 Service Unavailable")),
-            (page("/nowhere"),                                                  url("/nowhere answered 404 Not Found")),
+            (page("/down"),                                                     url("/down returned HTTP 503 Service Unavailable")),
+            (page("/nowhere"),                                                  url("/nowhere returned HTTP 404 Not Found")),
             (with("/down", |p| p.status = vec![Statuses { first: 500, last: 599 }]), None),
             (with("/ready", |p| p.method = Method::Head),                       None),
-            (with("/ready", |p| p.body = Some("^all .* ready$".into())),        url("/ready does not have what `check.body` asks for")),
+            (with("/ready", |p| p.body = Some("^all .* ready$".into())),        url("/ready does not match `check.body`")),
             (with("/ready", |p| p.body = Some("is (ready|well)".into())),       None),
             (with("/host", |p| p.body = Some(r"^www\.example\.org:\d+$".into())), None),
             (with("/ready", |p| p.digest = Some("0E8B9D0C0F6F3A0F0D5C0C6C7B0A1D2E".into())),
                                                                                 url("/ready has the MD5 sum SUM")),
-            (with("/large", |p| p.digest = Some("0".repeat(32))),               url("/large is larger than 1048576 bytes, so its sum is unknown")),
+            (with("/large", |p| p.digest = Some("0".repeat(32))),               url("/large is larger than 1048576 bytes, so its MD5 sum cannot be checked")),
             (with("/large", |p| p.body = Some("x$".into())),                    None),
         ];
         let sum = Md5::digest(b"all is ready\n");
@@ -304,7 +305,7 @@ mod tests {
         let at = answering(endless.into_bytes(), true).await;
         let asked = Page { body: Some("ready".into()), ..page("/") };
         let found = probe(at, asked, Duration::from_secs(20)).await;
-        let fault = format!("http://{at}/ does not have what `check.body` asks for");
+        let fault = format!("http://{at}/ does not match `check.body`");
         assert_eq!(found, ProbeResult::Failed(fault), "no more is read than the limit");
     }
 

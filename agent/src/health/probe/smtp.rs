@@ -38,9 +38,9 @@ pub(super) async fn ask(target: &Target, name: Option<&str>) -> ProbeResult {
         expect(&mut answers, "its greeting", Some(220)).await?;
         // Whether it can still be written to shows in what is read.
         let _sent = questions.write_all(format!("HELO {name}\r\n").as_bytes()).await;
-        expect(&mut answers, "its answer to HELO", Some(250)).await?;
+        expect(&mut answers, "its reply to HELO", Some(250)).await?;
         let _sent = questions.write_all(b"QUIT\r\n").await;
-        expect(&mut answers, "its answer to QUIT", None).await
+        expect(&mut answers, "its reply to QUIT", None).await
     };
     match talk.await {
         Ok(()) => ProbeResult::Well,
@@ -58,11 +58,11 @@ async fn expect(
         let mut line = Vec::new();
         let read = answers.read_until(b'\n', &mut line).await;
         if read.is_err() || line.last() != Some(&b'\n') {
-            return Err(format!("{which} has no end"));
+            return Err(format!("{which} is incomplete"));
         }
         let shown = || first_line(&line[..line.len().min(SHOWN)]);
         match Line::of(&line) {
-            None => return Err(format!("{which} is no SMTP: `{}`", shown())),
+            None => return Err(format!("{which} is not valid SMTP: `{}`", shown())),
             Some(line) if code.is_some_and(|code| code != line.code) => {
                 return Err(format!("{which} is `{}`", shown()));
             }
@@ -151,15 +151,15 @@ mod tests {
             (&["220-two\r\n220 lines\n", "250-a\r\n250\r\n", "500 what?\r\n"], true, long, None),
             (&["554 go\u{1b}[31m away\r\n"],                               true,  long,  Some("its greeting is `554 go[31m away`")),
             (&["220-mail\r\n421 too busy\r\n"],                            true,  long,  Some("its greeting is `421 too busy`")),
-            (&["220 mail\r\n", "501 who?\r\n"],                            true,  long,  Some("its answer to HELO is `501 who?`")),
-            (&["SSH-2.0-OpenSSH_9.2\r\n"],                                 true,  long,  Some("its greeting is no SMTP: `SSH-2.0-OpenSSH_9.2`")),
-            (&[],                                                          false, long,  Some("its greeting has no end")),
-            (&["220 half"],                                                false, long,  Some("its greeting has no end")),
-            (&["220 mail\r\n", "250 hello\r\n"],                           false, long,  Some("its answer to QUIT has no end")),
-            (&[&greeting],                                                 true,  long,  Some("its greeting has no end")),
-            (&[&line],                                                     true,  long,  Some("its greeting has no end")),
-            (&[],                                                          true,  brief, Some("no answer within 300ms")),
-            (&["220 mail\r\n", "250-and\r\n"],                             true,  brief, Some("no answer within 300ms")),
+            (&["220 mail\r\n", "501 who?\r\n"],                            true,  long,  Some("its reply to HELO is `501 who?`")),
+            (&["SSH-2.0-OpenSSH_9.2\r\n"],                                 true,  long,  Some("its greeting is not valid SMTP: `SSH-2.0-OpenSSH_9.2`")),
+            (&[],                                                          false, long,  Some("its greeting is incomplete")),
+            (&["220 half"],                                                false, long,  Some("its greeting is incomplete")),
+            (&["220 mail\r\n", "250 hello\r\n"],                           false, long,  Some("its reply to QUIT is incomplete")),
+            (&[&greeting],                                                 true,  long,  Some("its greeting is incomplete")),
+            (&[&line],                                                     true,  long,  Some("its greeting is incomplete")),
+            (&[],                                                          true,  brief, Some("no response within 300ms")),
+            (&["220 mail\r\n", "250-and\r\n"],                             true,  brief, Some("no response within 300ms")),
         ];
         for (answers, keeps, patience, fault) in cases {
             let (at, _heard) = talking(answers, keeps).await;

@@ -67,9 +67,7 @@ impl Question {
             Ok(length) if self.reply.as_ref().is_none_or(|it| it.begins(&answer[..length])) => {
                 ProbeResult::Well
             }
-            Ok(_) => ProbeResult::Failed(format!(
-                "{what}: the answer does not begin with what `check.reply` says"
-            )),
+            Ok(_) => ProbeResult::Failed(format!("{what}: the reply does not match `check.reply`")),
             Err(error) => fault(&what, &error),
         }
     }
@@ -115,8 +113,8 @@ mod tests {
     async fn an_answer_is_well_if_it_begins_as_it_should() {
         let long = Duration::from_secs(20);
         let brief = Duration::from_millis(300);
-        let wrong = Some("the answer does not begin with what `check.reply` says");
-        let silent = Some("no answer within 300ms");
+        let wrong = Some("the reply does not match `check.reply`");
+        let silent = Some("no response within 300ms");
         #[rustfmt::skip]
         let cases: [Case<'_>; 10] = [
             ("ping",       Some("pong"),     &["pong and more"], long,  None),

@@ -24,7 +24,7 @@ impl Group {
         if let Some(responder) = &segment.responder
             && let Err(error) = responder.listen()
         {
-            let trouble = format!("listening for questions: {error}");
+            let trouble = format!("cannot listen for ARP and NDP requests: {error}");
             self.complain(&trouble, tools);
             self.trouble = Some(trouble);
         }
@@ -47,7 +47,7 @@ impl Group {
         let Some(responder) = responder else { return self.clear(tools) };
         // An error does no harm, because a released group answers no question.
         if let Err(error) = responder.ignore() {
-            tracing::debug!(vip = %self.vip.name, %error, "questions for the VIPs are still queued");
+            tracing::debug!(vip = %self.vip.name, %error, "ARP or NDP requests for the VIPs are still queued");
         }
         let vips = &self.vip.addresses;
         tools.outlook.send_if_modified(|outlook| {

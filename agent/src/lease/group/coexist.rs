@@ -31,7 +31,7 @@ impl Group {
         let foreign = self.coexist.foreign(now).is_some_and(|foreign| !foreign.member);
         if foreign && matches!(self.coexist.state(), State::Yielding | State::Contesting) {
             let state = self.coexist.state().name();
-            tracing::warn!(vip = %self.vip.name, state, "a foreign VRRP master is heard; the lease is held in silence");
+            tracing::warn!(vip = %self.vip.name, state, "an external VRRP master is active; keeping the lease but not claiming the VIPs");
         }
     }
 
@@ -52,7 +52,7 @@ impl Group {
             && let Ok(segment) = &mut self.segment
             && let Err(error) = segment.say_goodbye()
         {
-            tracing::debug!(vip = %self.vip.name, %error, "the goodbye advert was not sent");
+            tracing::debug!(vip = %self.vip.name, %error, "cannot send the priority-0 VRRP advert");
         }
         let _ = self.coexist.step(tools.clock.now(), Input::Lost);
         self.held_since = None;
@@ -66,7 +66,7 @@ impl Group {
                 vip = %self.vip.name,
                 source = %foreign.source,
                 priority = foreign.priority,
-                "an advert was heard that no agent of the fleet has sent"
+                "received a VRRP advert from outside the fleet"
             );
         }
         let effect = self.coexist.step(tools.clock.now(), Input::Heard(foreign));
@@ -78,7 +78,7 @@ impl Group {
             None => {}
             Some(Effect::Claim) => self.attach(tools),
             Some(Effect::Silence) => {
-                tracing::warn!(vip = %self.vip.name, "a foreign VRRP master wins; keeping silent until it is gone");
+                tracing::warn!(vip = %self.vip.name, "yielding to an external VRRP master until it stops");
                 self.detach(tools);
             }
             Some(Effect::Reassert) => {
@@ -102,7 +102,7 @@ impl Group {
             match segment.advertise() {
                 Ok(()) => tools.counters.adverts_sent.add(),
                 Err(error) => {
-                    tracing::debug!(vip = %self.vip.name, %error, "an advert was not sent");
+                    tracing::debug!(vip = %self.vip.name, %error, "cannot send a VRRP advert");
                 }
             }
         }
@@ -111,7 +111,7 @@ impl Group {
                 return;
             }
             if let Err(error) = segment.ask(*address) {
-                tracing::debug!(vip = %self.vip.name, %address, %error, "a question was not sent");
+                tracing::debug!(vip = %self.vip.name, %address, %error, "cannot send an ARP or NDP probe");
             }
         }
     }

@@ -66,19 +66,19 @@ impl Group {
             && segment.is_alone()
         {
             lines.push(format!(
-                "vips/{group}: adverts go to nobody: no other director has an address of their family, and `unicast_peers` names none"
+                "vips/{group}: unicast adverts have no recipient: no other director has an address of their family, and `unicast_peers` is empty"
             ));
         }
         if let Some(sighting) = self.sighting.filter(|_| self.coexist.is_occupied()) {
             let Sighting { address, mac } = sighting;
             lines.push(format!(
-                "vips/{group}: {} answers for {address} and does not advertise it; claiming nothing until it stops",
+                "vips/{group}: {} answers for {address} without VRRP adverts; not claiming the VIPs until it stops",
                 Hex(mac)
             ));
         }
         if self.coexist.state() == State::Contesting {
             lines.push(format!(
-                "vips/{group}: contesting: adverts alone until the foreign master gives up"
+                "vips/{group}: contesting: sending only adverts until the external VRRP master steps down"
             ));
         }
         if let Some(source) = self.coexist.unimpressed()
@@ -87,9 +87,9 @@ impl Group {
             let why = self
                 .oddities
                 .of(source)
-                .unwrap_or("its configuration and this group's seem to be alike; look at its log");
+                .unwrap_or("its configuration seems to match this group's; check its log");
             lines
-                .push(format!("vips/{group}: {source} does not give way to higher adverts: {why}"));
+                .push(format!("vips/{group}: {source} ignores our higher-priority adverts: {why}"));
         }
         lines
     }
@@ -112,7 +112,7 @@ impl Group {
             let arbiters: Vec<_> =
                 segment.interface.arbiters.iter().map(ToString::to_string).collect();
             outlook.faults.push(format!(
-                "vips/{}: no quorum; to be taken when nobody answers for it and one of its arbiters does ({})",
+                "vips/{}: no quorum; will take over if no host answers for the VIP and an arbiter is reachable ({})",
                 self.vip.name,
                 arbiters.join(", ")
             ));

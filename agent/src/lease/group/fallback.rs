@@ -23,7 +23,7 @@ impl Group {
                 let priority = self.fallback.terms().priority;
                 let Ok(segment) = &mut self.segment else { return };
                 segment.speak_as(&self.vip, priority);
-                tracing::warn!(vip = %self.vip.name, priority, "holding without a quorum");
+                tracing::warn!(vip = %self.vip.name, priority, "holding the VIPs without a quorum");
                 if self.is_attached() {
                     self.reassert(tools.clock.now());
                     self.emit(tools);
@@ -33,7 +33,7 @@ impl Group {
                 }
             }
             Some(Effect::Silence) => {
-                tracing::warn!(vip = %self.vip.name, "not holding any more without a quorum");
+                tracing::warn!(vip = %self.vip.name, "released the VIPs that were held without a quorum");
                 tools.counters.releases.add();
                 self.detach(tools);
             }
@@ -58,7 +58,7 @@ impl Group {
             .chain([segment.ask_arbiters()])
             .fold(Ok(()), Result::and);
         if let Err(error) = outcome {
-            tracing::debug!(vip = %self.vip.name, %error, "a question was not sent");
+            tracing::debug!(vip = %self.vip.name, %error, "cannot send an ARP or NDP probe");
         }
     }
 
@@ -96,7 +96,7 @@ impl Group {
             && let Ok(segment) = &mut self.segment
             && let Err(error) = segment.say_goodbye()
         {
-            tracing::debug!(vip = %self.vip.name, %error, "the goodbye advert was not sent");
+            tracing::debug!(vip = %self.vip.name, %error, "cannot send the priority-0 VRRP advert");
         }
         self.step_fallback(Input::Fit(false), tools);
     }

@@ -47,7 +47,7 @@ impl Group {
             let effect = self.coexist.step(tools.clock.now(), Input::Sighted);
             if effect.is_some() {
                 let Sighting { address, mac } = sighting;
-                tracing::warn!(vip = %self.vip.name, %address, mac = %Hex(mac), "another machine says that it has a VIP; saying again that it is here");
+                tracing::warn!(vip = %self.vip.name, %address, mac = %Hex(mac), "another machine announced a VIP; announcing it again");
             }
             self.perform(effect, tools);
             self.step_fallback(fallback::Input::Sighted, tools);
@@ -64,7 +64,7 @@ impl Group {
                 Ok(Some(heard)) => heard,
                 Ok(None) => return news,
                 Err(error) => {
-                    tracing::debug!(vip = %self.vip.name, %error, "reading adverts failed");
+                    tracing::debug!(vip = %self.vip.name, %error, "cannot receive VRRP adverts");
                     return news;
                 }
             };
@@ -119,7 +119,7 @@ impl Group {
     fn odd(&mut self, source: IpAddr, reason: Reason, text: &str, tools: &Resources<'_>) {
         tools.counters.odd_adverts(reason).add();
         if self.oddities.note(tools.clock.now(), source, reason, text) {
-            tracing::warn!(vip = %self.vip.name, %source, reason = reason.name(), text, "an advert is not as it should be");
+            tracing::warn!(vip = %self.vip.name, %source, reason = reason.name(), text, "received an invalid VRRP advert");
         }
     }
 

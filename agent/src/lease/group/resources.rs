@@ -64,7 +64,7 @@ impl Resources<'_> {
             Ok(()) => true,
             Err(error) => {
                 // It expires soon.
-                tracing::error!(%vip, %error, "a VIP could not be removed");
+                tracing::error!(%vip, %error, "cannot remove a VIP");
                 false
             }
         }

@@ -338,7 +338,7 @@ fn the_way_to_attach_can_be_changed_while_holding() {
     let inputs = &holder.handle.inputs;
     inputs.order(Order::Vips(vec![vip()]));
     wait_until("the kernel has it", attached);
-    wait_until("the agent does not answer", || {
+    wait_until("the agent is unreachable", || {
         let outlook = holder.handle.outlook.borrow();
         outlook.answering.is_empty() && outlook.attached == [ip(100)].into()
     });

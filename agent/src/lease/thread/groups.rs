@@ -75,7 +75,7 @@ impl Thread {
             changed.into_iter().map(group).collect()
         };
         if let Err(error) = self.opening.begin(vips.clone(), open) {
-            tracing::warn!(%error, "the lease thread opens the sockets of VIP groups itself");
+            tracing::warn!(%error, "cannot start a helper thread; the lease thread opens the VIP sockets itself");
             self.replace(vips, Vec::new());
         }
     }
@@ -155,7 +155,7 @@ impl Thread {
         self.hold.leftovers = false;
         self.keep_bound(Mono(0), self.hold.holding);
         for fault in self.groups.iter().filter_map(Group::fault) {
-            tracing::warn!(%fault, "a VIP group cannot be claimed here");
+            tracing::warn!(%fault, "cannot claim a VIP group on this node");
         }
         self.publish();
     }

@@ -162,7 +162,7 @@ impl Thread {
             let silence = silent_until.remaining(clock.now());
             tracing::info!(
                 ?silence,
-                "earlier promises may still run; this node votes for nobody until they end"
+                "lease promises of a previous run may still be valid; not voting until they expire"
             );
         }
         // Only for people who read packets.
@@ -303,7 +303,7 @@ impl Thread {
         match self.record.keep(Bound { until: bound, holding: holding || self.hold.leftovers }) {
             Ok(()) => true,
             Err(error) => {
-                tracing::error!(%error, "the promise record cannot be written; promising and voting nothing");
+                tracing::error!(%error, "cannot write the lease promise file; not promising or voting");
                 false
             }
         }

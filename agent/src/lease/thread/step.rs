@@ -50,7 +50,7 @@ impl Thread {
     fn say_span(&self, before: Span, now: Span) {
         self.shown.counters.promise.set(now.promise);
         if now != before {
-            tracing::info!(promise = ?now.promise, lease = ?now.lease, beat = ?now.beat, before = ?before.promise, "asking for promises of another length");
+            tracing::info!(promise = ?now.promise, lease = ?now.lease, beat = ?now.beat, before = ?before.promise, "changing the lease duration");
         }
     }
 
@@ -67,7 +67,7 @@ impl Thread {
             Effect::HandOver { term, to } => (self.shown.tell)(Directive::HandOver { term, to }),
             Effect::Prepare { epoch } => {
                 self.shown.stopwatch.won(self.clock.now());
-                tracing::info!(epoch, "the lease is won; putting the forwarding table in place");
+                tracing::info!(epoch, "lease acquired; programming the IPVS table");
                 self.shown.tenure.send_replace(Tenure::Preparing { epoch });
             }
             Effect::Claim { epoch, .. } => self.claim(epoch, bound),
@@ -80,12 +80,7 @@ impl Thread {
             Effect::Resume { .. } => self.resume(),
             Effect::Release { epoch, why } => {
                 let silent = self.silence().unwrap_or_default();
-                tracing::info!(
-                    epoch,
-                    held = self.hold.holding,
-                    ?silent,
-                    "the lease is over: {why}"
-                );
+                tracing::info!(epoch, held = self.hold.holding, ?silent, "lease lost: {why}");
                 let now = self.clock.now();
                 let clean = why == Loss::Abdicated && until.is_some_and(|until| now < until);
                 // Until then none of the promises can have ended, so nobody else can have been elected.
@@ -103,7 +98,7 @@ impl Thread {
         // As if it were lost, which the protocol is made for.
         match self.wire.socket.send_to(&buffer[..length], address) {
             Ok(_) => self.shown.counters.datagrams_sent.add(),
-            Err(error) => tracing::trace!(%to, %error, "a lease datagram was not sent"),
+            Err(error) => tracing::trace!(%to, %error, "cannot send a lease heartbeat"),
         }
     }
 
@@ -127,7 +122,7 @@ impl Thread {
     /// The lease had run out and is renewed.
     fn resume(&mut self) {
         let silent = self.silence().unwrap_or_default();
-        tracing::info!(?silent, "the lease had run out and is renewed; holding on");
+        tracing::info!(?silent, "the lease expired and was renewed; keeping the VIPs");
         self.shown.counters.lapses.add();
         // A backup may have taken over meanwhile. Its adverts must count as earlier than this claim.
         self.listen();
@@ -184,7 +179,7 @@ impl Thread {
         }
         self.shown.stopwatch.released(self.clock.now());
         let guards = by == Speaker::Guard;
-        tracing::info!(holder = %from, term, by_its_guard = guards, "a promise is void: its holder has stopped");
+        tracing::info!(holder = %from, term, by_its_guard = guards, "lease promise released: the holder has stopped");
         self.shown.counters.promises_voided.add();
         if guards {
             self.shown.counters.promises_voided_by_guards.add();

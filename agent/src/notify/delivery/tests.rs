@@ -203,5 +203,10 @@ async fn a_url_is_read_from_its_file_for_each_post_and_is_in_no_error() {
     let error = send("chat.example/s3cret".to_owned()).await.unwrap_err();
     assert!(error.contains(&name) && !error.contains("s3cret"), "{error}");
     let elsewhere = Secrets::below(&directory.path().join("secrets"));
-    assert!(webhook::send(&elsewhere, &hook, &message).await.unwrap_err().contains("is not below"));
+    assert!(
+        webhook::send(&elsewhere, &hook, &message)
+            .await
+            .unwrap_err()
+            .contains("not in the secrets directory")
+    );
 }

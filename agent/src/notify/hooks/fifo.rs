@@ -33,7 +33,7 @@ impl Fifo {
         let pipe = OpenOptions::new().read(true).write(true).custom_flags(O_NONBLOCK).open(path)?;
         match pipe.metadata()?.file_type().is_fifo() {
             true => Ok(Self { pipe, lost: 0 }),
-            false => Err(io::Error::new(io::ErrorKind::InvalidInput, "it is no named pipe")),
+            false => Err(io::Error::new(io::ErrorKind::InvalidInput, "it is not a FIFO")),
         }
     }
 
@@ -42,13 +42,16 @@ impl Fifo {
         // A line is shorter than what a pipe takes whole or not at all.
         match self.pipe.write_all(line(words).as_bytes()) {
             Ok(()) if self.lost > 0 => {
-                tracing::warn!(lost = self.lost, "notify.fifo is read again; lines were lost");
+                tracing::warn!(
+                    lost = self.lost,
+                    "notify.fifo has a reader again; some lines were dropped"
+                );
                 self.lost = 0;
             }
             Ok(()) => {}
             Err(error) => {
                 if self.lost == 0 {
-                    tracing::error!(%error, "nobody reads notify.fifo, and it is full: lines are lost");
+                    tracing::error!(%error, "notify.fifo is full and has no reader; dropping lines");
                 }
                 self.lost += 1;
             }
@@ -99,6 +102,6 @@ mod tests {
         drop(Fifo::open(&path).unwrap());
         let other = directory.path().join("file");
         std::fs::write(&other, "").unwrap();
-        assert_eq!(Fifo::open(&other).unwrap_err().to_string(), "it is no named pipe");
+        assert_eq!(Fifo::open(&other).unwrap_err().to_string(), "it is not a FIFO");
     }
 }

@@ -48,7 +48,7 @@ impl Server {
     /// The answer, whatever it says; over TCP, as it may be long.
     pub(super) async fn ask(&self, message: Message) -> Result<Message, String> {
         let answer = timeout(PATIENCE, self.exchange(message)).await;
-        let answer = answer.unwrap_or_else(|_| Err(format!("no answer within {PATIENCE:?}")));
+        let answer = answer.unwrap_or_else(|_| Err(format!("no response within {PATIENCE:?}")));
         answer.map_err(|reason| self.failed(&reason))
     }
 
@@ -76,7 +76,7 @@ impl Server {
 
         let answer = Message::from_vec(&bytes).map_err(|error| wrong(&error))?;
         if answer.metadata.id != message.metadata.id {
-            return Err("it answers another question".to_owned());
+            return Err("the response does not match the query".to_owned());
         }
         // Whoever does not know the key cannot sign that.
         let refused = [ResponseCode::NotAuth, ResponseCode::Refused, ResponseCode::FormErr];
@@ -85,7 +85,7 @@ impl Server {
         {
             verifier
                 .verify(&bytes)
-                .map_err(|error| format!("its answer is not signed as it should be: {error}"))?;
+                .map_err(|error| format!("invalid TSIG signature in the response: {error}"))?;
         }
         Ok(answer)
     }
@@ -93,7 +93,7 @@ impl Server {
 
 /// `[ALGORITHM:]NAME:SECRET`, as `dig -y` and `nsupdate -y` take it.
 fn key(text: &str) -> Result<TSigner, String> {
-    const FORM: &str = "write the key as `dig -y` takes it: `hmac-sha256:NAME:SECRET`";
+    const FORM: &str = "expected the format of `dig -y`: `hmac-sha256:NAME:SECRET`";
     let parts: Vec<&str> = text.split(':').collect();
     let (algorithm, name, secret) = match parts.as_slice() {
         [name, secret] => ("hmac-sha256", name, secret),

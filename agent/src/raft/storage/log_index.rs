@@ -75,7 +75,7 @@ impl Outline {
         }
         assert!(
             high <= self.last_index() + 1,
-            "entries up to {high} were asked for, but the log ends at {}",
+            "entries up to {high} were requested, but the log ends at {}",
             self.last_index()
         );
         Ok(())
@@ -113,7 +113,7 @@ impl Outline {
             self.conf_state = conf_state.clone();
         }
         if let Err(fault) = self.check() {
-            panic!("a batch would break the log: {fault}");
+            panic!("a write would corrupt the log: {fault}");
         }
     }
 
@@ -225,14 +225,14 @@ impl Outline {
         for (term, index) in self.terms.iter().zip(self.first_index()..) {
             if *term < before {
                 return Err(format!(
-                    "entry {index} is of term {term}, the one before it of term {before}"
+                    "entry {index} has term {term}, but the previous entry has term {before}"
                 ));
             }
             before = *term;
         }
         if before > self.hard_state.term {
             return Err(format!(
-                "the last entry is of term {before}, but the current term is {}",
+                "the last entry has term {before}, but the current term is {}",
                 self.hard_state.term
             ));
         }

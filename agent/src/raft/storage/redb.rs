@@ -345,7 +345,7 @@ fn read_outline(db: &Database, path: &Path) -> Result<Outline, StoreError> {
     let format = number(FORMAT, &single(FORMAT)?.ok_or_else(|| missing(FORMAT))?)?;
     if !(FIRST_FORMAT..=FORMAT_VERSION).contains(&format) {
         return Err(damaged(format!(
-            "it has format {format}, this agent reads formats up to {FORMAT_VERSION}"
+            "it has format version {format}; this agent supports up to {FORMAT_VERSION}"
         )));
     }
     let truncated = single(TRUNCATED)?.ok_or_else(|| missing(TRUNCATED))?;
@@ -378,7 +378,7 @@ fn read_outline(db: &Database, path: &Path) -> Result<Outline, StoreError> {
         let expected = outline.last_index() + 1;
         if index.value() != expected || entry.index != expected {
             return Err(damaged(format!(
-                "entry {} (which says that it is {}) stands where entry {expected} belongs",
+                "found entry {} (labelled {}) where entry {expected} was expected",
                 index.value(),
                 entry.index
             )));
@@ -470,7 +470,7 @@ fn opening(path: &Path, error: DatabaseError) -> StoreError {
         }
         DatabaseError::UpgradeRequired(version) => StoreError::Damaged {
             path: path.to_owned(),
-            fault: format!("it has the file format {version} of another redb"),
+            fault: format!("it has the unsupported redb file format {version}"),
         },
         error => io("open", path, error),
     }

@@ -406,7 +406,7 @@ fn a_log_that_contradicts_itself_is_not_opened() {
     let spoils: [(&str, Spoil); 4] = [
         ("commit index 9", |outline| outline.hard_state.commit = 9),
         ("applied index 6", |outline| outline.applied = 6),
-        ("entry 3 is of term 1", |outline| outline.terms[1] = 1),
+        ("entry 3 has term 1", |outline| outline.terms[1] = 1),
         ("current term is 1", |outline| outline.hard_state.term = 1),
     ];
     let whole = Outline {

@@ -117,7 +117,7 @@ fn a_survivors_disk_is_shown_and_not_changed() {
     for part in [
         "fleet      web, epoch 0",
         "node       n2 (id 2)",
-        "ends with term 4 entry 5",
+        "ends at term 4 entry 5",
         "up to entry 4; 1 after it",
         "member     n1 (id 1, voter) at 127.0.0.1:1",
     ] {
@@ -167,7 +167,7 @@ async fn nothing_is_forced_by_mistake() {
     assert_eq!(error.to_string(), "--survivor n1: this is n2");
     let error = refused("web", "n2").await;
     assert!(
-        error.to_string().starts_with("voters of this fleet still answer: n1 (127.0.0.1:"),
+        error.to_string().starts_with("voters of this fleet are still reachable: n1 (127.0.0.1:"),
         "{error}"
     );
     assert!(error.hint().unwrap().contains("systemctl stop lvs-agent"));

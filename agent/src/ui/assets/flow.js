@@ -38,7 +38,7 @@ const trouble = (service) => ({ down: 0, serving: 2 })[service.verdict] ?? 1;
 function director(node) {
   const groups = shown.vips.filter((vip) => vip.holder === node.name);
   const held = groups.flatMap((vip) => vip.addresses.map((address) => make("div", { class: "number" }, address, " ", soft(vip.name))));
-  const [sign, look, words] = !node.reachable ? ["✕", "bad", "does not answer"]
+  const [sign, look, words] = !node.reachable ? ["✕", "bad", "unreachable"]
     : held.length ? ["▲", "", "answers for"] : ["●", "good", "ready to take over"];
   const state = make("p", {}, make("span", { class: look }, sign), ` ${words}`);
   const card = make("article", { class: `card ${held.length ? "holds" : ""} ${node.reachable ? "" : "lost"}`, data: { director: node.name } });
@@ -54,7 +54,7 @@ function service(it) {
   graph.setAttribute("viewBox", "0 0 96 26");
   graph.setAttribute("aria-hidden", "true");
   const rate = make("div", { class: "rate" }, make("span", {}, make("b", {}), soft("")), graph);
-  const serve = make("p", { class: look }, `${sign} ${it.ready} of ${it.total} serve`);
+  const serve = make("p", { class: look }, `${sign} ${it.ready} of ${it.total} serving`);
   if (it.stands_in) serve.append(`, sorry pool ${it.stands_in} serves`);
   else if (it.verdict === "unknown" || (it.verdict === "down" && it.ready)) serve.append(`, but ${it.reason}`);
   head.append(make("h3", {}, it.name), soft(`${it.listens.join(", ")} · ${it.scheduler}`), rate, serve, make("p", { class: "soft number load" }));

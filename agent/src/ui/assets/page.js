@@ -37,7 +37,7 @@ async function ask() {
   const stranger = answer?.status === 401;
   by("login").hidden = !stranger;
   for (const id of ["wrong", "flow", "time"]) by(id).hidden = stranger || (id === "time" && !now);
-  if (stranger) { say("", "Who are you?", ""); by("seen").textContent = ""; }
+  if (stranger) { say("", "Not logged in.", ""); by("seen").textContent = ""; }
   setTimeout(follow, stranger ? 30000 : 2000);
 }
 
@@ -52,7 +52,7 @@ function alive() {
   const silent = now !== null && Date.now() - heard > SILENCE;
   if (silent === document.body.classList.contains("silent")) return;
   document.body.classList.toggle("silent", silent);
-  if (silent) say("", `No word from ${now.node} since ${exact(heard, Date.now())}.`, "Trying again.");
+  if (silent) say("", `No data from ${now.node} since ${exact(heard, Date.now())}.`, "Reconnecting.");
   else if (then === null) show(now);
 }
 
@@ -66,10 +66,10 @@ function show(fleet) {
   const [dark, unknown] = ["down", "unknown"].map((word) => fleet.services.filter(({ verdict }) => verdict === word).length);
   const sorry = fleet.services.some(({ stands_in }) => stands_in);
   const nobody = fleet.vips.some(({ holder }) => !holder);
-  const first = !fleet.vips.length && !fleet.services.length ? "Nothing is served yet." : nobody || (dark > 0 && !sorry && dark === fleet.services.length) ? (past ? "Nothing was served." : "Nothing is served.")
+  const first = !fleet.vips.length && !fleet.services.length ? "No services yet." : nobody || (dark > 0 && !sorry && dark === fleet.services.length) ? (past ? "All services were down." : "All services are down.")
     : dark ? `${dark} of ${count(fleet.services.length, "service", "services")} ${past ? "was" : "is"} down.`
-    : unknown ? `${unknown} of ${count(fleet.services.length, "service", "services")} may be down.` : past ? "It served." : "Serving.";
-  const second = wrong.length ? `${count(wrong.length, "thing", "things")} ${!past ? "to look at" : wrong.length === 1 ? "was wrong" : "were wrong"}.` : past ? "All was well." : "Nothing for you to do.";
+    : unknown ? `${unknown} of ${count(fleet.services.length, "service", "services")} may be down.` : past ? "Was serving." : "Serving.";
+  const second = wrong.length ? `${count(wrong.length, "warning", "warnings")}.` : "No warnings.";
   say(outage || unknown ? "bad" : "good", first, second, outage ? "bad" : wrong.length ? "odd" : "");
   const { number, author, at, message } = fleet.revision;
   by("seen").textContent = number ? `Revision ${number} by ${author}, ${ago(at, fleet.now)}${message ? `: ${message}` : ""} · seen by ${fleet.node}` : `Seen by ${fleet.node}`;
@@ -86,7 +86,7 @@ start(async (at) => {
   document.body.classList.toggle("past", at !== null);
   by("then").hidden = at === null;
   if (at === null) return show(now);
-  by("then-when").textContent = `This was the fleet at ${exact(at, now.now)}. Traffic is not remembered.`;
+  by("then-when").textContent = `This was the fleet at ${exact(at, now.now)}. Traffic history is not kept.`;
   const answer = await fetch(`/then?at=${Math.round(at)}`);
   // Somebody who drags has moved on meanwhile.
   if (then !== at || !answer.ok) return;

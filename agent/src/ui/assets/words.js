@@ -1,11 +1,11 @@
 // How figures, times and states are said, and how elements are made. Names are users' text: they only ever become text nodes.
 
 export const SIGNS = {
-  serves: ["●", "good", "serves"],
-  drains: ["◐", "odd", "drains"],
+  serves: ["●", "good", "serving"],
+  drains: ["◐", "odd", "drained"],
   down: ["✕", "bad", "gets no traffic"],
   idle: ["○", "soft", "has weight 0"],
-  "stands-by": ["○", "soft", "stands by"],
+  "stands-by": ["○", "soft", "standby"],
 };
 
 export function make(tag, about, ...children) {

@@ -45,7 +45,8 @@ fn an_answer_with_less_than_half_counts_when_it_has_lasted() {
     let mut pool = Pool::new(Guard::default(), &[1, 2, 3, 4, 5]);
     assert_eq!(pool.says(10, &[1, 2]), "1:1 2:1 3:1 4:1 5:1");
     let status = pool.last.clone().unwrap().status;
-    let why = "the source names 2 of 5 real servers: that counts when it has lasted for 30s";
+    let why =
+        "the source returned only 2 of 5 real servers; this is accepted if it persists for 30s";
     assert_eq!(status, SourceStatus::Stale(why.into()));
     assert_eq!(pool.says(30, &[1, 2, 3]), "1:1 2:1 3:1 4:0 5:0", "more than half counts at once");
     assert_eq!(pool.says(33, &[1, 2, 3]), "1:1 2:1 3:1");

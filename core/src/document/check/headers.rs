@@ -36,10 +36,10 @@ fn header(at: At<'_>, faults: &mut Faults) -> Header {
     let value = map.optional("value", string);
     let file = map.optional("value_file", string);
     if value.is_some() && file.is_some() {
-        map.refuse("value_file", "a header has one value", "leave out `value`, or this");
+        map.refuse("value_file", "cannot be combined with `value`", "remove one of them");
     }
     if value.is_none() && file.is_none() {
-        map.missing("value", "write it, or name a file that has it as `value_file`");
+        map.missing("value", "set `value` or `value_file`");
     }
     let value = match file {
         Some(file) => HeaderValue::File(file),
@@ -67,12 +67,10 @@ pub(super) fn rules(path: &str, headers: &[Header], found: &mut Findings) {
             found.length(&at("name"), name.len(), "characters", &NAME);
         } else if http::HeaderName::from_bytes(name.as_bytes()).is_err() {
             found
-                .add(at("name"), format!("{name:?} is no name of a header"))
-                .hint("write it without the colon, such as `X-Probe`");
+                .add(at("name"), format!("invalid header name {name:?}"))
+                .hint("omit the colon, as in `X-Probe`");
         } else if OWN.iter().any(|own| own.eq_ignore_ascii_case(name)) {
-            found
-                .add(at("name"), format!("`{name}` belongs to the request itself"))
-                .hint("leave it out");
+            found.add(at("name"), format!("`{name}` is set by the HTTP client")).hint("remove it");
         }
         match value {
             HeaderValue::File(file) => file_path(&at("value_file"), file, found),
@@ -82,8 +80,8 @@ pub(super) fn rules(path: &str, headers: &[Header], found: &mut Findings) {
             HeaderValue::Text(text) if !text.chars().all(|c| matches!(c, ' '..='~')) => {
                 // It may be a secret.
                 found
-                    .add(at("value"), "has characters that a header cannot have")
-                    .hint("letters, digits, signs and blanks of ASCII are possible");
+                    .add(at("value"), "contains characters that are not valid in a header")
+                    .hint("use printable ASCII");
             }
             HeaderValue::Text(_) => {}
         }

@@ -58,11 +58,11 @@ pub(super) fn rules(path: &str, page: &Page, found: &mut Findings) {
         found.length(&at("path"), page.path.len(), "characters", &PATH);
     } else if !page.path.starts_with('/') || !page.path.chars().all(|c| c.is_ascii_graphic()) {
         found
-            .add(at("path"), format!("{:?} is no path", page.path))
-            .hint("it begins with `/` and has no blanks; write those as `%20`");
+            .add(at("path"), format!("invalid path {:?}", page.path))
+            .hint("it must start with `/`; encode spaces as `%20`");
     }
     if page.status.is_empty() {
-        found.add(at("status"), "is empty").hint("leave it out for 200 to 299");
+        found.add(at("status"), "is empty").hint("omit it to accept 200 to 299");
     }
     for (index, status) in page.status.iter().enumerate() {
         if !STATUS.contains(&status.first) || !STATUS.contains(&status.last) {
@@ -73,20 +73,20 @@ pub(super) fn rules(path: &str, page: &Page, found: &mut Findings) {
         if !BODY.contains(&body.len()) {
             found.length(&at("body"), body.len(), "characters", &BODY);
         } else if let Err(error) = regex_lite::Regex::new(body) {
-            found.add(at("body"), format!("{body:?} is no regular expression: {error}"));
+            found.add(at("body"), format!("invalid regular expression {body:?}: {error}"));
         }
     }
     if let Some(digest) = &page.digest
         && (digest.len() != 32 || !digest.chars().all(|c| c.is_ascii_hexdigit()))
     {
         found
-            .add(at("digest"), format!("{digest:?} is no MD5 sum"))
-            .hint("it has 32 hexadecimal digits, as `md5sum` and `genhash` print it");
+            .add(at("digest"), format!("invalid MD5 sum {digest:?}"))
+            .hint("expected 32 hexadecimal digits, as `md5sum` and `genhash` print them");
     }
     if page.method == Method::Head && (page.body.is_some() || page.digest.is_some()) {
         found
-            .add(at("method"), "an answer to `head` has no body to compare")
-            .hint("write `get`, or leave out `body` and `digest`");
+            .add(at("method"), "a response to `head` has no body to match")
+            .hint("use `get`, or remove `body` and `digest`");
     }
 }
 

@@ -9,7 +9,7 @@ use crate::model::{Exchange, Pattern};
 const DATAGRAM: RangeInclusive<usize> = 1..=2000;
 
 const DIGITS: &str =
-    "write pairs of digits after `0x`, such as `0x0a1b`, or text that does not begin with `0x`";
+    "use pairs of hex digits after `0x`, such as `0x0a1b`, or text that does not start with `0x`";
 
 pub(super) fn read(map: &mut Map<'_, '_>, default: Exchange) -> Exchange {
     Exchange {
@@ -24,7 +24,7 @@ pub(super) fn rules(path: &str, exchange: &Exchange, found: &mut Findings) {
     if !DATAGRAM.contains(&payload.len()) {
         found.length(&at, payload.len(), "characters", &DATAGRAM);
     } else if Pattern::read(payload).and_then(|it| it.bytes()).is_none_or(|it| it.is_empty()) {
-        found.add(at, format!("{payload:?} is no datagram")).hint(DIGITS);
+        found.add(at, format!("invalid payload {payload:?}")).hint(DIGITS);
     }
     let Some(reply) = reply else { return };
     let at = format!("{path}.reply");
@@ -32,7 +32,7 @@ pub(super) fn rules(path: &str, exchange: &Exchange, found: &mut Findings) {
         found.length(&at, reply.len(), "characters", &(0..=*DATAGRAM.end()));
     } else if Pattern::read(reply).is_none() {
         found
-            .add(at, format!("{reply:?} is no beginning of a datagram"))
+            .add(at, format!("invalid reply pattern {reply:?}"))
             .hint(format!("{DIGITS}; `X` is any digit"));
     }
 }

@@ -39,7 +39,7 @@ pub(in crate::document) fn page(
         file_path(&format!("{path}.token_file"), file, found);
     }
     if !verify && !asked.starts_with("https:") {
-        found.add(format!("{path}.verify"), "only `https` has certificates").about([url]);
+        found.add(format!("{path}.verify"), "only valid with `https`").about([url]);
     }
 }
 
@@ -53,10 +53,10 @@ pub(super) fn login(path: &str, name: Option<&str>, file: Option<&str>, found: &
             file_path(&password, file, found);
         }
         (Some(_), None) => {
-            found.add(password, "is missing").hint("a user has a password").about([user]);
+            found.add(password, "is missing").hint("`user` requires it").about([user]);
         }
         (None, Some(_)) => {
-            found.add(user, "is missing").hint("a password is a user's").about([password]);
+            found.add(user, "is missing").hint("`password_file` requires it").about([password]);
         }
     }
 }
@@ -67,8 +67,8 @@ pub(super) fn address(path: &str, asked: &str, secrets: &str, found: &mut Findin
         found.length(path, asked.len(), "bytes", &URL);
     } else if !is_url(asked) {
         // It may have a password.
-        found.add(path.to_owned(), "is no URL of a page").hint(format!(
-            "write `http://HOST/PATH` or `https://HOST:PORT/PATH`; a password belongs into the file that `{secrets}` names"
+        found.add(path.to_owned(), "invalid URL").hint(format!(
+            "use `http://HOST/PATH` or `https://HOST:PORT/PATH`; put credentials in the file named by `{secrets}`"
         ));
     }
 }
@@ -78,7 +78,7 @@ pub(in crate::document) fn asked_for(path: &str, text: &str, found: &mut Finding
     if !ASKED.contains(&text.len()) {
         found.length(path, text.len(), "bytes", &ASKED);
     } else if text.chars().any(char::is_control) {
-        found.add(path.to_owned(), format!("{text:?} has characters that cannot be printed"));
+        found.add(path.to_owned(), format!("{text:?} contains control characters"));
     }
 }
 

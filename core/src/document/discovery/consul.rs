@@ -64,7 +64,7 @@ pub(super) fn rules(path: &str, consul: &ConsulSource, found: &mut Findings) {
         let path = format!("{path}.tags[{index}]");
         asked_for(&path, tag, found);
         if consul.tags[..index].contains(tag) {
-            found.add(path, format!("{tag:?} is there twice"));
+            found.add(path, format!("{tag:?} is listed twice"));
         }
     }
     page(path, &consul.url, consul.token_file.as_deref(), consul.verify, found);

@@ -65,7 +65,7 @@ pub(in super::super) fn read_server(at: At<'_>, faults: &mut Faults) -> SocketAd
         faults.hint(
             &at.path,
             format!("{given:?} is not a DNS server's address"),
-            "write `192.0.2.53` or `192.0.2.53:5353`",
+            "use `192.0.2.53` or `192.0.2.53:5353`",
         );
         SocketAddr::new(NO_ADDRESS, DNS)
     })
@@ -101,7 +101,7 @@ pub(super) fn rules(path: &str, dns: &DnsSource, found: &mut Findings) {
         (DnsRecord::Srv, Some(_)) => {
             found
                 .add(port, "SRV records carry their own port")
-                .hint("leave it out")
+                .hint("remove it")
                 .about([record.clone()]);
         }
         (DnsRecord::A | DnsRecord::Aaaa, None) => {
@@ -124,7 +124,7 @@ pub(super) fn rules(path: &str, dns: &DnsSource, found: &mut Findings) {
         DnsRecord::Srv if dns.weight != 1 => {
             found
                 .add(weight, "SRV records carry their own weight")
-                .hint("leave it out")
+                .hint("remove it")
                 .about([record]);
         }
         DnsRecord::Srv | DnsRecord::A | DnsRecord::Aaaa => {
@@ -135,14 +135,14 @@ pub(super) fn rules(path: &str, dns: &DnsSource, found: &mut Findings) {
         let path = format!("{path}.servers[{index}]");
         server_rule(&path, *server, found);
         if dns.servers[..index].contains(server) {
-            found.add(path, format!("{server} is there twice"));
+            found.add(path, format!("{server} is listed twice"));
         }
     }
 }
 
 pub(in super::super) fn server_rule(path: &str, server: SocketAddr, found: &mut Findings) {
     if server.ip().is_unspecified() || server.ip().is_multicast() || server.port() == 0 {
-        found.add(path.to_owned(), format!("nobody can be asked at {server}"));
+        found.add(path.to_owned(), format!("invalid DNS server address {server}"));
     }
 }
 
@@ -156,7 +156,7 @@ pub(in super::super) fn dns_name(path: &str, name: &str, found: &mut Findings) {
     } else if !bare.split('.').all(label) {
         found
             .add(path.to_owned(), format!("{name:?} is not a DNS name"))
-            .hint("labels of 1 to 63 letters, digits, `-` and `_`, with dots between them");
+            .hint("expected dot-separated labels of 1 to 63 letters, digits, `-` and `_`");
     }
 }
 

@@ -69,13 +69,13 @@ pub(in crate::document) fn rules(path: &str, etcd: &EtcdSource, found: &mut Find
         let path = format!("{endpoints}[{index}]");
         address(&path, url, "password_file", found);
         if etcd.endpoints[..index].contains(url) {
-            found.add(path, format!("{url} is there twice"));
+            found.add(path, format!("{url} is listed twice"));
         }
     }
     login(path, etcd.user.as_deref(), etcd.password_file.as_deref(), found);
     tls::rules(path, &etcd.tls, is_encrypted(etcd), etcd.verify, found);
     if !etcd.verify && !is_encrypted(etcd) {
-        found.add(format!("{path}.verify"), "only `https` has certificates").about([endpoints]);
+        found.add(format!("{path}.verify"), "only valid with `https`").about([endpoints]);
     }
 }
 

@@ -44,13 +44,13 @@ impl<'a, 'f> Map<'a, 'f> {
         for (index, (key, _)) in entries.iter().enumerate() {
             let path = map.path(key);
             if entries[..index].iter().any(|(other, _)| other == key) {
-                map.faults.add(&path, "the key is there twice");
+                map.faults.add(&path, "duplicate key");
             } else if object.planned.contains(&key.as_str()) {
-                map.faults.hint(&path, format!("`{key}` is not supported yet"), "leave it out");
+                map.faults.hint(&path, format!("`{key}` is not supported yet"), "remove it");
             } else if !object.has(key) {
                 map.faults.hint(
                     &path,
-                    "no such key",
+                    "unknown key",
                     suggest(key, &object.names().collect::<Vec<_>>()),
                 );
             }
@@ -190,7 +190,7 @@ pub(crate) fn word<T: Copy>(
         );
     } else if found.is_none() {
         let all: Vec<_> = names().collect();
-        faults.hint(&at.path, format!("no {} {given:?}", words.noun), suggest(given, &all));
+        faults.hint(&at.path, format!("invalid {} {given:?}", words.noun), suggest(given, &all));
     }
     found
 }
@@ -199,8 +199,8 @@ pub(crate) fn word<T: Copy>(
 pub(crate) fn suggest(given: &str, all: &[&'static str]) -> String {
     nearest(given, all.iter().copied()).map_or_else(
         || match all {
-            [only] => format!("there is only `{only}`"),
-            _ => format!("there are `{}`", all.join("`, `")),
+            [only] => format!("expected `{only}`"),
+            _ => format!("expected one of `{}`", all.join("`, `")),
         },
         |meant| format!("did you mean {meant:?}?"),
     )
@@ -213,7 +213,7 @@ pub fn string(at: At<'_>, faults: &mut Faults) -> String {
         Value::Integer(_) | Value::Float(_) | Value::Bool(_) => {
             faults.hint(
                 &at.path,
-                format!("expected text, found {}", at.value.describe()),
+                format!("expected a string, found {}", at.value.describe()),
                 "put it in quotes",
             );
             String::new()
@@ -230,7 +230,7 @@ pub(crate) fn secret(at: At<'_>, faults: &mut Faults) -> String {
     if let Value::Text(text) = at.value {
         return text.clone();
     }
-    faults.hint(&at.path, "expected text", "put it in quotes");
+    faults.hint(&at.path, "expected a string", "put it in quotes");
     String::new()
 }
 
@@ -275,8 +275,8 @@ pub(crate) fn range(
         let (least, most) = (possible.start(), possible.end());
         faults.hint(
             &at.path,
-            format!("{text:?} is no {one} and no range of {several}"),
-            format!("write {examples} with the lower one first; {several} are {least} to {most}"),
+            format!("invalid {one} or range of {several} {text:?}"),
+            format!("use {examples} with the lower one first; {several} are {least} to {most}"),
         );
     }
     range
@@ -305,10 +305,10 @@ fn not_whole(at: &At<'_>, faults: &mut Faults) {
     {
         if text.len() > 1 && text.starts_with('0') {
             // Some programs read it as octal.
-            faults.hint(&at.path, format!("{text} begins with a zero"), format!("write {number}"));
+            faults.hint(&at.path, format!("{text} has a leading zero"), format!("write {number}"));
         } else {
-            let message = format!("expected a whole number, found {}", at.value.describe());
-            faults.hint(&at.path, message, "write it without quotes");
+            let message = format!("expected an integer, found {}", at.value.describe());
+            faults.hint(&at.path, message, "remove the quotes");
         }
     } else if let Value::Float(number) = at.value
         && number.fract() == 0.0
@@ -316,7 +316,7 @@ fn not_whole(at: &At<'_>, faults: &mut Faults) {
         let message = format!("{number:?} has a decimal point");
         faults.hint(&at.path, message, format!("write {number}"));
     } else {
-        wrong_type(at, "a whole number", faults);
+        wrong_type(at, "an integer", faults);
     }
 }
 
@@ -327,13 +327,13 @@ pub(crate) fn integer(at: At<'_>, faults: &mut Faults) -> Option<i64> {
     };
     let read = i64::try_from(number).ok();
     if read.is_none() {
-        faults.add(&at.path, format!("{number} is too large for any setting"));
+        faults.add(&at.path, format!("{number} is too large"));
     }
     read
 }
 
 pub(crate) fn duration(at: At<'_>, faults: &mut Faults) -> Duration {
-    const HOW: &str = "write a whole number and a unit (ms, s, m, h), such as `6s` or `500ms`";
+    const HOW: &str = "use an integer and a unit (ms, s, m, h), such as `6s` or `500ms`";
     match at.value {
         Value::Text(given) => text::parse_duration(given).unwrap_or_else(|| {
             faults.hint(&at.path, format!("{given:?} is not a duration"), HOW);
@@ -366,9 +366,9 @@ pub(crate) fn address(at: At<'_>, faults: &mut Faults) -> IpAddr {
                 .is_some_and(|(address, _)| address.parse::<IpAddr>().is_ok())
         };
         if bare('/') {
-            faults.hint(&at.path, message, "leave out the prefix length");
+            faults.hint(&at.path, message, "remove the prefix length");
         } else if given.parse::<SocketAddr>().is_ok() {
-            faults.hint(&at.path, message, "the port is a key of its own");
+            faults.hint(&at.path, message, "the port is a separate key");
         } else {
             faults.add(&at.path, message);
         }
@@ -379,7 +379,7 @@ pub(crate) fn address(at: At<'_>, faults: &mut Faults) -> IpAddr {
 pub(crate) fn wrong_type(at: &At<'_>, expected: &str, faults: &mut Faults) {
     let message = format!("expected {expected}, found {}", at.value.describe());
     if matches!(at.value, Value::Null) && !at.path.is_empty() {
-        faults.hint(&at.path, message, "leave out a key that has no value");
+        faults.hint(&at.path, message, "remove the key, or give it a value");
     } else {
         faults.add(&at.path, message);
     }
@@ -392,8 +392,8 @@ pub(crate) fn network(at: At<'_>, faults: &mut Faults) -> Option<ipnet::IpNet> {
     let address = || given.parse::<IpAddr>().map(ipnet::IpNet::from);
     let read = given.parse::<ipnet::IpNet>().map(|network| network.trunc()).or_else(|_| address());
     if read.is_err() && !given.is_empty() {
-        let hint = "write it as in `10.1.0.0/16`";
-        faults.hint(&path, format!("{given:?} is no network"), hint);
+        let hint = "use CIDR notation, such as `10.1.0.0/16`";
+        faults.hint(&path, format!("invalid network {given:?}"), hint);
     }
     read.ok()
 }

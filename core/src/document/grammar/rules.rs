@@ -21,8 +21,8 @@ impl Findings {
         if !limits::NAME.contains(&name.len()) {
             self.length(path, name.len(), "characters", &limits::NAME);
         } else if !text::is_name(name) {
-            self.add(path.to_owned(), format!("{name:?} is not a name"))
-                .hint("only a-z, 0-9 and `-` are possible");
+            self.add(path.to_owned(), format!("invalid name {name:?}"))
+                .hint("use only a-z, 0-9 and `-`");
         }
     }
 
@@ -47,8 +47,7 @@ impl Findings {
         range: &RangeInclusive<usize>,
     ) {
         if !range.contains(&count) {
-            let message =
-                format!("{count} {what}: {} to {} are possible", range.start(), range.end());
+            let message = format!("{count} {what}: expected {} to {}", range.start(), range.end());
             self.add(path.to_owned(), message);
         }
     }
@@ -63,22 +62,22 @@ impl Findings {
     ) {
         let is =
             if length == 0 { "is empty".to_owned() } else { format!("is {length} {unit} long") };
-        let message = format!("{is}: {} to {} {unit} are possible", range.start(), range.end());
+        let message = format!("{is}: expected {} to {} {unit}", range.start(), range.end());
         self.add(path.to_owned(), message);
     }
 
     pub(crate) fn unicast(&mut self, path: &str, address: IpAddr) {
         match address {
             IpAddr::V4(v4) if v4.is_broadcast() => {
-                self.add(path.to_owned(), format!("{address} is not the address of one machine"));
+                self.add(path.to_owned(), format!("{address} is not a unicast address"));
             }
             _ if address.is_unspecified() || address.is_multicast() => {
-                self.add(path.to_owned(), format!("{address} is not the address of one machine"));
+                self.add(path.to_owned(), format!("{address} is not a unicast address"));
             }
             IpAddr::V6(v6) if v6.is_loopback() => self.loopback(path, address),
             IpAddr::V6(v6) => {
                 if let Some(v4) = v6.to_ipv4_mapped() {
-                    self.add(path.to_owned(), format!("{address} is an IPv4 address in disguise"))
+                    self.add(path.to_owned(), format!("{address} is an IPv4-mapped IPv6 address"))
                         .hint(format!("write `{v4}`"));
                 }
             }
@@ -87,13 +86,16 @@ impl Findings {
     }
 
     pub(crate) fn loopback(&mut self, path: &str, address: IpAddr) {
-        self.add(path.to_owned(), format!("{address} is a loopback address: nobody can reach it"));
+        self.add(
+            path.to_owned(),
+            format!("{address} is a loopback address, which other machines cannot reach"),
+        );
     }
 
     pub(crate) fn link_local(&mut self, path: &str, address: IpAddr) -> &mut Finding {
         self.add(
             path.to_owned(),
-            format!("{address} is link-local: on each link it is another machine's"),
+            format!("{address} is link-local, and so not unique across links"),
         )
     }
 
@@ -109,7 +111,7 @@ impl Findings {
         let finding = self.add(path.to_owned(), format!("no {what} is named {name:?}"));
         match nearest(name, names) {
             Some(meant) => finding.hint(format!("did you mean {meant:?}?")),
-            None => finding.hint(format!("name one of `{list}`")),
+            None => finding.hint(format!("use a name from `{list}`")),
         };
         // It may be the name that could not be read.
         finding.about([list.to_owned()]).about(names_read);
@@ -160,7 +162,7 @@ pub(crate) fn unique_names<'a>(
         found.name(&path, name);
         if let Some(first) = seen.insert(name, index) {
             found
-                .add(path, format!("`{name}` is the name of {kind}[{first}] already"))
+                .add(path, format!("`{name}` is already the name of {kind}[{first}]"))
                 .about([format!("{kind}[{first}].name")]);
         }
     }
@@ -172,7 +174,7 @@ pub(crate) fn interface(path: &str, name: &str, found: &mut Findings) {
     if !limits::INTERFACE.contains(&name.len()) {
         found.length(path, name.len(), "bytes", &limits::INTERFACE);
     } else if !name.chars().all(legal) || name == "." || name == ".." {
-        found.add(path.to_owned(), format!("{name:?} cannot be an interface's name"));
+        found.add(path.to_owned(), format!("invalid interface name {name:?}"));
     }
 }
 

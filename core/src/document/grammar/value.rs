@@ -27,7 +27,7 @@ impl Value {
             Self::Bool(value) => value.to_string(),
             Self::Integer(value) => format!("the number {value}"),
             Self::Float(value) => format!("the number {value}"),
-            Self::Text(value) => format!("text {value:?}"),
+            Self::Text(value) => format!("the string {value:?}"),
             Self::List(_) => "a list".to_owned(),
             Self::Map(_) => "a map".to_owned(),
         }

@@ -54,7 +54,7 @@ pub(super) fn rules(pool_path: &str, pool: &Pool, found: &mut Findings) {
         let path = format!("{pool_path}.{}", name(checks, index));
         check::rules(&path, check, found);
         if let Some(other) = checks[..index].iter().position(|other| other == check) {
-            found.add(path, format!("the same as check[{other}]")).hint("leave it out");
+            found.add(path, format!("duplicate of check[{other}]")).hint("remove it");
             continue;
         }
         if check.dynamic
@@ -64,8 +64,8 @@ pub(super) fn rules(pool_path: &str, pool: &Pool, found: &mut Findings) {
             })
         {
             found
-                .add(format!("{path}.dynamic"), format!("check[{other}] gives the weight already"))
-                .hint("leave it out");
+                .add(format!("{path}.dynamic"), format!("check[{other}] already sets the weight"))
+                .hint("remove it");
         }
         let portless = |server: &RealServer| server.port == 0 && check.is_for(server.socket_addr());
         if let (PoolSource::Listed(listed), None) = (&pool.source, check.port)
@@ -77,7 +77,7 @@ pub(super) fn rules(pool_path: &str, pool: &Pool, found: &mut Findings) {
                     format!("{path}.port"),
                     format!("is missing: real_servers[{server}] has no port of its own"),
                 )
-                .hint("name the port that is to be probed")
+                .hint("set the port to probe")
                 .about([format!("{pool_path}.real_servers[{server}].port")]);
         }
     }

@@ -20,13 +20,13 @@ pub(super) fn rules(path: &str, service: &Service, document: &Document, found: &
     for (at, address) in service.addresses.iter().enumerate() {
         let path = format!("{path}.addresses[{at}]");
         if service.addresses[..at].contains(address) {
-            found.add(path, format!("{address} is there twice"));
+            found.add(path, format!("{address} is listed twice"));
         } else if !vip.addresses.contains(address) {
-            let message = format!("{address} is no address of VIP group `{}`", vip.name);
+            let message = format!("{address} is not an address of VIP group `{}`", vip.name);
             let hint = suggestion(*address, index, document);
             found.add(path, message).hint(hint).about([of.clone()]).about(about.clone());
         } else if vip.served().all(|served| served != *address) {
-            found.link_local(&path, *address).hint("leave it out: no service listens on it");
+            found.link_local(&path, *address).hint("remove it: no service can listen on it");
         }
     }
 }
@@ -34,12 +34,12 @@ pub(super) fn rules(path: &str, service: &Service, document: &Document, found: &
 /// What was probably meant instead of an address that the VIP group at `index` does not have.
 fn suggestion(address: IpAddr, index: usize, document: &Document) -> String {
     if let Some(other) = document.vips.iter().find(|vip| vip.addresses.contains(&address)) {
-        return format!("`{}` has it; a service belongs to one group", other.name);
+        return format!("it is in `{}`; a service belongs to one VIP group", other.name);
     }
     let has: Vec<String> = document.vips[index].served().map(|it| it.to_string()).collect();
     match nearest(&address.to_string(), has.iter().map(String::as_str)) {
         Some(meant) => format!("did you mean {meant}?"),
-        None => format!("name one of `vips[{index}].addresses`, or leave `addresses` out for all"),
+        None => format!("use one of `vips[{index}].addresses`, or omit `addresses` to use all"),
     }
 }
 
@@ -80,12 +80,12 @@ impl Claims {
                     if all { format!("VIP group `{}`", vip.name) } else { address.to_string() };
                 let protocol = protocol.name();
                 (
-                    format!("services[{first}] has {protocol} port {port} of {whose} already"),
+                    format!("services[{first}] already uses {protocol} port {port} of {whose}"),
                     &["vip", "addresses", "port", "protocol"],
                 )
             }
             Claim::Mark { mark, .. } => (
-                format!("services[{first}] has firewall mark {mark} already"),
+                format!("services[{first}] already uses firewall mark {mark}"),
                 &["vip", "addresses", "fwmark"],
             ),
         };

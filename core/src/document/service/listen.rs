@@ -22,15 +22,15 @@ pub(super) fn read(map: &mut Map<'_, '_>) -> Listen {
     let ports: Vec<_> = map.list("ports", port_range).into_iter().flatten().collect();
     match (mark, port) {
         (None, None) => {
-            map.missing("port", "a service has a `port`, or a `fwmark` instead");
+            map.missing("port", "set `port` or `fwmark`");
             Listen::Port { protocol: protocol.unwrap_or(Protocol::Tcp), port: 1 }
         }
         (None, Some(port)) => {
             if has_ports {
                 map.refuse(
                     "ports",
-                    "ports are marked for a `fwmark` only",
-                    "give each port a service, or name a `fwmark` instead of `port`",
+                    "only valid with `fwmark`",
+                    "define a service for each port, or use `fwmark` instead of `port`",
                 );
             }
             Listen::Port { protocol: protocol.unwrap_or(Protocol::Tcp), port }
@@ -39,15 +39,15 @@ pub(super) fn read(map: &mut Map<'_, '_>) -> Listen {
             if port.is_some() {
                 map.refuse(
                     "port",
-                    "a service has either a port or a firewall mark",
-                    "name the ports that lvsmesh is to mark under `ports`",
+                    "cannot be combined with `fwmark`",
+                    "list the ports for lvsmesh to mark under `ports`",
                 );
             }
             if !has_ports && map.has("protocol") {
                 map.refuse(
                     "protocol",
-                    "a firewall mark stands for packets of every protocol",
-                    "leave it out, or name the `ports` that lvsmesh is to mark",
+                    "a firewall mark matches all protocols",
+                    "remove it, or list the `ports` for lvsmesh to mark",
                 );
             }
             let marking =
@@ -67,8 +67,8 @@ pub(super) fn rules(path: &str, service: &Service, found: &mut Findings) {
     match &service.listen {
         Listen::Port { port: 0, .. } if service.persistence.timeout.is_zero() => {
             found
-                .add(format!("{path}.port"), "0 is every port, which needs persistence")
-                .hint("set `persistence`, or name a port")
+                .add(format!("{path}.port"), "0 means all ports, which requires persistence")
+                .hint("set `persistence`, or set a port")
                 .about([format!("{path}.persistence")]);
         }
         Listen::Port { .. } => {}

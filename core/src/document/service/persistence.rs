@@ -44,8 +44,8 @@ fn netmask(at: At<'_>, faults: &mut Faults) -> Ipv4Addr {
     read.unwrap_or_else(|| {
         faults.hint(
             &at.path,
-            format!("{} is no IPv4 mask", at.value.describe()),
-            "write `255.255.255.0`; for IPv6 there is `persistence_prefix`",
+            format!("{} is not an IPv4 netmask", at.value.describe()),
+            "use a mask such as `255.255.255.0`; for IPv6, use `persistence_prefix`",
         );
         Ipv4Addr::BROADCAST
     })
@@ -70,8 +70,8 @@ pub(super) fn rules(path: &str, service: &Service, found: &mut Findings) {
     ];
     for (key, _) in rests_on_it.into_iter().filter(|(_, set)| *set && span.is_zero()) {
         found
-            .add(format!("{path}.{key}"), "says how clients persist, and `persistence` is off")
-            .hint("set `persistence`, or leave it out")
+            .add(format!("{path}.{key}"), "has no effect without `persistence`")
+            .hint("set `persistence`, or remove it")
             .about([at.clone()]);
     }
     let udp = match &service.listen {
@@ -82,9 +82,9 @@ pub(super) fn rules(path: &str, service: &Service, found: &mut Findings) {
         found
             .add(
                 format!("{path}.persistence_engine"),
-                format!("the kernel's {} engine reads UDP only", engine.name()),
+                format!("the kernel's {} engine supports only UDP", engine.name()),
             )
-            .hint("leave it out, or set `protocol: udp`")
+            .hint("remove it, or set `protocol: udp`")
             .about([format!("{path}.protocol")]);
     }
 }

@@ -38,46 +38,46 @@ fn each_kind_has_the_keys_that_it_makes_use_of() {
     }
     #[rustfmt::skip]
     let cases = [
-        (tree!({ kind: "tcp", path: "/" }),         "path: only checks of kind `http` and `https` have it; leave it out"),
-        (tree!({ kind: "tcp", host: "a" }),         "host: only checks of kind `tls`, `http`, `https`, `grpc` and `grpcs` have it; leave it out"),
-        (tree!({ kind: "http", verify: false }),    "verify: only checks of kind `tls`, `https` and `grpcs` have it; leave it out"),
-        (tree!({ kind: "http", host: "a b" }),      "host: \"a b\" is no host name; write the name alone, such as `www.example.org`; `port` and `path` are keys of their own"),
-        (tree!({ kind: "http", path: "up" }),       "path: \"up\" is no path; it begins with `/` and has no blanks; write those as `%20`"),
-        (tree!({ kind: "http", status: [] }),       "status: is empty; leave it out for 200 to 299"),
-        (tree!({ kind: "http", status: ["2xx"] }),  "status[0]: \"2xx\" is no status and no range of statuses; write `200`, or `200-299` with the lower one first; statuses are 100 to 599"),
-        (tree!({ kind: "http", digest: "abc" }),    "digest: \"abc\" is no MD5 sum; it has 32 hexadecimal digits, as `md5sum` and `genhash` print it"),
-        (tree!({ kind: "http", method: "head", body: "x" }), "method: an answer to `head` has no body to compare; write `get`, or leave out `body` and `digest`"),
-        (tree!({ kind: "tcp", command: "a" }),      "command: only checks of kind `command` have it; leave it out"),
+        (tree!({ kind: "tcp", path: "/" }),         "path: only valid for checks of kind `http` and `https`; remove it"),
+        (tree!({ kind: "tcp", host: "a" }),         "host: only valid for checks of kind `tls`, `http`, `https`, `grpc` and `grpcs`; remove it"),
+        (tree!({ kind: "http", verify: false }),    "verify: only valid for checks of kind `tls`, `https` and `grpcs`; remove it"),
+        (tree!({ kind: "http", host: "a b" }),      "host: invalid host name \"a b\"; use only the name, such as `www.example.org`; `port` and `path` are separate keys"),
+        (tree!({ kind: "http", path: "up" }),       "path: invalid path \"up\"; it must start with `/`; encode spaces as `%20`"),
+        (tree!({ kind: "http", status: [] }),       "status: is empty; omit it to accept 200 to 299"),
+        (tree!({ kind: "http", status: ["2xx"] }),  "status[0]: invalid status or range of statuses \"2xx\"; use `200`, or `200-299` with the lower one first; statuses are 100 to 599"),
+        (tree!({ kind: "http", digest: "abc" }),    "digest: invalid MD5 sum \"abc\"; expected 32 hexadecimal digits, as `md5sum` and `genhash` print them"),
+        (tree!({ kind: "http", method: "head", body: "x" }), "method: a response to `head` has no body to match; use `get`, or remove `body` and `digest`"),
+        (tree!({ kind: "tcp", command: "a" }),      "command: only valid for checks of kind `command`; remove it"),
         (tree!({ kind: "command" }),                "command: is missing"),
-        (tree!({ kind: "tcp", name: "a" }),         "name: only checks of kind `dns` have it; leave it out"),
-        (tree!({ kind: "dns", name: "a b" }),       "name: \"a b\" is not a DNS name; labels of 1 to 63 letters, digits, `-` and `_`, with dots between them"),
-        (tree!({ kind: "smtp", helo: "a b" }),      "helo: \"a b\" is no host name; write a name such as `lvs.example.org`; without it the director gives its address"),
-        (tree!({ kind: "udp", payload: "" }),       "payload: is empty: 1 to 2000 characters are possible"),
-        (tree!({ kind: "udp", payload: "0x0aXX" }), "payload: \"0x0aXX\" is no datagram; write pairs of digits after `0x`, such as `0x0a1b`, or text that does not begin with `0x`"),
-        (tree!({ kind: "udp", reply: "0x0" }),      "reply: \"0x0\" is no beginning of a datagram; write pairs of digits after `0x`, such as `0x0a1b`, or text that does not begin with `0x`; `X` is any digit"),
-        (tree!({ kind: "grpc", service: "a b" }),   "service: \"a b\" is no name of a service; write it as the server does, such as `shop.v1.Orders`"),
-        (tree!({ kind: "ping", port: 7 }),          "port: only checks of kind `tcp`, `tls`, `http`, `https`, `command`, `dns`, `smtp`, `udp`, `grpc` and `grpcs` have it; leave it out"),
-        (tree!({ kind: "tcp", headers: [] }),       "headers: only checks of kind `http` and `https` have it; leave it out"),
-        (tree!({ kind: "http", headers: [{ name: "a b", value: "" }] }), "headers[0].name: \"a b\" is no name of a header; write it without the colon, such as `X-Probe`"),
-        (tree!({ kind: "http", headers: [{ name: "TE", value: "a" }] }), "headers[0].name: `TE` belongs to the request itself; leave it out"),
+        (tree!({ kind: "tcp", name: "a" }),         "name: only valid for checks of kind `dns`; remove it"),
+        (tree!({ kind: "dns", name: "a b" }),       "name: \"a b\" is not a DNS name; expected dot-separated labels of 1 to 63 letters, digits, `-` and `_`"),
+        (tree!({ kind: "smtp", helo: "a b" }),      "helo: invalid host name \"a b\"; use a name such as `lvs.example.org`; the default is the director's address"),
+        (tree!({ kind: "udp", payload: "" }),       "payload: is empty: expected 1 to 2000 characters"),
+        (tree!({ kind: "udp", payload: "0x0aXX" }), "payload: invalid payload \"0x0aXX\"; use pairs of hex digits after `0x`, such as `0x0a1b`, or text that does not start with `0x`"),
+        (tree!({ kind: "udp", reply: "0x0" }),      "reply: invalid reply pattern \"0x0\"; use pairs of hex digits after `0x`, such as `0x0a1b`, or text that does not start with `0x`; `X` is any digit"),
+        (tree!({ kind: "grpc", service: "a b" }),   "service: invalid gRPC service name \"a b\"; use the full name, such as `shop.v1.Orders`"),
+        (tree!({ kind: "ping", port: 7 }),          "port: only valid for checks of kind `tcp`, `tls`, `http`, `https`, `command`, `dns`, `smtp`, `udp`, `grpc` and `grpcs`; remove it"),
+        (tree!({ kind: "tcp", headers: [] }),       "headers: only valid for checks of kind `http` and `https`; remove it"),
+        (tree!({ kind: "http", headers: [{ name: "a b", value: "" }] }), "headers[0].name: invalid header name \"a b\"; omit the colon, as in `X-Probe`"),
+        (tree!({ kind: "http", headers: [{ name: "TE", value: "a" }] }), "headers[0].name: `TE` is set by the HTTP client; remove it"),
         (tree!({ kind: "http", http2: true, headers: [{ name: "Host", value: "a" }] }), "headers: HTTP/2 has no `Host` header; use `check.host`"),
-        (tree!({ kind: "http", headers: [{ name: "a", value: "b\nc" }] }), "headers[0].value: has characters that a header cannot have; letters, digits, signs and blanks of ASCII are possible"),
-        (tree!({ kind: "http", headers: [{ name: "a" }] }), "headers[0].value: is missing; write it, or name a file that has it as `value_file`"),
-        (tree!({ kind: "udp", through: "vip" }),    "through: only checks of kind `tcp`, `tls`, `http`, `https`, `smtp`, `grpc` and `grpcs` have it; leave it out"),
-        (tree!({ kind: "ping", by: "agent" }),      "by: only checks of kind `tcp`, `tls`, `http`, `https`, `command`, `file`, `dns`, `smtp`, `udp`, `grpc` and `grpcs` have it; leave it out"),
-        (tree!({ kind: "tcp", by: "agent", through: "vip" }), "through: a probe by the agent does not travel; leave it out: the agent sees by itself whether its machine has the VIP"),
+        (tree!({ kind: "http", headers: [{ name: "a", value: "b\nc" }] }), "headers[0].value: contains characters that are not valid in a header; use printable ASCII"),
+        (tree!({ kind: "http", headers: [{ name: "a" }] }), "headers[0].value: is missing; set `value` or `value_file`"),
+        (tree!({ kind: "udp", through: "vip" }),    "through: only valid for checks of kind `tcp`, `tls`, `http`, `https`, `smtp`, `grpc` and `grpcs`; remove it"),
+        (tree!({ kind: "ping", by: "agent" }),      "by: only valid for checks of kind `tcp`, `tls`, `http`, `https`, `command`, `file`, `dns`, `smtp`, `udp`, `grpc` and `grpcs`; remove it"),
+        (tree!({ kind: "tcp", by: "agent", through: "vip" }), "through: cannot be combined with a probe by the agent, which stays on the real server; remove it: the agent checks locally that its machine has the VIP"),
         (tree!({ kind: "file" }),                   "file: is missing"),
         (tree!({ kind: "file", file: "out" }),      "file: \"out\" is not an absolute path"),
-        (tree!({ kind: "tcp", source: "eth1" }),    "source: \"eth1\" is no network; write it as in `10.1.0.0/16`"),
+        (tree!({ kind: "tcp", source: "eth1" }),    "source: invalid network \"eth1\"; use CIDR notation, such as `10.1.0.0/16`"),
         (tree!({ kind: "tcp", fwmark: 0 }),         "fwmark: 0 is outside 1 to 4294967295"),
-        (tree!({ kind: "tcp", fwmark: 1, through: "vip" }), "fwmark: a probe through the VIP leaves as clients' packets do; leave it out"),
+        (tree!({ kind: "tcp", fwmark: 1, through: "vip" }), "fwmark: not valid with `through: vip`, which sends probes the way client packets go; remove it"),
         (tree!({ kind: "http", rise: 0 }),          "rise: 0 is outside 1 to 100"),
     ];
     for (check, expected) in cases {
         assert_eq!(said(check), format!("pools[0].check.{expected}"));
     }
     let expression = said(tree!({ kind: "http", body: "(up" }));
-    assert!(expression.starts_with("pools[0].check.body: \"(up\" is no regular expression: "));
+    assert!(expression.starts_with("pools[0].check.body: invalid regular expression \"(up\": "));
 }
 
 #[test]
@@ -94,10 +94,10 @@ fn a_page_of_real_servers_has_a_url_without_a_password() {
         ["web.example/pools", "ftp://web.example/", "http:///pools", "http://a:b@web.example/"]
     {
         let said = said(Value::Map(vec![("url".to_owned(), wrong.into())]));
-        assert!(said.starts_with("pools[0].discovery.http.url: is no URL of a page"), "{said}");
+        assert!(said.starts_with("pools[0].discovery.http.url: invalid URL"), "{said}");
     }
     let said = said(tree!({ url: "http://web.example/", verify: false }));
-    assert_eq!(said, "pools[0].discovery.http.verify: only `https` has certificates");
+    assert_eq!(said, "pools[0].discovery.http.verify: only valid with `https`");
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn a_real_server_that_gets_translated_packets_has_no_vip_to_probe() {
     assert_eq!(said(check.clone()), "");
     let nat = ("services.0.forwarding", "nat".into());
     let said = faults(&[("pools.0.check", check), nat]);
-    assert!(said.starts_with("pools[0].check.through: service `web` has real servers with `forwarding: nat`, and these have no VIP; "), "{said}");
+    assert!(said.starts_with("pools[0].check.through: service `web` has real servers with `forwarding: nat`, which do not have the VIP; "), "{said}");
 }
 
 #[test]

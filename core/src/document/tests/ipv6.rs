@@ -32,20 +32,20 @@ fn ipv6_addresses_are_those_of_one_machine_wherever_they_are_read() {
         text += &faults(&puts);
         text.push('\n');
     }
-    assert_snapshot!(text, @r#"
-    vips[0].addresses[0]: :: is not the address of one machine
-    vips[0].addresses[1]: ff02::1 is not the address of one machine
-    vips[0].addresses[2]: ::1 is a loopback address: nobody can reach it
-    vips[0].addresses[3]: ::ffff:192.0.2.100 is an IPv4 address in disguise; write `192.0.2.100`
-    vips[0].addresses[0]: fe80::100 is link-local: on each link it is another machine's; use a global or unique local one; only a group of IPv6 addresses may name one first, for VRRP to announce
-    vips[0].addresses[1]: fe80::100 is link-local: on each link it is another machine's; use a global or unique local one; only a group of IPv6 addresses may name one first, for VRRP to announce
-    vips[0].addresses[0]: fe80::100 is link-local: on each link it is another machine's; use a global or unique local one; only a group of IPv6 addresses may name one first, for VRRP to announce
-    vips[0].vrrp.version: is 2, which is for IPv4: a group of IPv6 addresses alone is announced by version 3 (RFC 9568); set `version: 3`
-    vips[0].vrrp.version: is 2, which is for IPv4: a group of IPv6 addresses alone is announced by version 3 (RFC 9568); set `version: 3`
-    vips[0].vrrp.checksum: over IPv6 a checksum always covers the pseudo-header (RFC 9568 §5.2.8); leave it out
-    pools[0].real_servers[0].address: fe80::3 is link-local: on each link it is another machine's; use a global or unique local one
-    pools[0].real_servers[0].address: ::ffff:10.0.0.3 is an IPv4 address in disguise; write `10.0.0.3`
-    "#);
+    assert_snapshot!(text, @r"
+    vips[0].addresses[0]: :: is not a unicast address
+    vips[0].addresses[1]: ff02::1 is not a unicast address
+    vips[0].addresses[2]: ::1 is a loopback address, which other machines cannot reach
+    vips[0].addresses[3]: ::ffff:192.0.2.100 is an IPv4-mapped IPv6 address; write `192.0.2.100`
+    vips[0].addresses[0]: fe80::100 is link-local, and so not unique across links; use a global or unique local address; only an IPv6-only group may list a link-local address first, for VRRP to advertise
+    vips[0].addresses[1]: fe80::100 is link-local, and so not unique across links; use a global or unique local address; only an IPv6-only group may list a link-local address first, for VRRP to advertise
+    vips[0].addresses[0]: fe80::100 is link-local, and so not unique across links; use a global or unique local address; only an IPv6-only group may list a link-local address first, for VRRP to advertise
+    vips[0].vrrp.version: version 2 supports only IPv4; an IPv6-only group needs version 3 (RFC 9568); set `version: 3`
+    vips[0].vrrp.version: version 2 supports only IPv4; an IPv6-only group needs version 3 (RFC 9568); set `version: 3`
+    vips[0].vrrp.checksum: over IPv6 a checksum always covers the pseudo-header (RFC 9568 §5.2.8); remove it
+    pools[0].real_servers[0].address: fe80::3 is link-local, and so not unique across links; use a global or unique local address
+    pools[0].real_servers[0].address: ::ffff:10.0.0.3 is an IPv4-mapped IPv6 address; write `10.0.0.3`
+    ");
 }
 
 #[test]

@@ -56,25 +56,25 @@ fn nobody_is_told_where_that_cannot_work() {
     fleet.notifications.mail.to: is missing
     fleet.notifications.mail.from: is missing
     fleet.notifications.mail.server: is missing
-    fleet.notifications.mail.server: "mail:0" is not a mail server; write `HOST` or `HOST:PORT`, such as `mail.example.org:587`
-    fleet.notifications.mail.to: 0 recipients: 1 to 50 are possible
-    fleet.notifications.mail.from: "Ops <ops@b>" is not a mail address; write the address alone, such as `ops@example.org`
-    fleet.notifications.mail.server: "a b" is not a mail server; write `HOST` or `HOST:PORT`, such as `mail.example.org:587`
-    fleet.notifications.mail.to[0]: "ops" is not a mail address; write the address alone, such as `ops@example.org`
-    fleet.notifications.mail.to[2]: a@b is there twice
-    fleet.notifications.mail.from: ".x@b" is not a mail address; write the address alone, such as `ops@example.org`
-    fleet.notifications.mail.helo: "a b" is not a host's name
-    fleet.notifications.mail.user: has no password; name a file on the directors that has it with `password_file`
+    fleet.notifications.mail.server: invalid mail server "mail:0"; use `HOST` or `HOST:PORT`, such as `mail.example.org:587`
+    fleet.notifications.mail.to: 0 recipients: expected 1 to 50
+    fleet.notifications.mail.from: invalid mail address "Ops <ops@b>"; use only the address, such as `ops@example.org`
+    fleet.notifications.mail.server: invalid mail server "a b"; use `HOST` or `HOST:PORT`, such as `mail.example.org:587`
+    fleet.notifications.mail.to[0]: invalid mail address "ops"; use only the address, such as `ops@example.org`
+    fleet.notifications.mail.to[2]: a@b is listed twice
+    fleet.notifications.mail.from: invalid mail address ".x@b"; use only the address, such as `ops@example.org`
+    fleet.notifications.mail.helo: invalid host name "a b"
+    fleet.notifications.mail.user: requires `password_file`; set it to a file on the directors that contains the password
     fleet.notifications.mail.timeout: 1h is outside 1s to 5m
-    fleet.notifications.mail.user: the password would cross the network in the clear; set `tls: starttls` or `tls: tls`
-    fleet.notifications.mail.tls: no encryption for mail "ssl"; there are `none`, `starttls`, `tls`
-    fleet.notifications.mail.password_file: is nobody's password; say whose it is with `user`
-    fleet.notifications.mail.verify: without `tls` the server shows no certificate; leave it out, or set `tls: starttls` or `tls: tls`
-    fleet.notifications.webhooks[0].url: is no URL of a page; write `http://HOST/PATH` or `https://HOST:PORT/PATH`; a password belongs into the file that `token_file` names
-    fleet.notifications.webhooks[1].url: is no URL of a page; write `http://HOST/PATH` or `https://HOST:PORT/PATH`; a password belongs into the file that `token_file` names
-    fleet.notifications.webhooks[1].token: no such key; did you mean "token_file"?
-    fleet.notifications.webhooks[0].verify: only `https` has certificates
-    fleet.notifications.webhooks[1].url: the URL is there twice
+    fleet.notifications.mail.user: the password would be sent unencrypted; set `tls: starttls` or `tls: tls`
+    fleet.notifications.mail.tls: invalid TLS mode "ssl"; expected one of `none`, `starttls`, `tls`
+    fleet.notifications.mail.password_file: requires `user`; set `user` to the SMTP user name
+    fleet.notifications.mail.verify: has no effect without `tls`; remove it, or set `tls: starttls` or `tls: tls`
+    fleet.notifications.webhooks[0].url: invalid URL; use `http://HOST/PATH` or `https://HOST:PORT/PATH`; put credentials in the file named by `token_file`
+    fleet.notifications.webhooks[1].url: invalid URL; use `http://HOST/PATH` or `https://HOST:PORT/PATH`; put credentials in the file named by `token_file`
+    fleet.notifications.webhooks[1].token: unknown key; did you mean "token_file"?
+    fleet.notifications.webhooks[0].verify: only valid with `https`
+    fleet.notifications.webhooks[1].url: the URL is listed twice
     "#);
 }
 

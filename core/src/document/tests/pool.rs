@@ -60,15 +60,15 @@ fn what_a_pool_cannot_decide_is_refused() {
         text.push('\n');
     }
     assert_snapshot!(text, @r#"
-    pools[0].check[1]: the same as check[0]; leave it out
+    pools[0].check[1]: duplicate of check[0]; remove it
     pools[0].check[1].port: 0 is outside 1 to 65535
-    pools[0].check[1].path: "up" is no path; it begins with `/` and has no blanks; write those as `%20`
-    pools[0].check.port: expected a whole number, found text "x"
-    pools[0].check: 17 checks: 0 to 16 are possible
-    pools[0].check: expected a map, found text "tcp"
-    pools[0].on_failure: without a check, every real server counts as up; add a `check`, or leave it out
-    pools[0].on_failure: no way to treat failures "quiesce"; there are `remove`, `drain`
-    pools[0].new_servers: no state "unknown"; there are `up`, `down`
+    pools[0].check[1].path: invalid path "up"; it must start with `/`; encode spaces as `%20`
+    pools[0].check.port: expected an integer, found the string "x"
+    pools[0].check: 17 checks: expected 0 to 16
+    pools[0].check: expected a map, found the string "tcp"
+    pools[0].on_failure: has no effect without a health check; add a `check`, or remove it
+    pools[0].on_failure: invalid failure action "quiesce"; expected one of `remove`, `drain`
+    pools[0].new_servers: invalid state "unknown"; expected one of `up`, `down`
     pools[0].slow_start: 1s is outside 5s to 1h
     "#);
 }

@@ -41,24 +41,24 @@ fn nothing_is_published_where_that_cannot_work() {
         text.push('\n');
     }
     assert_snapshot!(text, @r#"
-    fleet.publish[0]: an item has exactly one registry; name `consul`, `dns` or `etcd`; each further one is another item of the list
-    fleet.publish[1]: an item has exactly one registry; name `consul`, `dns` or `etcd`; each further one is another item of the list
+    fleet.publish[0]: expected exactly one registry; use `consul`, `dns` or `etcd`; each registry is a separate list item
+    fleet.publish[1]: expected exactly one registry; use `consul`, `dns` or `etcd`; each registry is a separate list item
     fleet.publish[0].ttl: 1s is outside 10s to 1h
     fleet.publish[0].services[0]: no service is named "wep"; did you mean "web"?
-    fleet.publish[0].services[2]: web is there twice
+    fleet.publish[0].services[2]: web is listed twice
     fleet.publish[0].consul.token_file: "t" is not an absolute path
-    fleet.publish[0].consul.verify: only `https` has certificates
-    fleet.publish[0].consul.tags[1]: "a" is there twice
-    fleet.publish[0].dns.key: no such key; did you mean "key_file"?
-    fleet.publish[0].dns.server: "ns.lab.test" is not a DNS server's address; write `192.0.2.53` or `192.0.2.53:5353`
-    fleet.publish[0].dns.zone: "a..b" is not a DNS name; labels of 1 to 63 letters, digits, `-` and `_`, with dots between them
-    fleet.publish[0].dns.server: nobody can be asked at 0.0.0.0:53
+    fleet.publish[0].consul.verify: only valid with `https`
+    fleet.publish[0].consul.tags[1]: "a" is listed twice
+    fleet.publish[0].dns.key: unknown key; did you mean "key_file"?
+    fleet.publish[0].dns.server: "ns.lab.test" is not a DNS server's address; use `192.0.2.53` or `192.0.2.53:5353`
+    fleet.publish[0].dns.zone: "a..b" is not a DNS name; expected dot-separated labels of 1 to 63 letters, digits, `-` and `_`
+    fleet.publish[0].dns.server: invalid DNS server address 0.0.0.0:53
     fleet.publish[0].dns.key_file: "k" is not an absolute path
-    fleet.publish[0].etcd.prefix: is empty: 1 to 255 bytes are possible
-    fleet.publish[0].etcd.password_file: is missing; a user has a password
-    fleet.publish[1]: consul at http://127.0.0.1:8500/ is there twice
-    fleet.publish[1]: dns zone A. at 192.0.2.1:53 is there twice
-    fleet.publish[1]: etcd /a at http://b, http://127.0.0.1:2379 is there twice
+    fleet.publish[0].etcd.prefix: is empty: expected 1 to 255 bytes
+    fleet.publish[0].etcd.password_file: is missing; `user` requires it
+    fleet.publish[1]: consul at http://127.0.0.1:8500/ is listed twice
+    fleet.publish[1]: dns zone A. at 192.0.2.1:53 is listed twice
+    fleet.publish[1]: etcd /a at http://b, http://127.0.0.1:2379 is listed twice
     "#);
 }
 

@@ -121,64 +121,64 @@ fn what_a_service_cannot_be_is_refused_with_the_reason() {
     }
     assert_snapshot!(text, @r#"
     # port, pools.0.real_servers.0.port
-    services[0].port: 0 is every port, which needs persistence; set `persistence`, or name a port
+    services[0].port: 0 means all ports, which requires persistence; set `persistence`, or set a port
     # port, persistence
-    pools[0].real_servers[0].port: 80 is one port, and service `web` takes every port; write 0
+    pools[0].real_servers[0].port: 80 is a single port, but service `web` matches all ports; write 0
     # fwmark
     services[0].fwmark: 0 is outside 1 to 4294967295
     # fwmark, port
-    services[0].port: a service has either a port or a firewall mark; name the ports that lvsmesh is to mark under `ports`
+    services[0].port: cannot be combined with `fwmark`; list the ports for lvsmesh to mark under `ports`
     # fwmark, protocol
-    services[0].protocol: a firewall mark stands for packets of every protocol; leave it out, or name the `ports` that lvsmesh is to mark
+    services[0].protocol: a firewall mark matches all protocols; remove it, or list the `ports` for lvsmesh to mark
     # ports
-    services[0].ports: ports are marked for a `fwmark` only; give each port a service, or name a `fwmark` instead of `port`
+    services[0].ports: only valid with `fwmark`; define a service for each port, or use `fwmark` instead of `port`
     # fwmark, ports
-    services[0].ports[1]: "90-89" is no port and no range of ports; write `80`, or `8000-8099` with the lower one first; ports are 1 to 65535
-    services[0].ports[2]: "443x" is no port and no range of ports; write `80`, or `8000-8099` with the lower one first; ports are 1 to 65535
+    services[0].ports[1]: invalid port or range of ports "90-89"; use `80`, or `8000-8099` with the lower one first; ports are 1 to 65535
+    services[0].ports[2]: invalid port or range of ports "443x"; use `80`, or `8000-8099` with the lower one first; ports are 1 to 65535
     # flags
-    services[0].flags: `mh-port` is no flag of scheduler wlc; it has `flag-1`, `flag-2`, `flag-3`
+    services[0].flags: `mh-port` is not a flag of scheduler wlc; its flags are `flag-1`, `flag-2`, `flag-3`
     # flags
-    services[0].flags[0]: no scheduler flag "ops"; there are `sh-fallback`, `sh-port`, `mh-fallback`, `mh-port`, `flag-1`, `flag-2`, `flag-3`
+    services[0].flags[0]: invalid scheduler flag "ops"; expected one of `sh-fallback`, `sh-port`, `mh-fallback`, `mh-port`, `flag-1`, `flag-2`, `flag-3`
     # one_packet
-    services[0].one_packet: only datagrams can be scheduled one by one; leave it out, or set `protocol: udp`
+    services[0].one_packet: one-packet scheduling requires UDP; remove it, or set `protocol: udp`
     # one_packet
-    services[0].one_packet: expected `true` or `false`, found text "yes"
+    services[0].one_packet: expected `true` or `false`, found the string "yes"
     # persistence_netmask
-    services[0].persistence_netmask: says how clients persist, and `persistence` is off; set `persistence`, or leave it out
+    services[0].persistence_netmask: has no effect without `persistence`; set `persistence`, or remove it
     # persistence, persistence_netmask
-    services[0].persistence_netmask: the number 24 is no IPv4 mask; write `255.255.255.0`; for IPv6 there is `persistence_prefix`
+    services[0].persistence_netmask: the number 24 is not an IPv4 netmask; use a mask such as `255.255.255.0`; for IPv6, use `persistence_prefix`
     # persistence, persistence_prefix
     services[0].persistence_prefix: 129 is outside 1 to 128
     # persistence, persistence_engine
-    services[0].persistence_engine: the kernel's sip engine reads UDP only; leave it out, or set `protocol: udp`
+    services[0].persistence_engine: the kernel's sip engine supports only UDP; remove it, or set `protocol: udp`
     # tunnel
-    services[0].tunnel: only packets that are tunnelled have an encapsulation; set `forwarding: tunnel` beside it
+    services[0].tunnel: only valid with `forwarding: tunnel`; set `forwarding: tunnel` at the same level
     # forwarding, tunnel
-    services[0].tunnel.port: is missing; gue needs the UDP port that real servers receive on
+    services[0].tunnel.port: is missing; gue needs the UDP port on the real servers
     # forwarding, tunnel
-    services[0].tunnel.port: gre has no port; leave it out
+    services[0].tunnel.port: gre has no port; remove it
     services[0].tunnel.checksum: gre has no remote checksum offload; use `csum` or `none`
     # forwarding, tunnel
-    services[0].tunnel.checksum: ipip has no checksum; leave it out
+    services[0].tunnel.checksum: ipip has no checksum; remove it
     # addresses
-    services[0].addresses[0]: 192.0.2.101 is no address of VIP group `web`; did you mean 192.0.2.100?
-    services[0].addresses[1]: 10.9.9.9 is no address of VIP group `web`; name one of `vips[0].addresses`, or leave `addresses` out for all
-    services[0].addresses[3]: 192.0.2.100 is there twice
+    services[0].addresses[0]: 192.0.2.101 is not an address of VIP group `web`; did you mean 192.0.2.100?
+    services[0].addresses[1]: 10.9.9.9 is not an address of VIP group `web`; use one of `vips[0].addresses`, or omit `addresses` to use all
+    services[0].addresses[3]: 192.0.2.100 is listed twice
     # gateway
-    services[0].gateway: only translated connections need a way back through the director; leave it out, or set `forwarding: nat`
+    services[0].gateway: only NAT connections need a return route through the director; remove it, or set `forwarding: nat`
     # forwarding, gateway
-    services[0].gateway: no VIP group is named "inside"; name one of `vips`
+    services[0].gateway: no VIP group is named "inside"; use a name from `vips`
     # forwarding, pools.0.real_servers.0.port
-    pools[0].real_servers[0].port: 0 is every port, and service `web` has one; name the port that the real server answers on
+    pools[0].real_servers[0].port: 0 means all ports, but service `web` has a single port; set the port that the real server listens on
     # pools.0.real_servers.0.upper_threshold, pools.0.real_servers.0.lower_threshold
-    pools[0].real_servers[0].lower_threshold: 6 is above upper_threshold, 5; new connections come again below the lower one; the kernel refuses it otherwise
+    pools[0].real_servers[0].lower_threshold: 6 is above upper_threshold, 5; the kernel requires lower_threshold to be at most upper_threshold
     # fleet.ipvs.sysctls.values
-    fleet.ipvs.sysctls.values[0].name: no IPVS sysctl "sloppy"; there are `am_droprate`, `amemthresh`, `backup_only`, `cache_bypass`, `conn_reuse_mode`, `conntrack`, `drop_entry`, `drop_packet`, `expire_nodest_conn`, `expire_quiescent_template`, `ignore_tunneled`, `nat_icmp_send`, `pmtu_disc`, `run_estimation`, `schedule_icmp`, `secure_tcp`, `sloppy_sctp`, `sloppy_tcp`, `snat_reroute`, `sync_period`, `sync_persist_mode`, `sync_ports`, `sync_qlen_max`, `sync_refresh_period`, `sync_retries`, `sync_sock_size`, `sync_threshold`, `sync_version`
+    fleet.ipvs.sysctls.values[0].name: unknown IPVS sysctl "sloppy"; expected one of `am_droprate`, `amemthresh`, `backup_only`, `cache_bypass`, `conn_reuse_mode`, `conntrack`, `drop_entry`, `drop_packet`, `expire_nodest_conn`, `expire_quiescent_template`, `ignore_tunneled`, `nat_icmp_send`, `pmtu_disc`, `run_estimation`, `schedule_icmp`, `secure_tcp`, `sloppy_sctp`, `sloppy_tcp`, `snat_reroute`, `sync_period`, `sync_persist_mode`, `sync_ports`, `sync_qlen_max`, `sync_refresh_period`, `sync_retries`, `sync_sock_size`, `sync_threshold`, `sync_version`
     # fleet.ipvs.timeouts.tcp
     fleet.ipvs.timeouts.tcp: 500ms is outside 1s to 744h
     fleet.ipvs.timeouts.tcp: 500ms is not in whole seconds; the kernel counts seconds
     # fleet.ipvs.sync
-    fleet.ipvs.sync.group: 192.0.2.1 is no multicast group; the kernel's own is 224.0.0.81
+    fleet.ipvs.sync.group: 192.0.2.1 is not a multicast address; the default is 224.0.0.81
     "#);
 }
 
@@ -201,9 +201,9 @@ fn a_port_belongs_to_one_service_on_each_address() {
     #[rustfmt::skip]
     let cases: [(&[&str], &[&str], &str); 5] = [
         (&[ONE],        &[OTHER], ""),
-        (&[],           &[],      "services[1]: services[0] has tcp port 80 of VIP group `web` already"),
-        (&[],           &[OTHER], "services[1]: services[0] has tcp port 80 of 192.0.2.101 already"),
-        (&[ONE, OTHER], &[OTHER], "services[1]: services[0] has tcp port 80 of 192.0.2.101 already"),
+        (&[],           &[],      "services[1]: services[0] already uses tcp port 80 of VIP group `web`"),
+        (&[],           &[OTHER], "services[1]: services[0] already uses tcp port 80 of 192.0.2.101"),
+        (&[ONE, OTHER], &[OTHER], "services[1]: services[0] already uses tcp port 80 of 192.0.2.101"),
         (&[ONE],        &["x"],   "services[1].addresses[0]: \"x\" is not an IP address"),
     ];
     for (one, other, expected) in cases {
@@ -222,6 +222,6 @@ fn a_mark_belongs_to_one_service_of_each_ip_version() {
         lines(&tree)
     };
     assert_eq!(marked(&["192.0.2.100"], &["2001:db8::1"]), "");
-    let clash = "services[1]: services[0] has firewall mark 7 already";
+    let clash = "services[1]: services[0] already uses firewall mark 7";
     assert_eq!(marked(&["192.0.2.100"], &["192.0.2.101"]), clash);
 }

@@ -48,14 +48,14 @@ fn what_cannot_stand_in_is_refused() {
     put(&mut other, "pools.2.real_servers.0.port", Some(tree!(81)));
     text += &lines(&other);
     assert_snapshot!(text, @r#"
-    pools[0].sorry: `a` would stand in for itself: a, a; the last pool names none
-    pools[0].sorry: `a` would stand in for itself: a, b, a; the last pool names none
-    pools[1].sorry: `b` would stand in for itself: b, a, b; the last pool names none
-    pools[0].sorry: no pool is named "d"; name one of `pools`
-    pools[0].hysteresis: 2 is not below the quorum, 2; below `quorum` less `hysteresis` the pool is given up
+    pools[0].sorry: `a` would be its own sorry pool: a, a; remove `sorry` from the last pool
+    pools[0].sorry: `a` would be its own sorry pool: a, b, a; remove `sorry` from the last pool
+    pools[1].sorry: `b` would be its own sorry pool: b, a, b; remove `sorry` from the last pool
+    pools[0].sorry: no pool is named "d"; use a name from `pools`
+    pools[0].hysteresis: 2 is not below the quorum, 2; the pool goes down below `quorum` minus `hysteresis`, which must be at least 1
     pools[0].quorum: 0 is outside 1 to 2147483647
-    pools[0].hysteresis: 2 is not below the quorum, 2; below `quorum` less `hysteresis` the pool is given up
-    pools[0].quorum: expected a whole number, found text "2"; write it without quotes
+    pools[0].hysteresis: 2 is not below the quorum, 2; the pool goes down below `quorum` minus `hysteresis`, which must be at least 1
+    pools[0].quorum: expected an integer, found the string "2"; remove the quotes
     pools[2].real_servers[0].port: 81 is not the port of service `web`, 80; only `forwarding: nat` translates ports
     "#);
 }
@@ -74,8 +74,5 @@ fn a_row_of_pools_has_an_end() {
         crate::document::faults(&document).into_iter().map(|it| it.to_string()).collect::<Vec<_>>()
     };
     assert_eq!(of(model::TIERS), [""; 0]);
-    assert_eq!(
-        of(model::TIERS + 1),
-        ["pools[0].sorry: more than 8 pools would stand behind one another from here on"]
-    );
+    assert_eq!(of(model::TIERS + 1), ["pools[0].sorry: the chain of sorry pools is longer than 8"]);
 }

@@ -37,7 +37,7 @@ fn excluded_addresses_come_after_those_that_adverts_name() {
     put(&mut tree, "vips.0.excluded", Some(Value::List(many.clone())));
     assert_eq!(decode(&tree).unwrap().vips[0].addresses.len(), 201);
     put(&mut tree, "vips.0.excluded", Some(Value::List([many, vec![tree!("192.0.2.7")]].concat())));
-    assert_eq!(lines(&tree), "vips[0].excluded: 201 addresses: 0 to 200 are possible");
+    assert_eq!(lines(&tree), "vips[0].excluded: 201 addresses: expected 0 to 200");
 }
 
 #[test]
@@ -65,21 +65,21 @@ fn what_cannot_be_announced_so_is_refused() {
         text.push('\n');
     }
     assert_snapshot!(text, @r#"
-    vips[0].addresses: 0 addresses: 1 to 20 are possible
-    vips[0].excluded[0]: 192.0.2.100 is vips[0].addresses[0] already
-    vips[0].excluded[1]: ::1 is a loopback address: nobody can reach it
-    vips[0].excluded[2]: fe80::1 is link-local: on each link it is another machine's; use a global or unique local one; only a group of IPv6 addresses may name one first, for VRRP to announce
+    vips[0].addresses: 0 addresses: expected 1 to 20
+    vips[0].excluded[0]: 192.0.2.100 is already listed as vips[0].addresses[0]
+    vips[0].excluded[1]: ::1 is a loopback address, which other machines cannot reach
+    vips[0].excluded[2]: fe80::1 is link-local, and so not unique across links; use a global or unique local address; only an IPv6-only group may list a link-local address first, for VRRP to advertise
     vips[0].garp.repeat: 0 is outside 1 to 100
     vips[0].garp.refresh: 500ms is outside 1s to 24h
     vips[0].garp.interval: 2s is outside 0s to 1s
-    vips[0].garp.often: no such key; there are `repeat`, `refresh`, `interval`
+    vips[0].garp.often: unknown key; expected one of `repeat`, `refresh`, `interval`
     vips[0].garp.repeat: 101 is outside 1 to 100
-    vips[0].vrrp.unicast_peers: adverts go to everybody on the segment; set `peers: unicast`, or leave it out
-    vips[0].vrrp.peers: no kind of VRRP peers "anycast"; did you mean "unicast"?
-    vips[0].vrrp.unicast_peers[1]: 192.0.2.9 is there twice
-    vips[0].vrrp.unicast_peers[2]: 224.0.0.18 is not the address of one machine
-    vips[0].vrrp.unicast_peers[3]: 192.0.2.100 is an address of VIP group `web`; name the router by an address of its own
-    vips[0].vrrp.unicast_peers[4]: 2001:db8::9 is IPv6, and the group's adverts go over IPv4; name the router by an address of the adverts' family
+    vips[0].vrrp.unicast_peers: has no effect with multicast adverts; set `peers: unicast`, or remove it
+    vips[0].vrrp.peers: invalid VRRP peer mode "anycast"; did you mean "unicast"?
+    vips[0].vrrp.unicast_peers[1]: 192.0.2.9 is listed twice
+    vips[0].vrrp.unicast_peers[2]: 224.0.0.18 is not a unicast address
+    vips[0].vrrp.unicast_peers[3]: 192.0.2.100 is an address of VIP group `web`; use the router's own address
+    vips[0].vrrp.unicast_peers[4]: 2001:db8::9 is IPv6, but the group's adverts use IPv4; use an address of the same family as the adverts
     "#);
     // Zero is no announcement at all, which is possible.
     assert_eq!(faults_of(&[("garp", tree!({ refresh: "0s" }))]), "");

@@ -32,7 +32,7 @@ pub struct Solicitation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SolicitationError {
     /// Shorter than it says, or than a solicitation.
-    #[error("frame has {0} bytes, which is less than it should")]
+    #[error("truncated frame of {0} bytes")]
     Incomplete(usize),
     /// Not IPv6, or not a solicitation directly behind the IPv6 header.
     #[error("not a neighbour solicitation")]
@@ -41,7 +41,7 @@ pub enum SolicitationError {
     #[error("hop limit {0} is not 255")]
     HopLimit(u8),
     /// The checksum is wrong.
-    #[error("the checksum is wrong")]
+    #[error("invalid checksum")]
     Checksum,
     /// RFC 4861 §7.1.1 has it dropped.
     #[error("{0}")]
@@ -152,15 +152,19 @@ impl Solicitation {
         let option = source_option(&message[MESSAGE..])?;
         if source.is_unspecified() {
             if destination != solicited_node(target) {
-                return Err(Error::Invalid("a test for duplicates to another group"));
+                return Err(Error::Invalid(
+                    "duplicate address detection sent to the wrong multicast group",
+                ));
             }
             if option.is_some() {
-                return Err(Error::Invalid("a test for duplicates that says where it came from"));
+                return Err(Error::Invalid(
+                    "duplicate address detection with a source link-layer address",
+                ));
             }
         }
         let mac = option.unwrap_or_else(|| take(head, 6));
         if source.is_multicast() || mac[0] & 1 != 0 {
-            return Err(Error::Invalid("the answer would go to more than one"));
+            return Err(Error::Invalid("the reply would go to a multicast address"));
         }
         Ok(Self { target, source, mac })
     }
@@ -186,7 +190,7 @@ fn source_option(mut options: &[u8]) -> Result<Option<Mac>, SolicitationError> {
     while let [kind, units, ..] = *options {
         let length = usize::from(units) * 8;
         if length == 0 {
-            return Err(SolicitationError::Invalid("an option of no length"));
+            return Err(SolicitationError::Invalid("an option has length 0"));
         }
         let Some((option, rest)) = options.split_at_checked(length) else {
             return Err(SolicitationError::Invalid("an option is longer than the packet"));
@@ -320,11 +324,11 @@ mod tests {
             ("another target",          with(77, 7, false),                 Error::Checksum),
             ("a code",                  with(55, 1, true),                  Error::Invalid("the code is not 0")),
             ("a group",                 with(62, 0xff, true),               Error::Invalid("the target is a multicast address")),
-            ("no length",               with(79, 0, true),                  Error::Invalid("an option of no length")),
+            ("no length",               with(79, 0, true),                  Error::Invalid("an option has length 0")),
             ("too long",                with(79, 2, true),                  Error::Invalid("an option is longer than the packet")),
-            ("everybody asks",          with(80, 0xff, true),               Error::Invalid("the answer would go to more than one")),
-            ("a test elsewhere",        test(VIP, &[]),                     Error::Invalid("a test for duplicates to another group")),
-            ("a test from somewhere",   test(solicited_node(VIP), &from_here), Error::Invalid("a test for duplicates that says where it came from")),
+            ("everybody asks",          with(80, 0xff, true),               Error::Invalid("the reply would go to a multicast address")),
+            ("a test elsewhere",        test(VIP, &[]),                     Error::Invalid("duplicate address detection sent to the wrong multicast group")),
+            ("a test from somewhere",   test(solicited_node(VIP), &from_here), Error::Invalid("duplicate address detection with a source link-layer address")),
         ];
         for (why, found, expected) in cases {
             assert_eq!(found, Err(expected), "{why}");

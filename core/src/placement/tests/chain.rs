@@ -62,25 +62,25 @@ fn each_link_that_holds_traffic_back_is_named_with_what_to_do() {
     #[rustfmt::skip]
     let cases: [(Happen, &str); 7] = [
         (|_| {},                                "") ,
-        (|fleet| fleet.drain(3, true),          "drain: drained by operator/ann at 1970-01-01T00:00:00Z: new kernel; `lvsctl undrain 192.168.3.3` takes it back"),
-        (|fleet| fleet.check(3, Some("refused")), "check: tcp: refused; see why 192.168.3.3:80 does not answer the directors; if the check is wrong, `lvsctl override 192.168.3.3:80 --up`"),
+        (|fleet| fleet.drain(3, true),          "drain: drained by operator/ann at 1970-01-01T00:00:00Z: new kernel; undrain it with `lvsctl undrain 192.168.3.3`"),
+        (|fleet| fleet.check(3, Some("refused")), "check: tcp: refused; check why 192.168.3.3:80 does not respond to the directors; if the health check is wrong, run `lvsctl override 192.168.3.3:80 --up`"),
         (|fleet| {
             let mut document = reference();
             document.pools[0].checks[0].by = By::Agent;
             fleet.apply(document);
             let fault = Some(Unhealthy::FailedOnAgent("its agent: refused".into()));
             fleet.run(Command::Health(vec![HealthChange { pool: "web".into(), real_server: rs(3, 1).socket_addr(), fault }]));
-        },                                      "check: tcp by its agent: its agent: refused; see why 192.168.3.3:80 does not answer its agent; if the check is wrong, `lvsctl override 192.168.3.3:80 --up`"),
-        (|fleet| fleet.confirm(WEB_1, Some("VIP 192.168.3.100 not on lo")), "agent: web-1: VIP 192.168.3.100 not on lo; `lvsctl doctor web-1` examines the machine"),
+        },                                      "check: tcp by its agent: its agent: refused; check why 192.168.3.3:80 does not respond to its agent; if the health check is wrong, run `lvsctl override 192.168.3.3:80 --up`"),
+        (|fleet| fleet.confirm(WEB_1, Some("VIP 192.168.3.100 not on lo")), "agent: web-1: VIP 192.168.3.100 not on lo; diagnose it with `lvsctl doctor web-1`"),
         (|fleet| {
             let mut document = reference();
             document.pools[0].source = PoolSource::Listed(vec![rs(3, 0), rs(102, 3)]);
             fleet.apply(document);
-        },                                      "weight: 0, by the document; `lvsctl realserver set 192.168.3.3:80 --weight N` gives it another"),
+        },                                      "weight: 0, from the document; change it with `lvsctl realserver set 192.168.3.3:80 --weight N`"),
         (|fleet| {
             fleet.check(3, Some("refused"));
             fleet.drain(3, true);
-        },                                      "drain: drained by operator/ann at 1970-01-01T00:00:00Z: new kernel; `lvsctl undrain 192.168.3.3` takes it back\ncheck: tcp: refused; see why 192.168.3.3:80 does not answer the directors; if the check is wrong, `lvsctl override 192.168.3.3:80 --up`"),
+        },                                      "drain: drained by operator/ann at 1970-01-01T00:00:00Z: new kernel; undrain it with `lvsctl undrain 192.168.3.3`\ncheck: tcp: refused; check why 192.168.3.3:80 does not respond to the directors; if the health check is wrong, run `lvsctl override 192.168.3.3:80 --up`"),
     ];
     for (happen, expected) in cases {
         assert_eq!(web_1(happen), expected);
@@ -99,13 +99,13 @@ fn a_pool_that_does_not_serve_says_why() {
         [
             (3, vec![]),
             (102, vec![]),
-            (20, vec!["pool: spare does not serve: pool web serves; ".into()])
+            (20, vec!["pool: spare does not serve: pool web is active; ".into()])
         ]
     );
     fleet.check(102, Some("refused"));
-    let short = "weight 3 of pool web is up, and 4 is needed";
+    let short = "pool web has weight 3 up, but needs 4";
     let pool = format!("pool: web does not serve: {short}; ");
-    let check = "check: tcp: refused; see why 192.168.3.102:80 does not answer the directors; if the check is wrong, `lvsctl override 192.168.3.102:80 --up`";
+    let check = "check: tcp: refused; check why 192.168.3.102:80 does not respond to the directors; if the health check is wrong, run `lvsctl override 192.168.3.102:80 --up`";
     assert_eq!(
         held(&fleet),
         [(3, vec![pool.clone()]), (102, vec![check.into(), pool]), (20, vec![])]
@@ -124,7 +124,7 @@ fn what_min_healthy_keeps_is_not_held_back() {
     assert_eq!(held(&fleet), [(3, vec![]), (102, vec![])]);
     let pools = chains(&fleet.state, "web").unwrap();
     let check = &pools[0].real_servers[0].links[2];
-    assert_eq!(check.what, "tcp: refused; kept all the same by min_healthy 2");
+    assert_eq!(check.what, "tcp: refused; kept by min_healthy 2");
 }
 
 #[test]

@@ -34,7 +34,7 @@ fn min_healthy_keeps_what_fails_its_check_but_never_what_is_not_ready() {
     assert_eq!(fleet.table(), [(100, vec![(9, 0), (10, 1)])], "a drained one keeps nothing alive");
     assert_eq!(
         fleet.told()[1],
-        "web 192.168.3.10:80 unmanaged true kept by min_healthy 1: check failed: refused"
+        "web 192.168.3.10:80 unmanaged true kept by min_healthy 1: health check failed: refused"
     );
 }
 
@@ -180,7 +180,7 @@ fn a_drain_for_one_service_leaves_the_others_alone_and_ends_with_it() {
     let links = chains(&fleet.state, "web").unwrap().remove(0).real_servers.remove(0).links;
     assert_eq!(
         format!("{}; {}", links[1].what, links[1].remedy),
-        "drained for service web alone by operator/ann at 1970-01-01T00:00:00Z: new kernel; `lvsctl undrain 192.168.3.3 --service web` takes it back"
+        "drained only for service web by operator/ann at 1970-01-01T00:00:00Z: new kernel; undrain it with `lvsctl undrain 192.168.3.3 --service web`"
     );
     let mut document = Document::clone(fleet.state.document());
     let web = document.services.remove(0);
@@ -223,7 +223,7 @@ fn a_pool_that_serves_below_its_quorum_says_how_much_is_up() {
     };
     assert_eq!(seen(&fleet), (None, vec![true]));
     fleet.check(10, Some("refused"));
-    let short = "weight 1 of pool web is up, and 2 is needed".to_owned();
+    let short = "pool web has weight 1 up, but needs 2".to_owned();
     assert_eq!(seen(&fleet), (Some(short), vec![false]));
     assert_eq!(fleet.table()[0].1, [(9, 1)], "it serves with whatever is up");
 }
@@ -257,7 +257,7 @@ fn a_dynamic_check_gives_the_weight_for_as_long_as_the_pool_has_it() {
     fleet.apply(document(true, 0));
     assert_eq!(fleet.table()[0].1, sorry, "the document takes it out");
     fleet.apply(document(false, 2));
-    assert_eq!(fleet.table()[0].1, [(9, 1), (10, 2)], "its weight is forgotten");
+    assert_eq!(fleet.table()[0].1, [(9, 1), (10, 2)], "its removed context weight");
     fleet.run(rate(Some(7)));
     assert_eq!(fleet.table()[0].1, [(9, 1), (10, 2)], "a late one counts nothing");
 }

@@ -78,7 +78,7 @@ fn min_healthy_is_the_last_resort_of_a_pool_that_something_stands_in_for() {
     }
     assert_eq!(
         fleet.told()[0],
-        "web 192.168.3.9:80 unmanaged true kept by min_healthy 2: check failed: refused"
+        "web 192.168.3.9:80 unmanaged true kept by min_healthy 2: health check failed: refused"
     );
 }
 
@@ -197,7 +197,7 @@ fn a_status_says_which_pool_serves_and_why() {
     assert_eq!(
         told(&fleet),
         [
-            "spare: -: 192.168.3.20 false -, 192.168.3.21 false check failed: refused",
+            "spare: -: 192.168.3.20 false -, 192.168.3.21 false health check failed: refused",
             "last: -: 192.168.3.30 false -",
         ]
     );
@@ -205,16 +205,16 @@ fn a_status_says_which_pool_serves_and_why() {
     assert_eq!(
         told(&fleet),
         [
-            "spare: weight 2 of pool web is up, and 3 is needed: 192.168.3.20 true -, 192.168.3.21 false check failed: refused",
+            "spare: pool web has weight 2 up, but needs 3: 192.168.3.20 true -, 192.168.3.21 false health check failed: refused",
             "last: -: 192.168.3.30 false -",
         ]
     );
     assert_eq!(
         fleet.told(),
         [
-            "web 192.168.3.9:80 unmanaged true no new connections: weight 2 of pool web is up, and 3 is needed",
-            "web 192.168.3.10:80 unmanaged false check failed: refused",
-            "web 192.168.3.11:80 unmanaged true no new connections: weight 2 of pool web is up, and 3 is needed",
+            "web 192.168.3.9:80 unmanaged true no new connections: pool web has weight 2 up, but needs 3",
+            "web 192.168.3.10:80 unmanaged false health check failed: refused",
+            "web 192.168.3.11:80 unmanaged true no new connections: pool web has weight 2 up, but needs 3",
         ]
     );
 }

@@ -20,12 +20,12 @@ pub(super) struct PathDiff {
 
 pub(super) fn because(recorded: bool, source: &str) -> String {
     if recorded {
-        "recorded as ours, but gone from the kernel".into()
+        "created by lvsmesh, but missing from the kernel".into()
     } else {
         format!("needed by {source}")
     }
 }
 
 pub(super) fn unneeded(action: PathAction, source: &str) -> Op {
-    Op { action: action.into(), reason: format!("ours, and not needed by {source}") }
+    Op { action: action.into(), reason: format!("created by lvsmesh, and not needed by {source}") }
 }

@@ -58,8 +58,8 @@ pub(super) fn diff(
         }
     }
     let mut needed: BTreeMap<IpAddr, &str> = BTreeMap::new();
-    needed.extend(director.addresses.iter().map(|vip| (*vip, "this director may come to hold")));
-    needed.extend(side.addresses.iter().map(|vip| (*vip, "this real server answers for")));
+    needed.extend(director.addresses.iter().map(|vip| (*vip, "this director may hold")));
+    needed.extend(side.addresses.iter().map(|vip| (*vip, "this real server serves")));
     add_addresses(&mut out, observed, &needed, &wanted, owned, source);
     for address in &observed.addresses {
         let kept = address.interface == LOOPBACK && needed.contains_key(&address.address);
@@ -221,7 +221,7 @@ fn add_addresses(
                 action: HostAction::AddAddress { interface: LOOPBACK.to_owned(), address: vip }
                     .into(),
                 reason: if owned.addresses.contains(&entry) {
-                    "recorded as ours, but gone from the kernel".into()
+                    "created by lvsmesh, but missing from the kernel".into()
                 } else {
                     format!("a VIP that {why}, in {source}")
                 },
@@ -240,7 +240,7 @@ fn remove_address(out: &mut HostDiff, address: &Address, source: &str) {
             address: address.address,
         }
         .into(),
-        reason: format!("ours, and not needed by {source}"),
+        reason: format!("created by lvsmesh, and not needed by {source}"),
     });
 }
 

@@ -72,7 +72,7 @@ fn timeouts(
         } else {
             out.timeouts.push(Op {
                 action: GlobalsAction::SetTimeout { which, seconds }.into(),
-                reason: format!("is {have} s, {source} wants {seconds} s"),
+                reason: format!("is {have} s, {source} needs {seconds} s"),
             });
             let before = recorded.map_or(i64::from(have), |raised| raised.before);
             Some(Raised { before, ours: seconds.into() })
@@ -91,7 +91,7 @@ fn timeouts(
             out.record_timeouts.insert(which, raised);
             out.timeouts.push(Op {
                 action: GlobalsAction::SetTimeout { which, seconds: back }.into(),
-                reason: format!("was {back} s before, not asked for by {source}"),
+                reason: format!("was {back} s before, and {source} does not set it"),
             });
         }
     }
@@ -134,8 +134,8 @@ fn daemons(
             out.stops.push(Op {
                 action: GlobalsAction::StopDaemon(daemon.role).into(),
                 reason: match wanted {
-                    Some(wanted) => format!("it is {daemon}; {source} wants {wanted}"),
-                    None => format!("{source} wants no synchronisation daemon"),
+                    Some(wanted) => format!("it is {daemon}; {source} needs {wanted}"),
+                    None => format!("{source} has no sync daemon"),
                 },
             });
         } else {
@@ -145,7 +145,7 @@ fn daemons(
     let Some(wanted) = wanted else { return };
     if let Some(foreign) = foreign {
         out.withheld.push(format!(
-            "the synchronisation daemon ({wanted}) does not run: one that lvsmesh did not start does ({foreign}); stop it with `ipvsadm --stop-daemon {}`",
+            "cannot start the sync daemon ({wanted}): one that lvsmesh did not start is running ({foreign}); stop it with `ipvsadm --stop-daemon {}`",
             foreign.role
         ));
         if stands {
@@ -160,9 +160,9 @@ fn daemons(
         out.starts.push(Op {
             action: GlobalsAction::StartDaemon(wanted.clone()).into(),
             reason: if owned.daemons.contains(wanted) {
-                "recorded as ours, but gone from the kernel".into()
+                "created by lvsmesh, but missing from the kernel".into()
             } else {
-                format!("{source} wants it")
+                format!("{source} needs it")
             },
         });
     }

@@ -38,17 +38,17 @@ pub(super) fn diff(seen: &Seen, wanted: &Marks, ours: bool, source: &str) -> Mar
             if !ours {
                 return kept;
             }
-            let reason = format!("ours, and no service of {source} needs it");
+            let reason = format!("created by lvsmesh, and no service of {source} needs it");
             let ops = vec![Op { action: MarksAction::Clear.into(), reason }];
             MarksDiff { ops, record: true, ..MarksDiff::default() }
         }
         Seen::Present { rules } if rules.as_ref() == Some(wanted) => {
             MarksDiff { record: true, settled: true, ..MarksDiff::default() }
         }
-        Seen::Present { .. } if ours => set(format!("its rules are not those of {source}")),
+        Seen::Present { .. } if ours => set(format!("its rules differ from those of {source}")),
         Seen::Present { .. } => MarksDiff {
             withheld: vec![format!(
-                "packets are not marked: the nftables table inet {TABLE} is there and is not lvsmesh's (if nobody needs it: `nft delete table inet {TABLE}`)"
+                "packets are not marked: the nftables table inet {TABLE} exists but was not created by lvsmesh (if it is unused: `nft delete table inet {TABLE}`)"
             )],
             ..kept
         },

@@ -83,14 +83,14 @@ pub(super) fn fault(observed: &Observed, wanted: &Paths) -> Option<String> {
         if applies(route.gateway.is_ipv6(), route.table)
             && !observed.paths.routes.contains_key(route)
         {
-            return Some(format!("no way back through the director: route {route} is not there"));
+            return Some(format!("no return route through the director: route {route} is missing"));
         }
     }
     for rule in &wanted.rules {
         if applies(rule.source.is_ipv6(), rule.table) && !observed.paths.rules.contains_key(rule) {
             let at = SocketAddr::new(rule.source, rule.first);
             return Some(format!(
-                "answers from {at} do not go back through the director: rule {rule} is not there"
+                "replies from {at} do not return through the director: rule {rule} is missing"
             ));
         }
     }

@@ -58,7 +58,7 @@ pub(super) fn diff(
             out.settled.remove(&key);
             out.removals.push(Op {
                 action: TableAction::RemoveService(key).into(),
-                reason: format!("ours, and not in the table of {source}"),
+                reason: format!("created by lvsmesh, and not in the table of {source}"),
             });
         }
         None => {
@@ -99,7 +99,7 @@ fn diff_service(
         None => out.services.push(Op {
             action: TableAction::AddService(key, want.spec.clone()).into(),
             reason: if owned {
-                "recorded as ours, but gone from the kernel".into()
+                "created by lvsmesh, but missing from the kernel".into()
             } else {
                 format!("in the table of {source}")
             },

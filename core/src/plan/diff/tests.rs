@@ -418,7 +418,7 @@ proptest! {
             prop_assert_eq!(director_fault(&kernel, director).is_none(), all_read(&director.addresses));
         }
         let (daemons, others): (Vec<_>, Vec<_>) =
-            found.withheld.iter().partition(|line| line.contains("synchronisation daemon"));
+            found.withheld.iter().partition(|line| line.contains("sync daemon"));
         let marks = |line: &&&String| line.contains("nft delete table");
         let anothers = !owned.marks && before.marks != marks::Seen::Absent;
         prop_assert!(unreadable || others.iter().filter(marks).count() == others.len());
@@ -610,12 +610,12 @@ fn the_table_says_what_it_changes_and_why() {
     let plan = diff(&observed, &plan, &owned);
     insta::assert_snapshot!(script(&plan), @r"
     set service tcp 192.0.2.100:80 to wlc: scheduler is rr, should be wlc
-    add service tcp 192.0.2.101:80 (wlc): recorded as ours, but gone from the kernel
+    add service tcp 192.0.2.101:80 (wlc): created by lvsmesh, but missing from the kernel
     set real server 192.0.2.3:80 of tcp 192.0.2.100:80 to weight 3, route: weight is 0, should be 3
     add real server 192.0.2.4:80 to tcp 192.0.2.100:80 (weight 3, route): in the table of revision 8
     set real server 192.0.2.2:80 of tcp 192.0.2.100:80 to weight 0, route: weight is 1, should be 0
     remove real server 192.0.2.1:80 from tcp 192.0.2.100:80: not in the table of revision 8
-    remove service tcp 192.0.2.102:80: ours, and not in the table of revision 8
+    remove service tcp 192.0.2.102:80: created by lvsmesh, and not in the table of revision 8
     ");
     assert_eq!(plan.foreign, BTreeSet::from([key(9)]));
 }

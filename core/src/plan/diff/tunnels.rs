@@ -12,7 +12,7 @@ pub(super) fn ports(out: &mut PathDiff, seen: &Seen, wanted: &Paths, ours: &Ours
             Some(true) => {}
             Some(false) => {
                 out.withheld.push(format!(
-                    "{port} is taken by Foo-over-UDP of another kind (`ip fou show`): GUE is not received there"
+                    "{port} is used by another Foo-over-UDP protocol (`ip fou show`), so it cannot receive GUE"
                 ));
                 continue;
             }
@@ -69,13 +69,13 @@ pub(super) fn devices(
             Some(_) if is_ours(name) => {
                 out.prepare.push(Op {
                     action: PathAction::RemoveTunnel(name.clone()).into(),
-                    reason: format!("ours, and not the one that {source} needs"),
+                    reason: format!("created by lvsmesh, but differs from what {source} needs"),
                 });
                 false
             }
             Some(_) => {
                 out.withheld.push(format!(
-                    "tunnel {tunnel} is not made: there is a device of that name which is not ours (`ip -d link show {name}`)"
+                    "cannot create tunnel {tunnel}: a device of that name exists that lvsmesh did not create (`ip -d link show {name}`)"
                 ));
                 continue;
             }
@@ -119,7 +119,7 @@ pub(super) fn devices(
 pub(super) fn fault(observed: &Observed, wanted: &Paths) -> Option<String> {
     for (name, tunnel) in &wanted.tunnels {
         let Some(device) = observed.paths.tunnels.get(name) else {
-            return Some(format!("tunnel {tunnel} is not there"));
+            return Some(format!("tunnel {tunnel} is missing"));
         };
         if device.tunnel != Some((tunnel.kind, tunnel.local, tunnel.checksum)) {
             return Some(format!("{name} is not the tunnel that is needed, {tunnel}"));
@@ -144,7 +144,7 @@ pub(super) fn fault(observed: &Observed, wanted: &Paths) -> Option<String> {
     }
     let seen = |port| observed.paths.ports.as_ref().and_then(|ports| ports.get(port));
     let missing = wanted.ports.iter().find(|port| seen(port) != Some(&true));
-    missing.map(|port| format!("no GUE is received on {port}"))
+    missing.map(|port| format!("no GUE listener on {port}"))
 }
 
 fn has_dummy(observed: &Observed, interface: &str) -> bool {

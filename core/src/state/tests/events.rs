@@ -67,18 +67,18 @@ fn what_the_log_decides_is_told_once() {
         (down(3),                   &[refused]),
         (down(3),                   &[]),
         (drain(true),               &["real server 10.0.0.4 is drained by operator/ann: disk",
-                                      "pool web is short: no real server takes new connections"]),
+                                      "pool web is below its quorum: no real server accepts new connections"]),
         (drain(true),               &[]),
-        (up(3),                     &["real server 10.0.0.3:80 of pool web is up", "pool web has enough again"]),
+        (up(3),                     &["real server 10.0.0.3:80 of pool web is up", "pool web has recovered"]),
         (up(3),                     &[]),
         (drain(false),              &["real server 10.0.0.4 is no longer drained"]),
         (ready(None),               &[]),
-        (ready(Some("no lo")),      &["b cannot answer as a real server: no lo"]),
+        (ready(Some("no lo")),      &["b is not ready as a real server: no lo"]),
         (ready(Some("still none")), &[]),
-        (ready(None),               &["b answers as a real server again"]),
+        (ready(None),               &["b is ready as a real server again"]),
         (apply(sorry, None),        &[]),
         (down(4),                   &["real server 10.0.0.4:80 of pool web is down: connection refused"]),
-        (down(3),                   &[refused, "pool web is short: no real server takes new connections; pool spare stands in"]),
+        (down(3),                   &[refused, "pool web is below its quorum: no real server accepts new connections; using sorry pool spare"]),
         // A pool that is new and has nothing is being built.
         (apply(document(&[]), None), &[]),
     ];
@@ -91,8 +91,8 @@ fn what_the_log_decides_is_told_once() {
 fn what_the_leader_sees_is_told_when_it_is_news() {
     let repaired =
         |run, count, last: &str| Fact::Repaired { node: B, run, count, last: last.into() };
-    let ends = |end_ms| Fact::Ends { node: B, end_ms, what: "tls.cert ends in 9 days".into() };
-    let yields = || Fact::Yields { why: "operator/ann asked for it".into() };
+    let ends = |end_ms| Fact::Ends { node: B, end_ms, what: "tls.cert expires in 9 days".into() };
+    let yields = || Fact::Yields { why: "requested by operator/ann".into() };
     let unheld = || Fact::Unheld { why: "no carrier".into() };
     let differs = || Fact::Differs { node: B, what: "reaches more".into() };
     let regained = || Fact::Regained { since_ms: 951_782_400_000, span_ms: 90_400 };
@@ -102,21 +102,21 @@ fn what_the_leader_sees_is_told_when_it_is_news() {
         (1,         vec![unheld()],                         &[]),
         (1,         vec![holds(A, "")],                     &["a holds the VIPs"]),
         (1,         vec![holds(A, "")],                     &[]),
-        (2,         vec![holds(B, "a does not answer")],    &["the VIPs moved from a to b: a does not answer"]),
-        (3,         vec![unheld()],                         &["nobody holds the VIPs: no carrier"]),
+        (2,         vec![holds(B, "a is unreachable")],    &["the VIPs moved from a to b: a is unreachable"]),
+        (3,         vec![unheld()],                         &["no director holds the VIPs: no carrier"]),
         (3,         vec![unheld()],                         &[]),
         (4,         vec![holds(B, "")],                     &["b holds the VIPs again"]),
         (5,         vec![yields()],                         &[]),
-        (6,         vec![holds(A, "b is gone")],            &["the VIPs moved from b to a: operator/ann asked for it"]),
+        (6,         vec![holds(A, "b is gone")],            &["the VIPs moved from b to a: requested by operator/ann"]),
         (7,         vec![yields()],                         &[]),
         (90_000,    vec![holds(B, "a is gone")],            &["the VIPs moved from a to b: a is gone"]),
-        (90_001,    vec![Fact::Silent(A), Fact::Silent(A)], &["node a does not answer"]),
-        (90_002,    vec![Fact::Answers(A), Fact::Answers(B)], &["node a answers again"]),
-        (90_003,    vec![repaired(7, 1, "x"), repaired(7, 1, "x")], &["b: repaired what others had changed: x"]),
-        (90_004,    vec![repaired(7, 4, "y")],              &["b: repaired what others had changed: 3 changes, the last: y"]),
-        (90_005,    vec![repaired(8, 1, "z")],              &["b: repaired what others had changed: z"]),
-        (90_006,    vec![ends(9), ends(9)],                 &["b: tls.cert ends in 9 days"]),
-        (90_007,    vec![regained(), regained()],           &["there was no quorum for 90s, from 2000-02-29T00:00:00Z"]),
+        (90_001,    vec![Fact::Silent(A), Fact::Silent(A)], &["node a is unreachable"]),
+        (90_002,    vec![Fact::Answers(A), Fact::Answers(B)], &["node a is reachable again"]),
+        (90_003,    vec![repaired(7, 1, "x"), repaired(7, 1, "x")], &["b: reverted external kernel changes: x"]),
+        (90_004,    vec![repaired(7, 4, "y")],              &["b: reverted external kernel changes: 3 changes, the last: y"]),
+        (90_005,    vec![repaired(8, 1, "z")],              &["b: reverted external kernel changes: z"]),
+        (90_006,    vec![ends(9), ends(9)],                 &["b: tls.cert expires in 9 days"]),
+        (90_007,    vec![regained(), regained()],           &["quorum was lost for 90s, from 2000-02-29T00:00:00Z"]),
         (90_008,    vec![Fact::Silent(NodeId(7)), holds(NodeId(7), "")], &[]),
         (90_009,    vec![differs(), differs()],             &["director b reaches more"]),
         (90_010,    vec![Fact::Agrees(A), Fact::Agrees(B)], &["director b reaches the same real servers as the leader again"]),

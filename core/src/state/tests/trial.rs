@@ -20,7 +20,7 @@ fn fate(revision: u64, fate: Fate) -> Command {
 }
 
 fn over() -> Fate {
-    let why = "nobody confirmed it within 5m".into();
+    let why = "it was not confirmed within 5m".into();
     Fate::TakenBack { author: "node/a".into(), why, unix_ms: 9 }
 }
 
@@ -58,12 +58,12 @@ fn a_change_that_nobody_confirms_is_taken_back_and_the_history_says_so() {
     assert!(fleet.state.trial().is_none());
     let last = fleet.state.history().summaries().next_back().unwrap();
     assert_eq!(last.author, "node/a");
-    assert_eq!(last.message, "revision 2 is taken back: nobody confirmed it within 5m");
+    assert_eq!(last.message, "revision 2 was rolled back: it was not confirmed within 5m");
     assert_eq!(
         fleet.told(),
         [
-            "revision 2 is taken back in 5m unless it is confirmed",
-            "revision 2 is taken back: nobody confirmed it within 5m; revision 1 counts again",
+            "revision 2 will be rolled back in 5m unless it is confirmed",
+            "revision 2 was rolled back: it was not confirmed within 5m; revision 1 is restored",
         ]
     );
     // Two leaders in a row may say it.
@@ -95,7 +95,7 @@ fn a_confirmation_or_another_change_ends_the_trial() {
         fleet.attempt(&document(&[4]), 300_000);
         assert!(!matches!(end(&mut fleet), Outcome::Rejected(_)), "{why}");
         assert!(fleet.state.trial().is_none(), "{why}");
-        assert_eq!(fleet.told()[1..], ["revision 2 is confirmed by operator/ann"], "{why}");
+        assert_eq!(fleet.told()[1..], ["revision 2 was confirmed by operator/ann"], "{why}");
         let late = fleet.run(fate(2, over()));
         assert_eq!(late, Outcome::Rejected(Rejection::NotOnTrial { revision: 2 }), "{why}");
         assert_eq!(fleet.state.revision(), revision, "{why}");

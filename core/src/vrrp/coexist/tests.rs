@@ -482,7 +482,7 @@ fn a_member_that_holds_without_a_lease_gives_way_whatever_the_policy_on_others_i
         let mut machine = after(policy, &[member(9, 99)]);
         assert_eq!(machine.step(T0, UNSURE), ADVERT, "{policy:?}");
         let claimed = until_claimed(&mut machine, T0, 1).unwrap();
-        assert!(claimed.0 < 200, "{claimed:?}: it is silent when it does not answer any more");
+        assert!(claimed.0 < 200, "{claimed:?}: it is silent when it is unreachable any more");
     }
     // It has promised, and so given way; nobody need be told.
     let mut machine = after(Policy::Yield, &[member(9, 99)]);

@@ -235,7 +235,7 @@ fn what_keepalived_drops_is_named() {
         (Advert { addresses: vec![VIP_2.into(), VIP.into()], ..ours.clone() },            None),
         (third.clone(),                                                     Some("version 3 instead of 2")),
         (Advert { auth: None, ..ours.clone() },                             Some("authentication none instead of a password")),
-        (Advert { auth: Some(Auth::Pass("2".into())), ..ours.clone() },     Some("another password")),
+        (Advert { auth: Some(Auth::Pass("2".into())), ..ours.clone() },     Some("a different password")),
         (Advert { interval: Duration::from_secs(3), ..ours.clone() },       Some("advert interval 3 s instead of 1 s")),
         (Advert { addresses: vec![VIP.into()], ..ours.clone() },                   Some("addresses 10.88.0.100 instead of 10.88.0.100, 10.88.0.101")),
     ];

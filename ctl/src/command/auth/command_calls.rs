@@ -172,7 +172,7 @@ mod tests {
         };
         assert_eq!(words("get"), "viewer yes");
         assert_eq!(words("lvsctl edit"), "editor no");
-        assert_eq!(words("drain"), "operator yes, for rs-1 alone");
+        assert_eq!(words("drain"), "operator yes, only for rs-1");
         assert_eq!(words("import ipvsadm"), "viewer yes");
         assert_eq!(words("node remove"), "admin no", "the agent does not know it");
         assert!(Verb::called("dance").is_none());

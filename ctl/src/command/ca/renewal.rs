@@ -23,7 +23,9 @@ pub(super) struct Renewal {
 
 impl Renewal {
     pub(super) fn new() -> Result<Self, Failure> {
-        let failed = |error: rcgen::Error| Failure::new(Exit::Failed, format!("no key: {error}"));
+        let failed = |error: rcgen::Error| {
+            Failure::new(Exit::Failed, format!("cannot generate a key: {error}"))
+        };
         let key = KeyPair::generate().map_err(failed)?;
         let request = CertificateParams::default().serialize_request(&key).map_err(failed)?;
         Ok(Self { key, request: request.der().to_vec() })
@@ -60,11 +62,11 @@ impl Renewal {
         } else {
             let file = PathBuf::from(format!("{}-{}.login", operator.name, operator.id));
             write_private(&file, login.text().as_bytes()).map_err(|error| {
-                Failure::new(Exit::Failed, format!("the rotation has begun, but your new login cannot be written to {}: {error}", file.display()))
-                    .hint("`lvsctl operator create`, as root on a director, makes another")
+                Failure::new(Exit::Failed, format!("the rotation has started, but your new login cannot be written to {}: {error}", file.display()))
+                    .hint("create another with `lvsctl operator create`, as root on a director")
             })?;
             tell(&format!(
-                "your certificate ends with the old CA; `lvsctl login {}` uses the new one",
+                "your certificate will stop working with the old CA; switch to the new one with `lvsctl login {}`",
                 file.display()
             ));
         }

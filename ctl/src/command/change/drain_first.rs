@@ -62,8 +62,8 @@ pub(super) async fn see_off(
     };
     let count: usize = groups.iter().map(|group| group.real_servers.len()).sum();
     let message = match count {
-        1 => "1 real server drains before it leaves".to_owned(),
-        count => format!("{count} real servers drain before they leave"),
+        1 => "draining 1 real server before its removal".to_owned(),
+        count => format!("draining {count} real servers before their removal"),
     };
     // Whoever empties a pool means it, and a fleet takes back at once what leaves a service without real servers.
     // With --confirm-within both revisions are one trial, and are rolled back together.
@@ -73,7 +73,7 @@ pub(super) async fn see_off(
     let first = Change { document, expected: Some(before.revision), consent };
     let (answer, _) = first.send(client).await?;
     tell(&format!(
-        "revision {}: {message}, for {} at most",
+        "revision {}: {message}, for up to {}",
         answer.revision,
         text::duration(patience)
     ));
@@ -83,13 +83,15 @@ pub(super) async fn see_off(
         let patience = patience.saturating_sub(began.elapsed());
         match settle(client, &real_servers, &services, patience).await {
             Ok(None) => {}
-            Ok(Some(left)) => tell(&format!("not waited for any longer: {}", counted(&left))),
+            Ok(Some(left)) => {
+                tell(&format!("drain timeout reached; remaining: {}", counted(&left)))
+            }
             Err(failure) => {
                 let hint = match confirm_within {
                     Some(_) => {
-                        "they have weight 0 until the fleet takes that back; the same command goes on"
+                        "they have weight 0 until the change is rolled back; run the same command to continue"
                     }
-                    None => "they have weight 0 now; the same command goes on",
+                    None => "they have weight 0 now; run the same command to continue",
                 };
                 return Err(Failure { hint: Some(hint.to_owned()), ..failure });
             }

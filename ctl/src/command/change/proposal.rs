@@ -19,31 +19,31 @@ const LONGEST_REQUEST: usize = 8 << 20;
 /// Options of every such command.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(in crate::command) struct Consent {
-    /// The reason, for the history; at most 1000 bytes.
+    /// Message for the history; at most 1000 bytes.
     #[arg(short, long, value_name = "TEXT", default_value = "")]
     pub(in crate::command) message: String,
 
-    /// Check everything and show what would change, but change nothing; exits with 3 if something would.
+    /// Validate and show the changes without applying them. Exits with 3 if there are changes.
     #[arg(long)]
     pub(in crate::command) dry_run: bool,
 
-    /// Do not ask before something is taken away. Without a terminal nobody is asked.
+    /// Do not prompt before removing objects. There is no prompt without a terminal.
     #[arg(short, long)]
     pub(in crate::command) yes: bool,
 
-    /// Take the change back after this long, such as 5m, unless somebody runs `lvsctl confirm`; at once if a service loses its real servers.
+    /// Roll back unless `lvsctl confirm` is run within this time, such as 5m. Rolls back early if a service or VIP goes down.
     #[arg(long, value_name = "DURATION", value_parser = span)]
     pub(in crate::command) confirm_within: Option<Duration>,
 
-    /// Refuse to take away more than so many VIP groups, services, pools and real servers; 10 unless given where you are asked, else any.
+    /// Fail if more than this many VIP groups, services, pools and real servers would be removed. Default: 10 when prompting, otherwise no limit.
     #[arg(long, value_name = "N")]
     pub(in crate::command) max_delete: Option<usize>,
 
-    /// Let real servers that leave their pools finish first: they get no new connections, and leave when the open ones have ended, or after this long.
+    /// Drain real servers before removing them: wait until their connections have ended, or for at most this long.
     #[arg(long, value_name = "DURATION", value_parser = span)]
     pub(in crate::command) drain: Option<Duration>,
 
-    /// Return when every kernel is as the new revision has it; with `ready`, when every real server gets traffic too.
+    /// Wait until every node has applied the revision; with `ready`, also until every real server gets traffic.
     #[arg(long, value_name = "UNTIL", num_args = 0..=1, default_missing_value = "applied")]
     pub(in crate::command) wait: Option<Until>,
 }
@@ -72,7 +72,7 @@ pub(in crate::command) fn check_length(request: &impl prost::Message) -> Result<
         let [length, most] =
             [length, LONGEST_REQUEST].map(|bytes| bytes as f64 / f64::from(1 << 20));
         let message =
-            format!("the document has {length:.1} MiB as sent; agents take up to {most} MiB");
+            format!("the encoded document is {length:.1} MiB; agents accept up to {most} MiB");
         return Err(Failure::new(Exit::Failed, message));
     }
     Ok(())

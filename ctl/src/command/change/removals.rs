@@ -37,12 +37,10 @@ impl Losses {
         if count <= most {
             return Ok(());
         }
-        let message = format!(
-            "this takes {} away, more than {most} objects; nothing was changed",
-            self.told()
-        );
+        let message =
+            format!("this removes {}, more than {most} objects; nothing was changed", self.told());
         Err(Failure::new(Exit::Failed, message)
-            .hint(format!("--max-delete {count} allows it, if that is meant")))
+            .hint(format!("if that is intended, use --max-delete {count}")))
     }
 
     /// `2 services, 1 pool and 3 real servers`.
@@ -61,7 +59,7 @@ impl Losses {
     /// Asks whoever sits at the terminal.
     pub(super) fn question(&self, changes: &[String]) -> String {
         let lines: String = changes.iter().map(|line| format!("  {line}\n")).collect();
-        format!("{lines}This takes {} away. Go on? [y/N] ", self.told())
+        format!("{lines}This removes {}. Continue? [y/N] ", self.told())
     }
 }
 
@@ -104,13 +102,13 @@ mod tests {
         let refused = some.within(2).unwrap_err();
         assert_eq!(
             refused.message,
-            "this takes 2 services and 1 real server away, more than 2 objects; nothing was changed"
+            "this removes 2 services and 1 real server, more than 2 objects; nothing was changed"
         );
-        assert_eq!(refused.hint.unwrap(), "--max-delete 3 allows it, if that is meant");
+        assert_eq!(refused.hint.unwrap(), "if that is intended, use --max-delete 3");
         let all = Losses([("VIP group", 1), ("service", 2), ("pool", 1), ("real server", 0)]);
         assert_eq!(
             all.question(&["services/b: removed".to_owned()]),
-            "  services/b: removed\nThis takes 1 VIP group, 2 services and 1 pool away. Go on? [y/N] "
+            "  services/b: removed\nThis removes 1 VIP group, 2 services and 1 pool. Continue? [y/N] "
         );
     }
 }

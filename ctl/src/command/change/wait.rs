@@ -13,9 +13,9 @@ use crate::render::verdict;
 /// What to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(in crate::command) enum Until {
-    /// Each node's kernel is as the revision has it.
+    /// Every node has applied the revision to its kernel.
     Applied,
-    /// And each health check has a result, and each real server gets traffic that should.
+    /// In addition, every health check has a result, and every real server that should get traffic does.
     Ready,
 }
 
@@ -36,10 +36,10 @@ pub(super) async fn wait(client: &Client, revision: u64, until: Until) -> Result
             .await?;
         if status.revision > revision {
             let message = format!(
-                "revision {revision} is no longer in force: the fleet is at revision {}",
+                "revision {revision} was superseded: the fleet is at revision {}",
                 status.revision
             );
-            return Err(Failure::new(Exit::Conflict, message).hint("`lvsctl history` says why"));
+            return Err(Failure::new(Exit::Conflict, message).hint("see `lvsctl history`"));
         }
         let progress = Progress::of(&status, revision, until);
         if progress.missing.is_empty() {
@@ -50,10 +50,11 @@ pub(super) async fn wait(client: &Client, revision: u64, until: Until) -> Result
             told.clone_from(&progress.line);
         }
         if began.elapsed() >= PATIENCE {
-            let message = format!("revision {revision} is made, but not everything is as it says");
+            let message =
+                format!("revision {revision} is committed; timed out waiting for the rollout");
             let failure = Failure::new(Exit::TimedOut, message);
             return Err(Failure { details: progress.missing, ..failure }
-                .hint("`lvsctl status` shows how it goes on"));
+                .hint("follow its progress with `lvsctl status`"));
         }
         tokio::time::sleep(LOOK).await;
     }
@@ -77,13 +78,13 @@ impl Progress {
             .iter()
             .filter(|node| !there(node))
             .map(|node| match (node.reachable, node.warnings.first()) {
-                (false, _) => format!("{} does not answer", node.name),
+                (false, _) => format!("{} is unreachable", node.name),
                 (true, Some(warning)) => format!("{}: {warning}", node.name),
-                (true, None) => format!("{} is not done", node.name),
+                (true, None) => format!("{} has not applied it yet", node.name),
             })
             .collect();
         let mut line =
-            format!("{kernels} of {} kernels are as revision {revision}", status.nodes.len());
+            format!("revision {revision} applied on {kernels} of {} nodes", status.nodes.len());
         if until == Until::Ready {
             let wanted = status.services.iter().flat_map(|service| {
                 service.real_servers.iter().map(move |real| (&service.name, real))
@@ -100,7 +101,7 @@ impl Progress {
                 let name = &service.name;
                 if service.pending_checks > 0 {
                     missing.push(format!(
-                        "service {name}: {} real servers have no check result yet",
+                        "service {name}: {} real servers have no health check result yet",
                         service.pending_checks
                     ));
                 }
@@ -183,10 +184,13 @@ mod tests {
             ..StatusResponse::default()
         };
         let applied = Progress::of(&status, 7, Until::Applied);
-        assert_eq!(applied.line, "1 of 3 kernels are as revision 7");
-        assert_eq!(applied.missing, ["b is not done", "c is not done"]);
+        assert_eq!(applied.line, "revision 7 applied on 1 of 3 nodes");
+        assert_eq!(applied.missing, ["b has not applied it yet", "c has not applied it yet"]);
         let ready = Progress::of(&status, 7, Until::Ready);
-        assert_eq!(ready.line, "1 of 3 kernels are as revision 7, 1 of 2 real servers get traffic");
+        assert_eq!(
+            ready.line,
+            "revision 7 applied on 1 of 3 nodes, 1 of 2 real servers get traffic"
+        );
         assert_eq!(ready.missing[2..], ["192.0.2.4:80 of service web: refused"]);
     }
 }

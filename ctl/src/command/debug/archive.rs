@@ -32,7 +32,7 @@ pub(super) fn fit(parts: &mut Vec<Part>) -> Vec<String> {
     for part in parts.iter_mut() {
         if part.text.len() > LONGEST {
             part.text.truncate(part.text.floor_char_boundary(LONGEST));
-            part.text += "\n… and more, which was too long\n";
+            part.text += "\n… truncated\n";
         }
     }
     parts.retain(|part| {
@@ -74,7 +74,7 @@ mod tests {
         let without = fit(&mut parts);
         assert_eq!(without, ["7", "8"], "each is a little longer than an eighth");
         assert!(parts.iter().map(|part| part.text.len()).sum::<usize>() <= MOST);
-        assert!(parts[0].text.ends_with("too long\n"));
+        assert!(parts[0].text.ends_with("truncated\n"));
         assert_eq!(parts.last().unwrap().name, "last");
     }
 

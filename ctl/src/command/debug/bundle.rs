@@ -20,16 +20,16 @@ use crate::private_file::write_private;
 use crate::render::{self, time};
 
 const CONTENTS: &str = "\
-In it are the status, the document, history, events and certificates' ends of the fleet, and of each
-node what `lvsctl doctor` finds, its metrics, the last lines of its log, its IPVS table, and how its
-kernel differs from what it should have. Secrets are taken out; MANIFEST.txt says which, and who did
-not answer. Names and addresses of machines stay: look into it before you give it to strangers.";
+The bundle contains the fleet's status, document, history, events and certificate expiry times, and \
+for each node its `lvsctl doctor` findings, metrics, recent log lines, IPVS table and pending kernel \
+changes. Secrets are redacted; MANIFEST.txt lists what was redacted and which nodes were unreachable. \
+Host names and addresses are kept, so review the bundle before you share it.";
 
-/// Write all that tells of a fault into one file, to be attached to a report.
+/// Write a support bundle for a bug report.
 #[derive(Debug, clap::Args)]
 #[command(after_help = CONTENTS)]
 pub(crate) struct Bundle {
-    /// The file, which only you can read; lvsmesh-FLEET-TIME.tar.gz unless given.
+    /// Output file, readable only by you. Default: lvsmesh-FLEET-TIME.tar.gz.
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -51,11 +51,11 @@ impl Bundle {
         let json = Json { file: &shown, bytes, silent: &silent };
         let text = present(options.format(), &json, || {
             format!(
-                "{shown} has {} KiB; MANIFEST.txt in it says what was left out\n",
+                "wrote {shown} ({} KiB); MANIFEST.txt in it lists what was omitted\n",
                 bytes.div_ceil(1024)
             )
         })?;
-        let complaint = silent.iter().map(|line| format!("without {line}\n")).collect();
+        let complaint = silent.iter().map(|line| format!("missing: {line}\n")).collect();
         Ok(Done { complaint, ..Done::printed(text) })
     }
 }
@@ -112,13 +112,13 @@ fn manifest(
     let files = parts.iter().map(|part| format!("{:>9}  {}", part.text.len(), part.name));
     let files: Vec<String> = files.collect();
     format!(
-        "fleet {} at {moment}, as {} sees it; lvsctl {}\n{}{}{}\nTaken out wherever it was found:\n{LEFT_OUT}\n",
+        "fleet {} at {moment}, as seen by {}; lvsctl {}\n{}{}{}\nRedacted everywhere:\n{LEFT_OUT}\n",
         status.fleet,
         status.answered_by,
         env!("CARGO_PKG_VERSION"),
         list("Bytes and files", &files),
-        list("No answer", silent),
-        list("Left out because the bundle would be too large", without),
+        list("Unreachable", silent),
+        list("Omitted to limit the size of the bundle", without),
     )
 }
 

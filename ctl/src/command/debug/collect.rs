@@ -73,8 +73,8 @@ pub(super) async fn fleet(client: &Client, found: &mut Findings) {
     let plan = client.call(Repeat::Freely, v1::PlanRequest::default(), async |control, request| {
         control.plan(request).await
     });
-    if let Some(answer) = found.take("what kernels still need", plan.await) {
-        let idle = format!("as revision {} has it", answer.revision);
+    if let Some(answer) = found.take("pending kernel changes", plan.await) {
+        let idle = format!("in sync with revision {}", answer.revision);
         found.add("kernels.txt", render::plan::operations(&answer.nodes, &idle, Paint(false)));
     }
 }
@@ -100,7 +100,7 @@ async fn one(client: &Client, node: &v1::NodeStatus, director: bool, asked: &str
     let doctor = examined(client, node, asked).await;
     found.add(format!("{folder}/doctor.txt"), render::doctor::table(&[doctor]));
     if !node.reachable {
-        found.silent.push(format!("{name}: its agent does not answer {asked}"));
+        found.silent.push(format!("{name}: its agent is unreachable from {asked}"));
         return found;
     }
     let request = v1::DescribeRequest { node: name.clone() };

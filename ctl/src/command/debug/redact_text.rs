@@ -13,10 +13,10 @@ const SHORTEST: usize = 4;
 
 /// What is told of it, for whoever attaches the bundle somewhere.
 pub(super) const LEFT_OUT: &str = "\
-VRRP passwords, values of headers, payloads and expected answers of checks, names and addresses
-of mail accounts, what stands in a URL behind its host, join tokens, keys, words behind `token=`,
-`password=` and the like, and the reasons that people gave for changes, drains and overrides.
-No file of any machine was read: neither agent.toml nor keys nor what the document names as a file.";
+VRRP passwords, values of headers, payloads and expected replies of health checks, names and addresses
+of mail accounts, URL paths and queries, join tokens, keys, values after `token=`,
+`password=` and the like, and the messages given for changes, drains and overrides.
+No files were collected: not agent.toml, not keys, and not files that the document refers to.";
 
 /// Keys of the document that may have a secret, below the key that their object stands at; beside each `user`.
 const HIDDEN: &[(&str, &str)] = &[
@@ -270,7 +270,7 @@ mod tests {
         let cases = [
             ("pass 1111 on port 11112 of rs-1",              "pass *** on port 11112 of rs-1"),
             ("GET https://a:b@example.net/x/y?z=1: 500",     "GET https://example.net/*** 500"),
-            ("http://192.0.2.1:8500 does not answer",        "http://192.0.2.1:8500 does not answer"),
+            ("http://192.0.2.1:8500 is unreachable",        "http://192.0.2.1:8500 is unreachable"),
             ("join lvsmesh-aqcd2mzw-fvpgjx3hqtsk5iwyo2ubn7r4ce-6zgxk3tqvw2hdn5yprb7ecms4ajulfoi", "join lvsmesh-***"),
             ("Authorization: Bearer abc.def",                "Authorization: ***"),
             ("run with --password=hunter2 now",              "run with --password=*** now"),

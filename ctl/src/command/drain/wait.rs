@@ -44,10 +44,10 @@ pub(in crate::command) async fn settle(
                 return Ok(None);
             }
             if last.as_ref() != Some(&left) {
-                tell(&format!("left: {}", counted(&left)));
+                tell(&format!("remaining: {}", counted(&left)));
                 if last.is_none() {
                     tell(
-                        "`lvsctl ipvs conns` shows their state; with direct routing, one that the real server has reset counts until it expires",
+                        "`lvsctl ipvs conns` shows their state; with direct routing, a connection that the real server has reset counts until it expires",
                     );
                 }
                 last = Some(left);
@@ -55,8 +55,11 @@ pub(in crate::command) async fn settle(
         }
         if began.elapsed() >= deadline {
             let unknown = || {
-                Failure::new(Exit::TimedOut, "no holder of the VIPs says what is left")
-                    .hint("it stays drained; `lvsctl vip status` shows who holds")
+                Failure::new(
+                    Exit::TimedOut,
+                    "cannot count the remaining connections: the holder did not respond",
+                )
+                .hint("it stays drained; `lvsctl vip status` shows the holder")
             };
             return last.map(Some).ok_or_else(unknown);
         }

@@ -48,7 +48,7 @@ fn json_says_the_revision_beside_and_a_stale_answer_is_marked() {
     assert!(done.text.starts_with("{\n  \"fleet\": {"), "{}", done.text);
     assert_eq!(
         done.complaint,
-        "revision 7\nwarning: no leader could be asked; a newer revision may exist\n"
+        "revision 7\nwarning: the leader is unreachable; a newer revision may exist\n"
     );
 }
 

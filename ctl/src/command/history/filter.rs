@@ -11,19 +11,19 @@ use crate::completion_kinds::Names;
 #[derive(Clone, Debug, Default, clap::Args)]
 #[group(multiple = false)]
 pub(crate) struct About {
-    /// Only what touched that service.
+    /// Only changes to this service.
     #[arg(long, value_name = "NAME", add = Names::Services)]
     service: Option<String>,
 
-    /// Only what touched that pool.
+    /// Only changes to this pool.
     #[arg(long, value_name = "NAME", add = Names::Pools)]
     pool: Option<String>,
 
-    /// Only what touched that VIP group, or moved the VIPs.
+    /// Only changes to this VIP group, and failovers.
     #[arg(long, value_name = "NAME", add = Names::Vips)]
     vip: Option<String>,
 
-    /// Only what touched that real server, its weight for example: a node's name, ADDRESS or ADDRESS:PORT.
+    /// Only changes to this real server: a node's name, ADDRESS or ADDRESS:PORT.
     #[arg(long, value_name = "REAL SERVER", add = Names::RealServers)]
     pub(super) real_server: Option<String>,
 }

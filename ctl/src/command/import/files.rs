@@ -35,7 +35,7 @@ pub(super) fn write_new(directory: &Path, files: &[(PathBuf, String)]) -> Result
         files.iter().map(|(name, _)| directory.join(name)).find(|path| path.exists())
     {
         return Err(Failure::new(Exit::Failed, format!("{} exists", path.display()))
-            .hint("remove it, or name another directory"));
+            .hint("remove it, or choose another directory"));
     }
     let write = |(name, text): &(PathBuf, String)| {
         let path = directory.join(name);
@@ -66,7 +66,7 @@ impl Files for Disk {
         for pattern in braces(pattern) {
             let pattern = directory.join(pattern);
             let found = glob::glob(&pattern.to_string_lossy())
-                .map_err(|error| format!("the pattern cannot be read: {error}"))?;
+                .map_err(|error| format!("invalid pattern: {error}"))?;
             // A directory that cannot be listed has no file that could be read.
             paths.extend(found.filter_map(Result::ok).filter(|path| !path.is_dir()));
         }

@@ -11,14 +11,14 @@ use crate::output::PerNode;
 use crate::output::{Done, present};
 use lvsmesh_interop::ipvsadm::listing::config;
 
-/// Print the connection timeouts as `ipvsadm -L --timeout` does. With --all, one line a director, its name in front.
+/// Print the connection timeouts as `ipvsadm -L --timeout` does. With --all, one line for each director.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Timeouts {
     #[command(flatten)]
     whose: Whose,
 }
 
-/// Print the sync daemons as `ipvsadm -L --daemon` does. With --all, the director's name stands in front of each line.
+/// Print the sync daemons as `ipvsadm -L --daemon` does. With --all, each line starts with the director's name.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Daemon {
     #[command(flatten)]

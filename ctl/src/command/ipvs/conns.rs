@@ -9,13 +9,13 @@ use crate::output::PerNode;
 use crate::output::{Done, present};
 use lvsmesh_interop::ipvsadm::listing as render;
 
-/// Print the connections as `ipvsadm -Lnc` does. With --all, those of one director after another.
+/// Print the connections as `ipvsadm -Lnc` does. With --all, for each director in turn.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Conns {
     #[command(flatten)]
     whose: Whose,
 
-    /// Show what persistence engines go by, as `ipvsadm -Lnc --persistent-conn`.
+    /// Show persistence engine data, like `ipvsadm -Lnc --persistent-conn`.
     #[arg(long)]
     persistent_conn: bool,
 }

@@ -12,10 +12,9 @@ use crate::output::{Done, present};
 use lvsmesh_interop::ipvsadm::listing::{self as render, View};
 
 const MERGED: &str = "\
-With --all, one table stands for all directors: a service or real server that any of them has is
-listed once, with the settings of the first director by name that has it (a difference is told on
-stderr), with the sum of their connections, counters and rates, and of the sizes of their connection
-tables. JSON and YAML have each director's own table in `nodes` beside the merged one.";
+With --all, the tables of all directors are merged. Each service and real server is listed once, with \
+the settings of the first director by name (differences are reported on stderr) and the sum of all \
+connections, counters and rates. JSON and YAML output also has each director's own table in `nodes`.";
 
 /// Print the IPVS table as `ipvsadm -Ln` does.
 #[derive(Debug, clap::Args)]
@@ -31,39 +30,39 @@ pub(crate) struct List {
 /// Columns of a listing.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub(crate) struct Columns {
-    /// Show connection thresholds, as `ipvsadm -Ln --thresholds`.
+    /// Show connection thresholds, like `ipvsadm -Ln --thresholds`.
     #[arg(long)]
     thresholds: bool,
 
-    /// Show persistence templates, as `ipvsadm -Ln --persistent-conn`.
+    /// Show persistence templates, like `ipvsadm -Ln --persistent-conn`.
     #[arg(long, conflicts_with = "thresholds")]
     persistent_conn: bool,
 
-    /// Show kinds of tunnels, as `ipvsadm -Ln --tun-info`.
+    /// Show tunnel types, like `ipvsadm -Ln --tun-info`.
     #[arg(long, conflicts_with_all = ["thresholds", "persistent_conn"])]
     tun_info: bool,
 }
 
-/// Print what was counted as `ipvsadm -Ln --stats` does.
+/// Print the counters as `ipvsadm -Ln --stats` does.
 #[derive(Debug, clap::Args)]
 #[command(after_help = MERGED)]
 pub(crate) struct Stats {
     #[command(flatten)]
     whose: Whose,
 
-    /// Print every digit, instead of thousands (K), millions (M) and so on.
+    /// Print exact numbers instead of K, M and G.
     #[arg(long)]
     exact: bool,
 }
 
-/// Print what is counted in a second as `ipvsadm -Ln --rate` does.
+/// Print the rates as `ipvsadm -Ln --rate` does.
 #[derive(Debug, clap::Args)]
 #[command(after_help = MERGED)]
 pub(crate) struct Rate {
     #[command(flatten)]
     whose: Whose,
 
-    /// Print every digit, instead of thousands (K), millions (M) and so on.
+    /// Print exact numbers instead of K, M and G.
     #[arg(long)]
     exact: bool,
 }

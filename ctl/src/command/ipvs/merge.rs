@@ -70,7 +70,7 @@ fn add_service(
         (scheduler, flags, timeout, netmask, engine)
     };
     if settings(sum) != settings(service) {
-        differences.push(format!("{name} has other settings on {} than on {}", nodes.1, nodes.0));
+        differences.push(format!("{name} has different settings on {} and {}", nodes.1, nodes.0));
     }
     sum.owned |= service.owned;
     add(&mut sum.statistics, service.statistics.as_ref());
@@ -86,7 +86,7 @@ fn add_service(
         if settings_of(known) != settings_of(destination) {
             let real = at(&destination.address, destination.port);
             differences.push(format!(
-                "{real} of {name} has other settings on {} than on {}",
+                "{real} of {name} has different settings on {} and {}",
                 nodes.1, nodes.0
             ));
         }
@@ -209,8 +209,8 @@ mod tests {
             differences,
             [
                 "IPVS is 1.2.2 on b",
-                "tcp 192.0.2.1:80 has other settings on b than on a",
-                "192.0.2.3:80 of tcp 192.0.2.1:80 has other settings on b than on a",
+                "tcp 192.0.2.1:80 has different settings on b and a",
+                "192.0.2.3:80 of tcp 192.0.2.1:80 has different settings on b and a",
             ]
         );
     }

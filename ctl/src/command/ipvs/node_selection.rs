@@ -10,7 +10,7 @@ use crate::output::Done;
 /// Whose IPVS.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Whose {
-    /// The node to ask; the holder of the VIPs if not given.
+    /// The node to query. Default: the holder.
     #[arg(
         long,
         value_name = "NAME",
@@ -20,7 +20,7 @@ pub(crate) struct Whose {
     )]
     pub(super) node: String,
 
-    /// Ask all directors.
+    /// Query all directors.
     #[arg(long, conflicts_with = "node")]
     pub(super) all: bool,
 }
@@ -38,7 +38,7 @@ impl Unheard {
                 details: [&self.0[..], remarks].concat(),
                 ..Failure::new(
                     Exit::Failed,
-                    "some directors did not answer; the output lacks theirs",
+                    "some directors are unreachable; the output is incomplete",
                 )
             };
             return Done { complaint: failure.render(), exit: failure.exit, ..done };
@@ -79,7 +79,7 @@ pub(super) async fn each<A>(
     if answers.is_empty() {
         return Err(Failure {
             details: unheard,
-            ..Failure::new(Exit::Failed, "no director answered")
+            ..Failure::new(Exit::Failed, "no director is reachable")
         });
     }
     Ok((answers, Unheard(unheard)))

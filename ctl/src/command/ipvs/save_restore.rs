@@ -16,20 +16,19 @@ use lvsmesh_interop::ipvsadm;
 use lvsmesh_interop::ipvsadm::listing as render;
 
 const RESTORED: &str = "\
-FILE has the lines of `lvsctl ipvs save` or `ipvsadm -Sn`, one service (-A) or real server (-a) a
-line, with or without `ipvsadm` before them; blank lines and lines that begin with # are passed over.
+FILE has the format of `lvsctl ipvs save` or `ipvsadm -Sn`: one service (-A) or real server (-a) per \
+line, optionally prefixed with `ipvsadm`. Blank lines and comments are ignored.
 
-What the file has and the node's kernel lacks is added. What is there already stays as it is, also
-with other settings, and nothing is removed. Services that lvsmesh made, or would make by the desired
-state, are left alone: change those with `lvsctl apply`. lvsmesh does not look after what was added:
-a restart of the machine removes it.
+Entries missing from the node's kernel are added. Existing entries are not changed, and nothing is \
+removed. Services managed by lvsmesh are skipped: change those with `lvsctl apply`. The added entries \
+are not managed, and do not survive a reboot.
 
 Exits with 1 if the kernel still differs from the file.";
 
-/// Print the table as lines that `ipvsadm -R` and `lvsctl ipvs restore` take, with the thresholds that `ipvsadm -S` leaves out.
+/// Print the table for `ipvsadm -R` or `lvsctl ipvs restore`, including the thresholds that `ipvsadm -S` omits.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Save {
-    /// The node whose table is saved; the holder of the VIPs if not given.
+    /// The node whose table is saved. Default: the holder.
     #[arg(
         long,
         value_name = "NAME",
@@ -39,12 +38,12 @@ pub(crate) struct Save {
     )]
     node: String,
 
-    /// Leave out the services that lvsmesh made.
+    /// Save only services that lvsmesh does not manage.
     #[arg(long)]
     foreign: bool,
 }
 
-/// Add to a node's kernel what a saved table has and it lacks.
+/// Add the missing entries of a saved table to a node's kernel.
 #[derive(Debug, clap::Args)]
 #[command(after_help = RESTORED)]
 pub(crate) struct Restore {
@@ -56,7 +55,7 @@ pub(crate) struct Restore {
     #[arg(short, long, value_name = "FILE")]
     file: PathBuf,
 
-    /// Show what would be added, but add nothing; exits with 3 if something would.
+    /// Show what would be added without adding it. Exits with 3 if there is anything.
     #[arg(long)]
     dry_run: bool,
 }
@@ -72,7 +71,7 @@ impl Save {
             refused_by_ipvsadm: &refused,
         };
         let remark = |why: &String| {
-            format!("note: `ipvsadm -R` stops at {why}; `lvsctl ipvs restore` takes it\n")
+            format!("note: `ipvsadm -R` would fail at {why}; `lvsctl ipvs restore` accepts it\n")
         };
         let done = Done {
             complaint: refused.iter().map(remark).collect(),
@@ -85,7 +84,7 @@ impl Save {
             details: unsaid,
             ..Failure::new(
                 Exit::Failed,
-                "these real servers cannot be written as options of ipvsadm, and are not saved",
+                "these real servers cannot be expressed as ipvsadm options, and were not saved",
             )
         };
         Ok(Done {
@@ -115,7 +114,7 @@ impl Restore {
             let done = if dry_run { "would be added" } else { "added" };
             lines
                 + &format!(
-                    "node `{}`: {count} {done}, {} stood already\n",
+                    "node `{}`: {count} {done}, {} already present\n",
                     answer.node, answer.standing
                 )
         })?;

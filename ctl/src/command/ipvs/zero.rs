@@ -10,7 +10,7 @@ use crate::output::PerNode;
 use crate::output::{Done, present};
 use lvsmesh_interop::ipvsadm;
 
-/// Set the counters of a service and its real servers to zero, or those of all services.
+/// Zero the counters of one service, or of all.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Zero {
     #[command(flatten)]
@@ -64,7 +64,7 @@ impl Zero {
         };
         let nodes = answers.into_iter().map(|answer| answer.node).collect::<Vec<_>>();
         let text = present(format, &PerNode::from_iter(&nodes), || {
-            nodes.iter().map(|node| format!("counters of node `{node}` are zero\n")).collect()
+            nodes.iter().map(|node| format!("zeroed the counters of node `{node}`\n")).collect()
         })?;
         Ok(unheard.beside(text, &[]))
     }

@@ -96,9 +96,9 @@ fn what_operators_say_is_on_the_screen_until_it_ends() {
     };
     let all = [said("192.168.3.3", "up", 7_200_000), said("192.168.3.102:80", "weight 5", 0)];
     insta::assert_snapshot!(overrides(&all), @r"
-    OVERRIDE          COUNTS AS  BY            UNTIL
-    192.168.3.3       up         operator/ann  1970-01-01T02:00:00Z  the check is wrong
-    192.168.3.102:80  weight 5   operator/ann  cleared               the check is wrong
+    OVERRIDE          SET TO    BY            UNTIL
+    192.168.3.3       up        operator/ann  1970-01-01T02:00:00Z  the check is wrong
+    192.168.3.102:80  weight 5  operator/ann  cleared               the check is wrong
     ");
 }
 
@@ -154,15 +154,15 @@ fn a_wide_status_has_what_the_usual_one_leaves_out() {
     revision  7
     seen by   lvs-2
 
-    VIP  ADDRESSES      HOLDER  EPOCH   LEASE  PROMISE  GATE      ALSO ON
-    web  192.168.3.100  lvs-1       3  163 ms   200 ms  in force  -
+    VIP  ADDRESSES      HOLDER  EPOCH   LEASE  PROMISE  GATE    ALSO ON
+    web  192.168.3.100  lvs-1       3  163 ms   200 ms  in use  -
 
     SERVICE
     web  tcp 192.168.3.100:80  2/2 ready  wlc        serving
       192.168.3.3:80           weight 3   web-1      serving
       192.168.3.102:80         weight 3   lvs-2      serving
-      sorry pool page          1/1 ready             stands by
-      192.168.3.9:80           weight 1   unmanaged  stands by
+      sorry pool page          1/1 ready             standby
+      192.168.3.9:80           weight 1   unmanaged  standby
 
     POOL  SOURCE  REAL SERVERS  STATE
     web   listed             0  -
@@ -176,7 +176,7 @@ fn a_wide_status_has_what_the_usual_one_leaves_out() {
     web-1   3  realserver            witness  192.168.3.3           7  0.1.0    converged           0         0  -
 
     WARNINGS
-      lvs-1: foreign services, left alone: tcp 192.168.3.101:25
+      lvs-1: unmanaged IPVS services: tcp 192.168.3.101:25
     ");
 }
 
@@ -202,7 +202,7 @@ fn a_fleet_that_serves_or_survives_less_than_it_should_is_degraded() {
         silent: true,
         ..VipStatus::default()
     });
-    assert!(table(&status, false).contains("lvs-1 (silent)"), "{}", table(&status, false));
+    assert!(table(&status, false).contains("lvs-1 (not announcing)"), "{}", table(&status, false));
     status.services[0].ready = 0;
     status.services.push(ServiceStatus { name: "empty".into(), ..ServiceStatus::default() });
     status.nodes[1].reachable = false;
@@ -210,9 +210,9 @@ fn a_fleet_that_serves_or_survives_less_than_it_should_is_degraded() {
     VIP group web is also on lvs-2
     VIP group mail is held without a lease
     VIP group dns has no holder
-    VIP group ntp is held by lvs-1 in silence
-    service web is down: nobody holds the VIP
-    service empty is down: nobody holds the VIP
+    VIP group ntp is held but not announced by lvs-1
+    service web is down: no director holds the VIP
+    service empty is down: no director holds the VIP
     node lvs-2 is unreachable
     ");
 }
@@ -237,7 +237,7 @@ fn what_is_wrong_stands_beside_what_it_is_wrong_with() {
                 "[2001:db8:0:3:0:0:0:9]:53",
                 1,
                 "",
-                "check failed: refused (4 probes in a row)",
+                "health check failed: refused (4 probes in a row)",
             ),
             real_server("192.168.3.102:53", 1, "lvs-2", "lvs-2: VIP 192.168.3.100 not on lo"),
             RealServerStatus {
@@ -246,7 +246,7 @@ fn what_is_wrong_stands_beside_what_it_is_wrong_with() {
                     "192.168.3.8:53",
                     65_535,
                     "",
-                    "kept by min_healthy 1: check failed: timed out",
+                    "kept by min_healthy 1: health check failed: timed out",
                 )
             },
         ],
@@ -283,9 +283,9 @@ fn what_is_wrong_stands_beside_what_it_is_wrong_with() {
     dns  udp 192.168.3.100:53, udp [2001:db8::100]:53  1/5 ready     rr         degraded: 2 of 5 real servers are down
       192.168.3.9:53                                   weight 0      unmanaged  drained
       192.168.3.7:53                                   weight 0      unmanaged  drained by operator/ann: new kernel
-      [2001:db8:0:3:0:0:0:9]:53                        weight 1      unmanaged  out: check failed: refused (4 probes in a row)
+      [2001:db8:0:3:0:0:0:9]:53                        weight 1      unmanaged  out: health check failed: refused (4 probes in a row)
       192.168.3.102:53                                 weight 1      lvs-2      out: lvs-2: VIP 192.168.3.100 not on lo
-      192.168.3.8:53                                   weight 65535  unmanaged  serving: kept by min_healthy 1: check failed: timed out
+      192.168.3.8:53                                   weight 65535  unmanaged  serving: kept by min_healthy 1: health check failed: timed out
 
     POOL  SOURCE  REAL SERVERS  STATE
     dns   dns                4  stale  SERVFAIL for _dns._udp.example.net.
@@ -298,7 +298,7 @@ fn what_is_wrong_stands_beside_what_it_is_wrong_with() {
     WARNINGS
       node web-1 has been silent for 12 s
       vip web: also on lvs-2
-      lvs-1: foreign services, left alone: tcp 192.168.3.9:25, fwmark 7
+      lvs-1: unmanaged IPVS services: tcp 192.168.3.9:25, fwmark 7
       lvs-1: drift repaired 2 times, last: add service tcp 192.168.3.100:80 (wlc)
       lvs-2: the kernel has no IPVS: install linux-image-amd64
     ");
@@ -314,7 +314,7 @@ fn a_service_says_what_stands_in_for_it_and_why_it_does() {
         reason: String::new(),
         real_servers: vec![
             standing_by("192.168.3.20:80"),
-            real_server("192.168.3.21:80", 1, "", "check failed: refused"),
+            real_server("192.168.3.21:80", 1, "", "health check failed: refused"),
         ],
     };
     status.services[0].sorry = vec![last.clone()];
@@ -324,11 +324,11 @@ fn a_service_says_what_stands_in_for_it_and_why_it_does() {
         text.lines().skip(1).collect::<Vec<_>>().join("\n")
     };
     let well = services(&status);
-    let reason = "weight 3 of pool web is up, and 4 is needed";
+    let reason = "pool web has weight 3 up, but needs 4";
     let service = &mut status.services[0];
     service.ready = 0;
     service.real_servers = vec![
-        real_server("192.168.3.3:80", 3, "web-1", "check failed: refused"),
+        real_server("192.168.3.3:80", 3, "web-1", "health check failed: refused"),
         RealServerStatus {
             serving: true,
             ..real_server("192.168.3.102:80", 0, "lvs-2", &format!("no new connections: {reason}"))
@@ -345,16 +345,16 @@ fn a_service_says_what_stands_in_for_it_and_why_it_does() {
     web  tcp 192.168.3.100:80  2/2 ready  wlc        serving
       192.168.3.3:80           weight 3   web-1      serving
       192.168.3.102:80         weight 3   lvs-2      serving
-      sorry pool page          1/2 ready             stands by
-      192.168.3.21:80          weight 1   unmanaged  out: check failed: refused
+      sorry pool page          1/2 ready             standby
+      192.168.3.21:80          weight 1   unmanaged  out: health check failed: refused
 
-    web  tcp 192.168.3.100:80  0/2 ready  wlc        down: on sorry pool spare: weight 3 of pool web is up, and 4 is needed
-      192.168.3.3:80           weight 3   web-1      out: check failed: refused
-      192.168.3.102:80         weight 0   lvs-2      no new connections: weight 3 of pool web is up, and 4 is needed
+    web  tcp 192.168.3.100:80  0/2 ready  wlc        down: on sorry pool spare: pool web has weight 3 up, but needs 4
+      192.168.3.3:80           weight 3   web-1      out: health check failed: refused
+      192.168.3.102:80         weight 0   lvs-2      no new connections: pool web has weight 3 up, but needs 4
       sorry pool spare         1/1 ready             serves
-      192.168.3.9:80           weight 1   unmanaged  serving; no agent vouches for it
-      sorry pool page          1/2 ready             stands by
-      192.168.3.21:80          weight 1   unmanaged  out: check failed: refused
+      192.168.3.9:80           weight 1   unmanaged  serving (no agent)
+      sorry pool page          1/2 ready             standby
+      192.168.3.21:80          weight 1   unmanaged  out: health check failed: refused
     ");
 }
 
@@ -371,7 +371,7 @@ fn nothing_is_said_twice_and_a_service_that_nobody_answers_for_says_so() {
         "lvs-1: 2 changes by others repaired, last: add service tcp 192.168.3.100:80 (wlc)",
     ]);
     let screen = table(&status, false);
-    assert!(screen.contains("down: nobody holds the VIP"), "{screen}");
+    assert!(screen.contains("down: no director holds the VIP"), "{screen}");
     assert_eq!(screen.matches("no IPVS").count(), 1, "{screen}");
     assert_eq!(screen.matches("add service").count(), 1, "{screen}");
 }
@@ -392,7 +392,7 @@ fn without_a_quorum_the_first_lines_say_so() {
     seen by   lvs-2
 
     VIP  ADDRESSES      HOLDER  EPOCH  LEASE
-    web  192.168.3.100  nobody      3      -
+    web  192.168.3.100  none        3      -
     ");
 }
 

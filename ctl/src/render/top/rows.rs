@@ -165,7 +165,7 @@ fn directors(seen: &WatchTrafficResponse) -> Vec<Row> {
     let holders: Vec<&str> = vips.map(|vip| vip.holder.as_str()).collect();
     let row = |it: &lvsmesh_proto::v1::DirectorTraffic| {
         let (rank, state) = match it.unread.is_empty() {
-            false => (1, "cannot be read"),
+            false => (1, "unavailable"),
             true if holders.contains(&it.director.as_str()) => (2, "▲ holds the VIPs"),
             true => (2, "ready"),
         };
@@ -188,7 +188,7 @@ fn services(seen: &WatchTrafficResponse) -> Vec<(Row, Vec<Row>)> {
         let behind = behind.filter(|it| it.serving);
         let real_servers =
             service.real_servers.iter().chain(behind).map(|it| real_server(it, &known));
-        let serve = format!("{} of {} serve", service.ready, service.total);
+        let serve = format!("{} of {} serving", service.ready, service.total);
         let verdict = Verdict::of(service, seen.status.as_ref().map_or(&[], |status| &status.vips));
         let (rank, state) = match verdict.level {
             Level::Down => (0, format!("✕ {verdict}")),

@@ -80,18 +80,18 @@ fn seen(resolvers: usize) -> WatchTrafficResponse {
 #[test]
 fn what_is_wrong_comes_first_and_then_what_carries_most() {
     insta::assert_snapshot!(page(&seen(2)), @r"
-    blue: serving, 1 thing to look at   (seen by lvs-2 at 2024-02-29T12:34:56Z)
+    blue: serving, 1 warning   (seen by lvs-2 at 2024-02-29T12:34:56Z)
     ! real server 192.0.2.13:80 gets no traffic: refused [2J  `lvsctl explain web 192.0.2.13:80`
 
                                                   CONN/S     ACTIVE   PKT/S IN  PKT/S OUT     B/S IN    B/S OUT   INACTIVE
     lvs-1                  ▲ holds the VIPs         8195          3      81.9k          0       101M          0          0
-    lvs-2                  cannot be read
-    web  tcp 192.0.2.3:80  ! 2 of 4 serve             75          3        750          0       925k          0          0
+    lvs-2                  unavailable
+    web  tcp 192.0.2.3:80  ! 2 of 4 serving           75          3        750          0       925k          0          0
       192.0.2.13:80        ✕ down
       192.0.2.12:80        ◐ drains
       192.0.2.14:80        ● serves, weight 3         70          3        700          0       864k          0          0
       192.0.2.11:80        ● serves, weight 3          5          3         50          0      61.7k          0          0
-    dns  tcp 192.0.2.3:80  ● 2 of 2 serve           8120          3      81.2k          0       100M          0          0
+    dns  tcp 192.0.2.3:80  ● 2 of 2 serving         8120          3      81.2k          0       100M          0          0
       10.0.0.0:53          ● serves, weight 3
       10.0.0.1:53          ● serves, weight 3
     ");

@@ -43,15 +43,15 @@ fn a_group_is_shown_with_its_fences() {
     web  lvs-1       7  143 ms  agent    -
 
     web (attach: responder)
-      failover        a silent holder is replaced after promises of 200 ms
-      fences          the holder's agent reads its lease before each answer, announcement and advert
-                      no kernel answers for the VIP: an agent that is dead, stopped or cut off is silent by itself
-                      the guard says goodbye for a dead agent, and kills one that stands still for a second, or for a lease if that is longer
-      two may answer  partition, power loss, clocks up to 2 % apart: none
-                      crash: none; hang: none, but for one answer that was under way when it stopped
-                      a virtual machine paused from outside: what was left of its lease, or until it hears the new holder
+      failover        an unresponsive holder is replaced after 200 ms
+      fencing         the holder's agent checks its lease before each reply, announcement and advert
+                      only the agent answers ARP and NDP for the VIP, so a dead, stopped or isolated agent stays silent
+                      the guard process sends a priority-0 advert for a dead agent, and kills one that hangs for a second or one lease, whichever is longer
+      split brain     partition, power loss, clock drift up to 2 %: not possible
+                      crash: not possible; hang: at most one reply that was in flight
+                      paused virtual machine: possible for the rest of its lease, or until it hears the new holder
       no quorum       strict:
-                      nobody answers
+                      the VIPs go down
       failback        never: the VIPs stay where they are
     ");
 }
@@ -69,11 +69,11 @@ fn what_is_promised_without_a_quorum_follows_the_policy_and_the_directors() {
     let learner = NodeStatus { raft: "learner".into(), ..director.clone() };
     status.nodes = vec![director.clone(), director.clone(), learner];
     let auto = without_quorum(NoQuorum::Auto, &status);
-    assert_eq!(auto[0], "auto: `vrrp-fallback`, as 2 directors vote");
+    assert_eq!(auto[0], "auto: `vrrp-fallback`, because 2 directors vote");
     assert_eq!(auto[1..], without_quorum(NoQuorum::VrrpFallback, &status)[1..]);
     status.nodes.push(director);
     let auto = without_quorum(NoQuorum::Auto, &status);
-    assert_eq!(auto, ["auto: `strict`, as 3 directors vote", "nobody answers"]);
+    assert_eq!(auto, ["auto: `strict`, because 3 directors vote", "the VIPs go down"]);
     assert!(without_quorum(NoQuorum::Sticky, &status)[2].contains("no other director takes"));
     let partition = |policy| overlap(Attach::Responder, false, policy)[0];
     assert!(partition(Policy::Strict).starts_with("partition, "));
@@ -90,8 +90,12 @@ fn a_move_back_says_what_it_waits_for() {
     };
     let lines: Vec<String> = [
         waiting("time", 41_001, ""),
-        waiting("fit", 0, "it does not answer: connection refused"),
-        waiting("connections", 0, "it knows 3 of 9 established connections, and needs 19 of 20"),
+        waiting("fit", 0, "it is unreachable: connection refused"),
+        waiting(
+            "connections",
+            0,
+            "it has synchronized 3 of 9 established connections, and needs 95 %",
+        ),
         waiting("operator", 0, ""),
         waiting("pause", 20_000, ""),
         waiting("move", 0, ""),
@@ -101,16 +105,16 @@ fn a_move_back_says_what_it_waits_for() {
     .collect();
     insta::assert_snapshot!(lines.join("\n"), @r"
     failback to lvs-1 in 42 s
-    failback to lvs-1 when it can hold: it does not answer: connection refused
-    failback to lvs-1 when it has caught up: it knows 3 of 9 established connections, and needs 19 of 20
-    no failback to lvs-1 until the VIPs move or it has been down: an operator moved them here (`lvsctl failover --to lvs-1` moves them back)
-    failback to lvs-1 in 20 s at the earliest: the last move to it failed
+    failback to lvs-1 when it is eligible: it is unreachable: connection refused
+    failback to lvs-1 when it has caught up: it has synchronized 3 of 9 established connections, and needs 95 %
+    failback to lvs-1 is suspended after a manual failover, until the VIPs move or lvs-1 restarts (`lvsctl failover --to lvs-1` moves them back)
+    failback to lvs-1 in 20 s at the earliest: the last attempt failed
     failback to lvs-1 now
     ");
     let policy = Failback::Delayed(std::time::Duration::from_secs(60));
     assert_eq!(
         failback(policy, Some(&waiting("time", 41_001, ""))),
-        "delayed: to a preferred director that has been fit for 1m; failback to lvs-1 in 42 s"
+        "delayed: to a preferred director that has been eligible for 1m; failback to lvs-1 in 42 s"
     );
 }
 
@@ -122,9 +126,9 @@ fn a_gate_promises_the_same_for_both_ways_to_attach() {
         let document = document(attach);
         let text = table(&document, &status, &groups(&document, &status, None));
         for line in [
-            "fences          the holder's kernel lets no answer, announcement or advert leave the VIP's interface from the lease's end on",
-            "crash, with the guard or alone: none; hang: none (on the VIP's interface)\n",
-            "kills one that stands still for a second, or for a lease",
+            "fencing         the holder's kernel drops ARP and NDP replies, announcements and adverts on the VIP's interface once the lease expires",
+            "crash, with or without the guard: not possible; hang: not possible on the VIP's interface\n",
+            "kills one that hangs for a second or one lease",
         ] {
             assert!(text.contains(line), "{attach}: {text}");
         }
@@ -133,16 +137,19 @@ fn a_gate_promises_the_same_for_both_ways_to_attach() {
     status.vips[0].ungated_reason = "`beat.gate` is false".into();
     let document = document("address");
     let text = table(&document, &status, &groups(&document, &status, None));
-    let line = "fences          no deadline in the packet path: `beat.gate` is false";
+    let line = "fencing         the eBPF egress filter is not active: `beat.gate` is false";
     assert!(text.contains(line), "{text}");
-    assert!(text.contains("kills one that stands still for a lease\n"), "{text}");
+    assert!(text.contains("kills one that hangs for one lease\n"), "{text}");
 }
 
 #[test]
 fn an_address_that_its_kernel_answers_for_promises_less() {
     let (document, status) = (document("address"), status(""));
     let text = table(&document, &status, &groups(&document, &status, Some("web")));
-    assert!(text.contains("web  nobody      7      -  kernel"), "{text}");
-    assert!(text.contains("crash together with the guard: until the address's lifetime"), "{text}");
+    assert!(text.contains("web  none        7      -  kernel"), "{text}");
+    assert!(
+        text.contains("crash together with the guard: possible until the address expires"),
+        "{text}"
+    );
     assert!(groups(&document, &status, Some("wbe")).is_empty());
 }

@@ -56,28 +56,40 @@ impl Writer {
                 self.note(format!("pool {pool}: {what}"));
             }
         };
-        note(check.kind == CheckKind::Tls, "keepalived makes no TLS handshake alone");
-        note(check.kind.asks_for_health(), "keepalived only connects to gRPC servers");
+        note(check.kind == CheckKind::Tls, "keepalived has no TLS-only health check");
+        note(
+            check.kind.asks_for_health(),
+            "keepalived checks gRPC servers only with a TCP connection",
+        );
         if let Some(command) = unknown {
             let what = format!(
-                "write a MISC_CHECK with the program that `agent.toml` has as `{command}`, or export with --agent-config"
+                "add a MISC_CHECK with the program named `{command}` in `agent.toml`, or export with --agent-config"
             );
             note(true, &what);
         }
-        note(check.dynamic && unknown.is_some(), "give that MISC_CHECK `misc_dynamic`");
-        note(check.source.is_some(), "write `bindto` with the director's own address");
-        note(check.kind == CheckKind::Https && check.verify, "keepalived looks at no certificate");
+        note(check.dynamic && unknown.is_some(), "add `misc_dynamic` to that MISC_CHECK");
+        note(check.source.is_some(), "add `bindto` with the director's own address");
+        note(
+            check.kind == CheckKind::Https && check.verify,
+            "keepalived does not verify certificates",
+        );
         let head = check.page.as_ref().is_some_and(|page| page.method == Method::Head);
-        note(head, "keepalived asks with GET");
-        note(check.page.as_ref().is_some_and(|page| page.http2), "keepalived speaks no HTTP/2");
+        note(head, "keepalived always uses GET");
+        note(
+            check.page.as_ref().is_some_and(|page| page.http2),
+            "keepalived does not support HTTP/2",
+        );
         let headers = check
             .page
             .as_ref()
             .is_some_and(|page| page.headers.len() > check.host_header().iter().len());
-        note(headers, "keepalived sends no headers of one's own");
-        note(check.through == Through::Vip, "keepalived probes no VIP of a real server");
-        note(check.by != By::Director, "keepalived asks nobody on a real server");
-        note(check.rise > 1, "one success is enough for keepalived");
+        note(headers, "keepalived cannot send custom headers");
+        note(
+            check.through == Through::Vip,
+            "keepalived cannot probe a real server through the VIP",
+        );
+        note(check.by != By::Director, "keepalived cannot run health checks on the real server");
+        note(check.rise > 1, "keepalived has no `rise`: one success is enough");
     }
 
     fn page_check(&mut self, check: &Check, page: &Page, usual: Duration) {

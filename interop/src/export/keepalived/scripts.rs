@@ -155,7 +155,9 @@ impl Writer {
             });
         }
         for name in track.port.keys() {
-            self.note(format!("track.port.{name}: keepalived tracks no port; write a vrrp_script"));
+            self.note(format!(
+                "track.port.{name}: keepalived cannot track a port; use a vrrp_script"
+            ));
         }
     }
 
@@ -165,7 +167,7 @@ impl Writer {
             self.line(format_args!("user {user}"));
         }
         if !matches!(user.as_str(), "" | "root") {
-            self.note("`keepalived -t` of 2.2.7 terminates itself where a script's `user` is not root; 2.2.8 does not".to_owned());
+            self.note("`keepalived -t` 2.2.7 kills itself if a script's `user` is not root; 2.2.8 does not".to_owned());
         }
     }
 
@@ -257,7 +259,9 @@ impl Writer {
         let command = command(entry.command.as_deref().unwrap_or_default(), values);
         self.line(format!("{word} {command} {}", user(entry)).trim_end());
         if scripts.next().is_some() {
-            self.note(format!("keepalived has one {word} script in a block: the first is written"));
+            self.note(format!(
+                "keepalived allows one {word} script per block: only the first is exported"
+            ));
         }
     }
 

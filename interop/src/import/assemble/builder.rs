@@ -115,16 +115,17 @@ impl Made {
             let (first, another) = (possible.next().cloned(), possible.next().is_some());
             let Some(vip) = first else {
                 let family = if entry.ipv6 { "IPv6" } else { "IPv4" };
-                let why = format!(
-                    "a firewall mark's service belongs to a VIP group, and none has an {family} address"
-                );
+                let why =
+                    format!("a fwmark service needs a VIP group, and none has an {family} address");
                 outcomes.unsupported(entry.origin, why.clone());
                 outcomes.unsupported(entry.listen, why);
                 continue;
             };
             if another {
                 let name = &vip.name;
-                let why = format!("the service belongs to VIP group {name}, with which all move");
+                let why = format!(
+                    "the service was assigned to VIP group {name}; all groups move together"
+                );
                 outcomes.changed(entry.listen, why);
             }
             let pool = self.pool(entry, &service_name(&vip.name, &entry.service), used);

@@ -22,7 +22,7 @@ pub(super) fn prune(made: &mut Made, outcomes: &mut Outcomes, report: &mut Repor
         targets.dedup_by(|(one, _), (other, _)| one == other);
         let Some((first, _)) = targets.first() else {
             for fault in faults {
-                report.remark(format!("the document has a fault: {fault}"));
+                report.remark(format!("the document has an error: {fault}"));
             }
             return;
         };
@@ -107,7 +107,7 @@ impl Made {
         let why = hint.as_ref().map_or(message.clone(), |hint| format!("{message}; {hint}"));
         let mut say = |origins: &[usize], what: &str| {
             for &origin in origins {
-                outcomes.set(origin, Outcome::Unsupported, format!("{what} left out: {why}"));
+                outcomes.set(origin, Outcome::Unsupported, format!("{what} skipped: {why}"));
             }
         };
         match *target {
@@ -116,7 +116,7 @@ impl Made {
                 let origin = self.vips.remove(vip);
                 say(&[origin.group], "VIP group");
                 say(&origin.addresses, "VIP group");
-                report.remark(format!("VIP group {} is left out: {why}", gone.name));
+                report.remark(format!("VIP group {} skipped: {why}", gone.name));
                 self.leave_services(&why, outcomes, |service| service.vip == gone.name);
             }
             Target::Excluded(vip, at) => {
@@ -184,7 +184,7 @@ impl Made {
         for (service, origins) in services.into_iter().zip(origins) {
             if which(&service) {
                 for origin in origins {
-                    outcomes.set(origin, Outcome::Unsupported, format!("service left out: {why}"));
+                    outcomes.set(origin, Outcome::Unsupported, format!("service skipped: {why}"));
                 }
             } else {
                 self.document.services.push(service);

@@ -86,6 +86,6 @@ fn an_address_that_is_left_out_leaves_the_services_that_name_it() {
     assert_eq!(faults(&document), [], "{}", report.text());
     let on: Vec<_> = document.services.iter().map(|it| (&*it.name, it.addresses.len())).collect();
     assert_eq!(on, [("imported-80", 1), ("imported-80-2", 1)]);
-    assert!(outcomes.get(40).is_some_and(|(_, why)| why.contains("service left out")));
+    assert!(outcomes.get(40).is_some_and(|(_, why)| why.contains("service skipped")));
     assert_eq!(outcomes.get(20), None);
 }

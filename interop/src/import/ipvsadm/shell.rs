@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::import::outcomes::Outcomes;
 use crate::import::report::Outcome;
 
-const ADVICE: &str = "run the script, and import what `ipvsadm -Sn` prints then";
+const ADVICE: &str = "run the script, and import the output of `ipvsadm -Sn`";
 
 /// Loops may make so many rules, and a variable may be so long.
 const MOST: usize = 100_000;
@@ -68,9 +68,7 @@ impl Script<'_> {
                 None => {
                     self.outcomes.unsupported(
                         number,
-                        format!(
-                            "only a shell can make this list: write its words out, or {ADVICE}"
-                        ),
+                        format!("this list needs a shell to expand: write it out, or {ADVICE}"),
                     );
                     vec![None]
                 }
@@ -91,7 +89,7 @@ impl Script<'_> {
         }
         let first = line.split_whitespace().next().unwrap_or_default();
         if INERT.contains(&first) || line.ends_with(')') && !line.contains(' ') {
-            return self.outcomes.set(number, Outcome::Idle, "it changes no table");
+            return self.outcomes.set(number, Outcome::Idle, "it does not change the table");
         }
         match self.expand(line) {
             Some(line)
@@ -101,15 +99,17 @@ impl Script<'_> {
                 self.rules.push((number, line));
             }
             None if first.starts_with('$') || first.ends_with("ipvsadm") => {
-                self.outcomes
-                    .unsupported(number, format!("only a shell knows a value in it: {ADVICE}"));
+                self.outcomes.unsupported(
+                    number,
+                    format!("a value in it needs a shell to expand: {ADVICE}"),
+                );
             }
             Some(_) | None if self.variables.is_empty() => {
                 self.rules.push((number, line.to_owned()));
             }
             Some(_) | None => self.outcomes.unsupported(
                 number,
-                "no call of ipvsadm; commands are not run, and conditions not evaluated",
+                "not an ipvsadm command; commands are not run, and conditions are not evaluated",
             ),
         }
     }

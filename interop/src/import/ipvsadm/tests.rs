@@ -104,9 +104,7 @@ fn plain_variables_and_loops_are_filled_in_and_the_rest_gets_advice() {
     );
     let report = script("`echo $RIPS | sed -e 's/,/ /g'`").report.text();
     assert!(
-        report.contains(
-            "write its words out, or run the script, and import what `ipvsadm -Sn` prints"
-        ),
+        report.contains("write it out, or run the script, and import the output of `ipvsadm -Sn`"),
         "{report}"
     );
 }

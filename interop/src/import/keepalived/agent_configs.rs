@@ -65,7 +65,7 @@ pub(super) fn track_own_servers(directors: &mut [Director], outcomes: &mut Outco
             };
             let Some((address, port)) = own(&server) else { continue };
             let why = format!(
-                "each file has another single real server on port {port}, which is taken to be the director itself: there is no service, the holder answers at the VIP and tracks that server, and notify_up and notify_down are not run"
+                "each file has a different single real server on port {port}, assumed to be the director itself: no service is created, the holder serves the VIP directly and tracks that server, and notify_up and notify_down are not run"
             );
             outcomes.differs(server.origin, why);
             director.notifies.retain(|notify| notify.owner != server.origin);
@@ -91,7 +91,7 @@ pub(super) fn track_own_servers(directors: &mut [Director], outcomes: &mut Outco
                     if settings.kind != CheckKind::Tcp {
                         outcomes.differs(
                             check.origin,
-                            "a director's own server is tracked by a TCP connection alone",
+                            "a director's own server is tracked only with a TCP connection",
                         );
                     }
                 } else {

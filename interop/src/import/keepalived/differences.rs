@@ -15,13 +15,13 @@ pub(super) fn directors(directors: &[Director], document: &Document) -> Vec<Stri
     let mut lines = Vec::new();
     if document.fleet.no_quorum == NoQuorum::Auto {
         lines.push(
-            "two directors have no majority when one fails: `fleet.no_quorum: auto` lets the other hold the VIPs; with a third voter write `strict`"
+            "two directors lose quorum when one fails: `fleet.no_quorum: auto` lets the other hold the VIPs; with a third voter, use `strict`"
                 .to_owned(),
         );
     }
     if directors.len() == 1 {
         lines.push(
-            "one file does not show the other directors: import all with --node NAME=FILE, or set `vips[].preference` and, for a pair, `fleet.no_quorum: auto`".to_owned(),
+            "a single file does not describe the other directors: import all with --node NAME=FILE, or set `vips[].preference` and, for a pair, `fleet.no_quorum: auto`".to_owned(),
         );
     }
     lines.extend(links(directors));
@@ -31,7 +31,7 @@ pub(super) fn directors(directors: &[Director], document: &Document) -> Vec<Stri
     let tracked: BTreeSet<&String> = directors.iter().flat_map(|it| it.track.names()).collect();
     if !tracked.is_empty() {
         lines.push(format!(
-            "tracked: {}. What fails on every director leaves the VIPs where they are; keepalived gives them up. A script must report by its exit status: stopping keepalived moves nothing",
+            "tracked: {}. If something fails on every director, the VIPs stay where they are; keepalived releases them. A script must report through its exit status: stopping keepalived has no effect",
             some(&Vec::from_iter(tracked))
         ));
     }
@@ -56,7 +56,7 @@ pub(super) fn directors(directors: &[Director], document: &Document) -> Vec<Stri
         directors.iter().filter(|it| it.guessed).filter_map(|it| it.name.as_ref()).collect();
     if !guessed.is_empty() {
         lines.push(format!(
-            "`vips[].preference` has names made from router_id: {}; if nodes have others, say --node NAME=FILE",
+            "`vips[].preference` uses names from router_id: {}; if the nodes have other names, use --node NAME=FILE",
             some(&guessed)
         ));
     }
@@ -70,7 +70,7 @@ fn links(directors: &[Director]) -> Vec<String> {
         let elsewhere = instance.addresses.iter().filter_map(|it| it.interface.as_deref());
         for interface in elsewhere.collect::<BTreeSet<_>>() {
             lines.insert(format!(
-                "{}: keepalived announces its VIPs on {interface} by adverts on {}, the fleet by adverts on {interface}: neither hears the other, so stop keepalived before the fleet takes them",
+                "{}: keepalived advertises its VIPs for {interface} on {}, but the fleet advertises on {interface}: neither receives the other's adverts, so stop keepalived before the fleet takes over",
                 instance.name, instance.interface
             ));
         }

@@ -127,7 +127,7 @@ fn globals(
         match node.keyword() {
             "router_id" | "lvs_id" => match node.value(1) {
                 Some(id) => director.router_id = Some((id.to_owned(), node.id)),
-                None => outcomes.wrong(node.id, "no value"),
+                None => outcomes.wrong(node.id, "missing value"),
             },
             word if word.starts_with("vrrp_garp_") || word == "vrrp_gna_interval" => {
                 defaults.garp.take(node, outcomes);
@@ -168,12 +168,13 @@ fn scripts(nodes: &[Node], director: &mut Director, outcomes: &mut Outcomes) {
 fn fifo(node: &Node, director: &mut Director, outcomes: &mut Outcomes) {
     let path = node.value(1).filter(|path| path.starts_with('/') && director.fifo.is_none());
     let Some(path) = path.filter(|path| !path.starts_with("/tmp/")) else {
-        return outcomes.unsupported(node.id, "`notify.fifo` is one absolute path, outside /tmp");
+        return outcomes
+            .unsupported(node.id, "`notify.fifo` must be one absolute path outside /tmp");
     };
     if node.keyword() != "notify_fifo" || node.value(2).is_some() {
         outcomes.differs(
             node.id,
-            "the FIFO gets the lines of instances and of servers, and only root can read it",
+            "the FIFO gets both instance and server events, and only root can read it",
         );
     }
     director.fifo = Some(path.to_owned());
@@ -187,7 +188,7 @@ fn old_sync(block: &Node, vrid: u8, director: &mut Director, outcomes: &mut Outc
             continue;
         }
         if director.sync.is_some() {
-            let why = "the daemon has an interface already";
+            let why = "the sync daemon already has an interface";
             outcomes.set(node.id, crate::import::report::Outcome::Idle, why);
             continue;
         }
@@ -200,7 +201,7 @@ fn timeouts(node: &Node, outcomes: &mut Outcomes) -> Option<Timeouts> {
     let mut words = node.words.iter().skip(1);
     while let Some(word) = words.next() {
         let Some(seconds) = words.next().and_then(|text| text.parse::<u32>().ok()) else {
-            outcomes.wrong(node.id, format!("no whole number of seconds follows `{word}`"));
+            outcomes.wrong(node.id, format!("expected a whole number of seconds after `{word}`"));
             return None;
         };
         match word.as_str() {
@@ -208,7 +209,10 @@ fn timeouts(node: &Node, outcomes: &mut Outcomes) -> Option<Timeouts> {
             "tcpfin" => found.tcp_fin = Some(seconds),
             "udp" => found.udp = Some(seconds),
             other => {
-                outcomes.wrong(node.id, format!("no timeout `{other}`: tcp, tcpfin or udp"));
+                outcomes.wrong(
+                    node.id,
+                    format!("unknown timeout `{other}`: expected tcp, tcpfin or udp"),
+                );
                 return None;
             }
         }
@@ -218,7 +222,7 @@ fn timeouts(node: &Node, outcomes: &mut Outcomes) -> Option<Timeouts> {
 
 fn sync(node: &Node, outcomes: &mut Outcomes) -> Option<Sync> {
     let Some(interface) = node.value(1) else {
-        outcomes.wrong(node.id, "no interface");
+        outcomes.wrong(node.id, "missing interface");
         return None;
     };
     let mut found = Sync {
@@ -248,7 +252,7 @@ fn sync(node: &Node, outcomes: &mut Outcomes) -> Option<Sync> {
             }
         };
         if !read {
-            outcomes.wrong(node.id, format!("`{word}` has no value that can be read"));
+            outcomes.wrong(node.id, format!("`{word}` has no valid value"));
             return None;
         }
     }
@@ -267,7 +271,7 @@ fn unused_groups(nodes: &[Node], outcomes: &mut Outcomes) {
             outcomes.set(
                 group.id,
                 crate::import::report::Outcome::Idle,
-                "no virtual_server names this group",
+                "no virtual_server uses this group",
             );
         }
     }

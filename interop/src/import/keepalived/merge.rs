@@ -106,14 +106,17 @@ fn name_directors(directors: &mut [Director], outcomes: &mut Outcomes, report: &
         let director = &mut directors[index];
         let Some((_, node)) = director.router_id else { continue };
         match &director.name {
-            Some(name) => outcomes.changed(node, format!("the director is `{name}`")),
-            None if alone => outcomes.changed(node, "names no director: say --node NAME=FILE"),
+            Some(name) => outcomes.changed(node, format!("the director is named `{name}`")),
+            None if alone => {
+                outcomes.changed(node, "not usable as a director name: use --node NAME=FILE")
+            }
             None if unique && text::is_name(&id) => {
-                outcomes.changed(node, format!("the director is taken to be `{id}`"));
+                outcomes.changed(node, format!("assuming that the director is `{id}`"));
                 director.name = Some(id);
                 director.guessed = true;
             }
-            None => outcomes.changed(node, "names no director: another file has the same"),
+            None => outcomes
+                .changed(node, "not usable as a director name: another file has the same value"),
         }
     }
     if directors.iter().any(|director| director.name.is_none()) && directors.len() > 1 {
@@ -169,7 +172,7 @@ fn gather(
     let mut note = |what: &str, here: String, there: String| {
         if here != there {
             differences
-                .push(format!("{what} is {here} here and {there} at {first}, which is taken"));
+                .push(format!("{what} is {here} here but {there} at {first}, which is used"));
         }
     };
     let number = |instance: &Instance| instance.vrrp.version.number().to_string();
@@ -195,11 +198,11 @@ fn gather(
     if routing(instance) != routing(known) {
         outcomes.differs(
             instance.origin,
-            format!("routes, rules or use_vmac differ from those at {first}, which are taken"),
+            format!("routes, rules or use_vmac differ from those at {first}, which are used"),
         );
     }
     if instance.vrrp.auth != known.vrrp.auth {
-        differences.push(format!("the authentication is another at {first}, which is taken"));
+        differences.push(format!("the authentication differs from that at {first}, which is used"));
     }
     if let (Peers::Unicast(here), Peers::Unicast(there)) =
         (&instance.vrrp.peers, &mut known.vrrp.peers)
@@ -306,7 +309,7 @@ impl Entries {
         if !differences.is_empty() {
             let first = places.name(known.origin);
             let text = differences.join("; ");
-            let why = format!("{first} is taken instead; here it differs: {text}");
+            let why = format!("{first} is used instead; this one differs: {text}");
             outcomes.differs(entry.origin, why);
         }
     }

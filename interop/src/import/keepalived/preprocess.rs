@@ -144,7 +144,7 @@ impl<'a> Reader<'a> {
 
     fn stop(&mut self, place: &Place, line: &str, why: &str) {
         if !std::mem::replace(&mut self.stopped, true) {
-            let why = format!("{why}; the rest is left out");
+            let why = format!("{why}; the rest is skipped");
             self.report.add(place.clone(), line, Outcome::Wrong, why);
         }
     }
@@ -172,8 +172,8 @@ impl<'a> Reader<'a> {
                 // The name of a block may be any; a value may not.
                 let block = line.contains(['{', '}']);
                 let why = match block {
-                    true => "not UTF-8: bytes that cannot be read are replaced",
-                    false => "not UTF-8, and left out: save the file as UTF-8",
+                    true => "not UTF-8: invalid bytes are replaced",
+                    false => "not UTF-8, and skipped: save the file as UTF-8",
                 };
                 self.report.add(place.clone(), line, Outcome::Wrong, why);
                 if !block && collecting.is_none() {
@@ -206,12 +206,7 @@ impl<'a> Reader<'a> {
             }
         }
         if let Some(Collecting { place, name, .. }) = collecting {
-            self.report.add(
-                place,
-                format!("${name}="),
-                Outcome::Wrong,
-                "the definition has no end",
-            );
+            self.report.add(place, format!("${name}="), Outcome::Wrong, "unterminated definition");
         }
     }
 
@@ -227,14 +222,14 @@ impl<'a> Reader<'a> {
             _ => pattern.trim_matches(['"', '\'']),
         };
         if file.chain.len() >= DEEPEST_INCLUDE {
-            let why = format!("more than {DEEPEST_INCLUDE} files inside each other");
+            let why = format!("includes are nested more than {DEEPEST_INCLUDE} deep");
             self.report.add(place, line, Outcome::Wrong, why);
             return;
         }
         match self.files.matching(file.directory, pattern) {
             Err(why) => self.report.add(place, line, Outcome::Wrong, why),
             Ok(texts) if texts.is_empty() => {
-                self.report.add(place, line, Outcome::Wrong, "no file has such a name");
+                self.report.add(place, line, Outcome::Wrong, "no file matches");
             }
             Ok(texts) => {
                 let names: Vec<_> = texts.iter().map(|text| text.name.as_str()).collect();
@@ -262,7 +257,7 @@ impl<'a> Reader<'a> {
     fn line(&mut self, file: &File<'_>, place: Place, mut line: String, depth: usize) {
         self.lines += 1;
         if depth > DEEPEST_INCLUDE {
-            self.stop(&place, &line, "definitions have no end");
+            self.stop(&place, &line, "definitions expand without end");
         }
         for _ in 0..MOST_SUBSTITUTIONS {
             if self.is_exhausted(&place, &line) {
@@ -312,17 +307,12 @@ impl<'a> Reader<'a> {
                 break;
             }
         }
-        self.report.add(
-            place,
-            &line,
-            Outcome::Wrong,
-            "a parameter stands for itself, over and over",
-        );
+        self.report.add(place, &line, Outcome::Wrong, "a parameter refers to itself");
     }
 
     fn statement(&mut self, place: &Place, line: &str) {
         if line.starts_with('~') {
-            let why = "sequences and lists of keepalived's own are not unrolled here: write the lines out";
+            let why = "keepalived's ~SEQ and ~LST are not expanded: write the lines out";
             self.report.add(place.clone(), line, Outcome::Unsupported, why);
             return;
         }
@@ -332,7 +322,7 @@ impl<'a> Reader<'a> {
             return;
         }
         if !closed {
-            let why = "a quote is not closed; the rest of the line counts as one word";
+            let why = "unterminated quote; the rest of the line counts as one word";
             self.report.add(place.clone(), line, Outcome::Wrong, why);
         }
         let misfits = self.builder.line(place, tokens);
@@ -355,7 +345,7 @@ impl<'a> Reader<'a> {
                 place.clone(),
                 line,
                 Outcome::Idle,
-                format!("not for the director {id}"),
+                format!("does not apply to director {id}"),
             );
             return Condition::Fails;
         }

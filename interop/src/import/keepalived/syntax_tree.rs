@@ -131,7 +131,7 @@ impl Builder {
         let misfit = |why: String| Some(Misfit { place: place.clone(), brace: "{", why });
         if self.beyond > 0 || self.open.len() >= DEEPEST {
             self.beyond += 1;
-            return misfit(format!("more than {DEEPEST} blocks inside each other"));
+            return misfit(format!("blocks are nested more than {DEEPEST} deep"));
         }
         match self.siblings().pop() {
             Some(mut node) if !node.block => {
@@ -141,7 +141,7 @@ impl Builder {
             }
             other => {
                 self.siblings().extend(other);
-                misfit("no keyword stands before it".to_owned())
+                misfit("a block without a keyword".to_owned())
             }
         }
     }
@@ -159,7 +159,7 @@ impl Builder {
             None => Some(Misfit {
                 place: place.clone(),
                 brace: "}",
-                why: "no block is open here".to_owned(),
+                why: "unmatched closing brace".to_owned(),
             }),
         }
     }
@@ -217,11 +217,11 @@ mod tests {
         assert_eq!(
             misfits,
             [
-                "f:1 { no keyword stands before it",
-                "f:3 { no keyword stands before it",
+                "f:1 { a block without a keyword",
+                "f:3 { a block without a keyword",
                 // The ends of blocks that were never begun.
-                "f:4 } no block is open here",
-                "f:5 } no block is open here",
+                "f:4 } unmatched closing brace",
+                "f:5 } unmatched closing brace",
                 "f:7 { the block of `c` is never closed",
                 "f:6 { the block of `b` is never closed",
             ]
@@ -240,6 +240,6 @@ mod tests {
             Some(*depth)
         });
         assert_eq!(deepest.max(), Some(DEEPEST));
-        assert!(misfits[0].contains("more than 32 blocks"), "{}", misfits[0]);
+        assert!(misfits[0].contains("more than 32 deep"), "{}", misfits[0]);
     }
 }

@@ -106,7 +106,7 @@ fn files_that_disagree_are_reported() {
     ];
     let made = import(&sources, &Alone, None, &names(None));
     let text = made.report.text();
-    assert!(text.contains("a.conf:10 is taken instead; here it differs:"), "{text}");
+    assert!(text.contains("a.conf:10 is used instead; this one differs:"), "{text}");
     assert!(text.contains("scheduler wlc -> rr") && text.contains("10.0.0.4:80"), "{text}");
     assert_eq!(made.document.services.len(), 1);
 }
@@ -288,7 +288,7 @@ fn how_a_pair_announces_itself_is_carried() {
     assert_eq!(vip.vrrp.peers, lvsmesh_core::model::Peers::Unicast(listed));
     let millis = [vip.garp.refresh, vip.garp.interval].map(|span| span.as_millis());
     assert_eq!((vip.garp.repeat, millis), (6, [60_000, 1000]));
-    assert!(report.contains("2s became 1s"), "{report}");
+    assert!(report.contains("2s was changed to 1s"), "{report}");
 }
 
 #[test]
@@ -300,5 +300,5 @@ fn a_director_that_says_no_source_leaves_all_peers_listed() {
     let vip = &made.document.vips[0];
     assert_eq!(vip.vrrp.peers.listed().len(), 2);
     assert_eq!((vip.garp.repeat, vip.garp.refresh.is_zero()), (4, true));
-    assert!(made.report.text().contains("without its limits of the TTL"));
+    assert!(made.report.text().contains("its TTL limits are ignored"));
 }

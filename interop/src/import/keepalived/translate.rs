@@ -34,7 +34,7 @@ fn settings(server: &Virtual, outcomes: &mut Outcomes) -> Service {
     let forwarding = match server.forwarding {
         Some((forwarding, _)) => forwarding,
         None => {
-            outcomes.changed(server.origin, "no forwarding method: NAT, as keepalived takes it");
+            outcomes.changed(server.origin, "no forwarding method: using NAT, as keepalived does");
             Forwarding::Nat
         }
     };
@@ -45,7 +45,7 @@ fn settings(server: &Virtual, outcomes: &mut Outcomes) -> Service {
                 flags.insert(flag);
             }
             None => {
-                let why = format!("no flag of scheduler {}: left out", scheduler.name());
+                let why = format!("not a flag of scheduler {}: skipped", scheduler.name());
                 outcomes.changed(*origin, why);
             }
         }
@@ -73,7 +73,7 @@ fn entry(
     let (address, port, ipv6) = match listen {
         Listen::Address(address, port) => {
             let protocol = server.protocol.unwrap_or_else(|| {
-                outcomes.changed(server.origin, "no protocol: UDP, as keepalived 2 takes it");
+                outcomes.changed(server.origin, "no protocol: using UDP, as keepalived 2 does");
                 Protocol::Udp
             });
             service.listen = model::Listen::Port { protocol, port };
@@ -91,7 +91,7 @@ fn entry(
         && server.protocol.is_some_and(|protocol| protocol != Protocol::Udp)
     {
         service.one_packet = false;
-        outcomes.changed(origin, "only datagrams can be scheduled one by one: left out");
+        outcomes.changed(origin, "one-packet scheduling requires UDP: skipped");
     }
     service.persistence = persistence(server, port, outcomes);
     let real_servers: Vec<RealServer> =
@@ -128,11 +128,11 @@ fn sorry_server(
 ) -> Option<RealServer> {
     let real = server.sorry.as_ref()?;
     if real.address.is_ipv6() != ipv6 {
-        outcomes.unsupported(real.origin, "it is of another IP version than the virtual server");
+        outcomes.unsupported(real.origin, "its IP version differs from the virtual server's");
         return None;
     }
     if real.address.is_loopback() {
-        let why = "each director has another machine there: make a pool of machines with addresses of their own, and name it in `pools[].sorry`";
+        let why = "this address is a different machine on each director: create a pool with their own addresses, and set it as `pools[].sorry`";
         outcomes.unsupported(real.origin, why);
         return None;
     }
@@ -152,7 +152,7 @@ fn quorum(
     let mut at_most = |asked: Option<(u32, usize)>, most: u32, default: u32| {
         let Some((asked, origin)) = asked else { return default };
         if asked > most {
-            outcomes.changed(origin, format!("{asked} became {most}, as in keepalived"));
+            outcomes.changed(origin, format!("{asked} was limited to {most}, as in keepalived"));
         }
         asked.min(most)
     };
@@ -177,7 +177,7 @@ fn persistence(server: &Virtual, port: Option<u16>, outcomes: &mut Outcomes) -> 
     if let Some((name, origin)) = &server.engine {
         found.engine = Engine::ALL.into_iter().find(|engine| engine.name() == name);
         if found.engine.is_none() {
-            outcomes.unsupported(*origin, format!("no persistence engine `{name}`"));
+            outcomes.unsupported(*origin, format!("unknown persistence engine `{name}`"));
         }
     }
     match server.netmask {
@@ -187,8 +187,10 @@ fn persistence(server: &Virtual, port: Option<u16>, outcomes: &mut Outcomes) -> 
     }
     found.timeout = server.persistence.unwrap_or_default();
     if found.timeout.is_zero() && port == Some(0) {
-        outcomes
-            .changed(server.origin, "every port needs persistence: 360 s, keepalived's default");
+        outcomes.changed(
+            server.origin,
+            "a service on all ports needs persistence: using keepalived's default of 360 s",
+        );
         found.timeout = PERSISTENCE;
     }
     if found.timeout.is_zero() && server.netmask.is_some() && server.persistence.is_none() {
@@ -197,10 +199,10 @@ fn persistence(server: &Virtual, port: Option<u16>, outcomes: &mut Outcomes) -> 
     if found.timeout.is_zero() {
         // Nothing rests on persistence that is off.
         if let Some((_, origin)) = server.netmask {
-            outcomes.changed(origin, "persistence is off: left out");
+            outcomes.changed(origin, "persistence is off: skipped");
         }
         if let Some((_, origin)) = &server.engine {
-            outcomes.changed(*origin, "persistence is off: left out");
+            outcomes.changed(*origin, "persistence is off: skipped");
         }
         return Persistence::default();
     }
@@ -219,9 +221,7 @@ fn real_server(
     if let Some(port) = port.filter(|port| forwarding.keeps_ports() && *port != chosen) {
         outcomes.changed(
             real.origin,
-            format!(
-                "only translation changes ports: packets reach it on {port}, so that is its port"
-            ),
+            format!("only NAT changes ports: packets reach it on {port}, so that port is used"),
         );
         chosen = port;
     }
@@ -239,7 +239,11 @@ fn real_server(
 fn wanted(wish: &InheritedFlag, pool: &Pool, outcomes: &mut Outcomes) -> bool {
     for origin in &wish.origins {
         if pool.checks.is_empty() {
-            outcomes.set(*origin, Outcome::Idle, "no real server has a check that it is for");
+            outcomes.set(
+                *origin,
+                Outcome::Idle,
+                "no real server has a health check that this applies to",
+            );
         } else if !wish.everywhere {
             outcomes.differs(
                 *origin,
@@ -264,11 +268,14 @@ fn checks(
         for check in &real.checks {
             let Some(made) = translate_check(check, real, made, outcomes) else { continue };
             if made.kind.has_port() && made.port.is_none() && portless {
-                outcomes.unsupported(check.origin, "a check needs a port (connect_port): left out");
+                outcomes.unsupported(
+                    check.origin,
+                    "a health check needs a port (connect_port): skipped",
+                );
             } else if own.contains(&made) {
-                outcomes.set(check.origin, Outcome::Idle, "another check asks the same");
+                outcomes.set(check.origin, Outcome::Idle, "duplicate of another health check");
             } else if own.len() == MOST_CHECKS {
-                let why = format!("a real server has {MOST_CHECKS} checks at most: left out");
+                let why = format!("a real server has at most {MOST_CHECKS} health checks: skipped");
                 outcomes.unsupported(check.origin, why);
             } else {
                 own.push(made);
@@ -304,13 +311,13 @@ fn translate_check(
         let fits = (*span).clamp(*range.start(), *range.end());
         if fits != *span {
             let [had, fits] = [*span, fits].map(text::duration);
-            outcomes.changed(check.origin, format!("{what} {had} became {fits}"));
+            outcomes.changed(check.origin, format!("{what} {had} was changed to {fits}"));
         }
         *span = fits;
     }
     let most = u32::try_from(*limits::RETRIES.end()).unwrap_or(u32::MAX);
     if settings.retries > most {
-        outcomes.changed(check.origin, format!("retry {} became {most}", settings.retries));
+        outcomes.changed(check.origin, format!("retry {} was limited to {most}", settings.retries));
         settings.retries = most;
     }
     // A port that is not said is the real server's as keepalived knows it, which need not be where packets reach it.
@@ -328,7 +335,7 @@ fn translate_check(
     let faults = faults(&Document { pools: vec![pool], ..Document::default() });
     let own = faults.iter().find_map(|it| Some((it.path.strip_prefix("pools[0].check.")?, it)));
     if let Some((key, fault)) = own {
-        outcomes.wrong(check.origin, format!("left out: `{key}`: {}", fault.message));
+        outcomes.wrong(check.origin, format!("skipped: `{key}`: {}", fault.message));
         return None;
     }
     Some(settings)
@@ -355,14 +362,14 @@ pub(super) fn fleet(directors: &[Director], places: &Places, outcomes: &mut Outc
         ] {
             if let Some(long) = span.filter(|span| !limit.contains(span)) {
                 let (long, most) = (text::duration(long), text::duration(*limit.end()));
-                outcomes.changed(first.origin, format!("{long} became {most}"));
+                outcomes.changed(first.origin, format!("{long} was limited to {most}"));
                 *span = Some(*limit.end());
             }
         }
         for other in timeouts {
             if (other.tcp, other.tcp_fin, other.udp) != (first.tcp, first.tcp_fin, first.udp) {
                 let first = places.name(first.origin);
-                outcomes.changed(other.origin, format!("differs from {first}, which is taken"));
+                outcomes.changed(other.origin, format!("differs from {first}, which is used"));
             }
         }
     }
@@ -382,7 +389,10 @@ pub(super) fn fleet(directors: &[Director], places: &Places, outcomes: &mut Outc
         }
         if mail != *first {
             let first = places.name(*there);
-            outcomes.changed(origin, format!("mail is another thing at {first}, which is taken"));
+            outcomes.changed(
+                origin,
+                format!("the mail settings differ from those at {first}, which are used"),
+            );
         }
     }
     fleet.notifications.mail = mailed.and_then(|(mail, _)| mail);
@@ -395,7 +405,8 @@ pub(super) fn fleet(directors: &[Director], places: &Places, outcomes: &mut Outc
         let made = model::Sync {
             interface: first.interface.clone(),
             id: u8::try_from(id).unwrap_or_else(|_| {
-                outcomes.changed(first.origin, format!("id {id} became 0: 0 to 255 are possible"));
+                outcomes
+                    .changed(first.origin, format!("id {id} was changed to 0: expected 0 to 255"));
                 0
             }),
             group: first.group.filter(IpAddr::is_multicast).unwrap_or(model::Sync::GROUP),
@@ -410,7 +421,7 @@ pub(super) fn fleet(directors: &[Director], places: &Places, outcomes: &mut Outc
         for (other, _) in syncs {
             if (&other.interface, other.id) != (&first.interface, first.id) {
                 let first = places.name(first.origin);
-                outcomes.changed(other.origin, format!("differs from {first}, which is taken"));
+                outcomes.changed(other.origin, format!("differs from {first}, which is used"));
             }
         }
     }

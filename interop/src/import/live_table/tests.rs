@@ -67,6 +67,6 @@ fn what_cannot_be_taken_is_said() {
         ..Default::default()
     };
     let text = import(&table, &names()).report.text();
-    assert!(text.contains("no protocol 47"), "{text}");
-    assert!(text.contains("no forwarding method local"), "{text}");
+    assert!(text.contains("unknown protocol 47"), "{text}");
+    assert!(text.contains("unknown forwarding method local"), "{text}");
 }

@@ -60,7 +60,7 @@ fn beyond_service(service: &IpvsService) -> Option<String> {
         return Some(format!("-p {} is not between 1 and {MOST_PERSISTENCE}", service.timeout));
     }
     (service.mark == 0 && service.port == 0 && !persists)
-        .then(|| "port 0, which is every port, needs -p".to_owned())
+        .then(|| "port 0 (all ports) needs -p".to_owned())
 }
 
 fn beyond_destination(destination: &IpvsDestination) -> Option<String> {

@@ -34,7 +34,7 @@ pub(in crate::ipvs) fn encode_timeouts(timeouts: Timeouts) -> Attributes {
 
 /// Reads the answer to `IPVS_CMD_GET_CONFIG`. A kernel without `CONFIG_IP_VS_PROTO_TCP` or `_UDP` leaves that protocol's timeouts out; they are 0.
 pub(in crate::ipvs) fn decode_timeouts(answer: &Attributes) -> Result<Timeouts, Malformed> {
-    let fields = Fields::parse(answer.as_bytes(), "the answer")?;
+    let fields = Fields::parse(answer.as_bytes(), "the response")?;
     let seconds = |kind, name| match fields.get(kind) {
         Some(bytes) => Ok(u32::from_ne_bytes(sized(bytes, name)?)),
         None => Ok(0),

@@ -84,7 +84,7 @@ fn every_fault_has_the_path_of_the_document() {
             "vips[0].vrrp.vrid: 300 is outside 1 to 255",
             "pools[0].real_servers[0].port: is missing",
             "pools[0].check.kind: is missing",
-            "pools[1].discovery: a pool has exactly one source; name `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes`, `nacos` or `push`",
+            "pools[1].discovery: expected exactly one discovery source; use `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes`, `nacos` or `push`",
             "services[0].scheduler: expected a scheduler, found the number 99",
             "services[0].persistence: 1500ms is not in whole seconds; the kernel counts seconds",
         ]

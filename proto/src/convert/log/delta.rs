@@ -61,7 +61,7 @@ fn place(number: u64) -> Result<usize, DecodeError> {
     usize::try_from(number).map_err(|_| DecodeError::Field {
         field: "amendment",
         value: number.to_string(),
-        expected: "a place in a list",
+        expected: "a list index",
     })
 }
 

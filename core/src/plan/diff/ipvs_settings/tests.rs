@@ -63,7 +63,7 @@ fn timeouts_are_set_kept_and_given_back() {
     let want = wanted(&[(Timeout::Tcp, 3600), (Timeout::Udp, 300)], None);
     let first = diff(Some(&kernel), &want, &Owned::default(), "revision 1");
     assert_eq!(actions(&first), [GlobalsAction::SetTimeout { which: Timeout::Tcp, seconds: 3600 }]);
-    assert_eq!(first.timeouts[0].reason, "is 900 s, revision 1 wants 3600 s");
+    assert_eq!(first.timeouts[0].reason, "is 900 s, revision 1 needs 3600 s");
 
     let (kernel, owned) = perform(&kernel, &first);
     assert_eq!(actions(&diff(Some(&kernel), &want, &owned, "revision 1")), []);
@@ -121,7 +121,7 @@ fn the_daemons_role_follows_and_both_never_run() {
 
     let lost = Owned { daemons: [daemon(SyncRole::Backup)].into(), ..Owned::default() };
     let again = diff(Some(&kernel), &want(SyncRole::Backup), &lost, "revision 2");
-    assert_eq!(again.starts[0].reason, "recorded as ours, but gone from the kernel");
+    assert_eq!(again.starts[0].reason, "created by lvsmesh, but missing from the kernel");
 }
 
 #[test]

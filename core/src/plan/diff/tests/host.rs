@@ -27,14 +27,14 @@ fn a_real_server_gets_its_sysctls_first_and_gives_them_back_last() {
     insta::assert_snapshot!(script(&arriving), @r"
     set net/ipv4/conf/all/arp_announce to 2: is 0, revision 3 needs at least 2
     set net/ipv4/conf/all/arp_ignore to 1: is 0, revision 3 needs at least 1
-    add address 192.0.2.100 to lo: a VIP that this real server answers for, in revision 3
+    add address 192.0.2.100 to lo: a VIP that this real server serves, in revision 3
     ");
 
     let leaving = teardown(&host(1, 2, [host_address("lo", ip(100), true)]), &arriving.settled);
     insta::assert_snapshot!(script(&leaving), @r"
-    remove address 192.0.2.100 from lo: ours, and not needed by a node that has left
-    set net/ipv4/conf/all/arp_announce to 0: was 0 before it was raised, not needed by a node that has left
-    set net/ipv4/conf/all/arp_ignore to 0: was 0 before it was raised, not needed by a node that has left
+    remove address 192.0.2.100 from lo: created by lvsmesh, and not needed by a removed node
+    set net/ipv4/conf/all/arp_announce to 0: was 0 before it was raised, not needed by a removed node
+    set net/ipv4/conf/all/arp_ignore to 0: was 0 before it was raised, not needed by a removed node
     ");
 }
 
@@ -45,8 +45,8 @@ fn a_new_vip_is_there_before_the_old_one_goes() {
     let owned = Owned { addresses: [("lo".to_owned(), ip(100))].into(), ..Owned::default() };
     let replacing = diff(&host(1, 2, [host_address("lo", ip(100), true)]), &plan, &owned);
     insta::assert_snapshot!(script(&replacing), @r"
-    add address 192.0.2.101 to lo: a VIP that this real server answers for, in revision 4
-    remove address 192.0.2.100 from lo: ours, and not needed by revision 4
+    add address 192.0.2.101 to lo: a VIP that this real server serves, in revision 4
+    remove address 192.0.2.100 from lo: created by lvsmesh, and not needed by revision 4
     ");
 }
 
@@ -129,14 +129,14 @@ fn a_director_whose_agent_answers_has_its_vips_on_lo_for_good() {
     let both = NodePlan { revision: 3, director, real_server: side(), ..NodePlan::default() };
     insta::assert_snapshot!(script(&diff(&host(0, 2, []), &both, &Owned::default())), @r"
     set net/ipv4/conf/all/arp_ignore to 1: is 0, revision 3 needs at least 1
-    add address 192.0.2.100 to lo: a VIP that this real server answers for, in revision 3
-    add address 192.0.2.101 to lo: a VIP that this director may come to hold, in revision 3
+    add address 192.0.2.100 to lo: a VIP that this real server serves, in revision 3
+    add address 192.0.2.101 to lo: a VIP that this director may hold, in revision 3
     ");
     let there = [100, 101].map(|last| host_address("lo", ip(last), true));
     let alone = NodePlan { revision: 4, real_server: side(), ..NodePlan::default() };
     let left = diff(&host(1, 2, there.clone()), &alone, &Owned::default());
     insta::assert_snapshot!(script(&left), @r"
-    remove address 192.0.2.101 from lo: ours, and not needed by revision 4
+    remove address 192.0.2.101 from lo: created by lvsmesh, and not needed by revision 4
     ");
 
     let [one, other] = there;

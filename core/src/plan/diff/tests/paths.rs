@@ -367,7 +367,7 @@ fn a_tunnel_is_made_in_order_and_a_device_that_changed_is_repaired() {
     kernel.paths.ports = Some(BTreeMap::new());
     let arriving = diff(&kernel, &plan, &Owned::default());
     insta::assert_snapshot!(script(&arriving), @r"
-    receive GUE on UDP port 6080 (IPv4): needed by revision 3
+    listen for GUE on UDP port 6080 (IPv4): needed by revision 3
     add tunnel lvs-ipip (ipip to 192.0.2.3): needed by revision 3
     add address 192.0.0.8 to lvs-ipip: reverse-path checks fail on a device without any address
     set net/ipv4/conf/lvs-ipip/rp_filter to 2: revision 3 needs 2
@@ -382,7 +382,7 @@ fn a_tunnel_is_made_in_order_and_a_device_that_changed_is_repaired() {
     assert_eq!(real_server_fault(&hurt, &plan.real_server).unwrap(), "tunnel lvs-ipip is down");
     let repair = diff(&hurt, &plan, &arriving.settled);
     insta::assert_snapshot!(script(&repair), @r"
-    receive GUE on UDP port 6080 (IPv4): recorded as ours, but gone from the kernel
+    listen for GUE on UDP port 6080 (IPv4): created by lvsmesh, but missing from the kernel
     set tunnel lvs-ipip up: is down, revision 3 needs it
     set net/ipv4/conf/lvs-ipip/rp_filter to 2: is 0, revision 3 needs 2
     ");
@@ -391,9 +391,9 @@ fn a_tunnel_is_made_in_order_and_a_device_that_changed_is_repaired() {
 
     let leaving = teardown(&kernel, &arriving.settled);
     insta::assert_snapshot!(script(&leaving), @r"
-    remove address 192.0.0.8 from lvs-ipip: ours, and not needed by a node that has left
-    receive no GUE on UDP port 6080 (IPv4): ours, and not needed by a node that has left
-    remove tunnel lvs-ipip: ours, and not needed by a node that has left
+    remove address 192.0.0.8 from lvs-ipip: created by lvsmesh, and not needed by a removed node
+    stop listening for GUE on UDP port 6080 (IPv4): created by lvsmesh, and not needed by a removed node
+    remove tunnel lvs-ipip: created by lvsmesh, and not needed by a removed node
     ");
 }
 
@@ -412,8 +412,12 @@ fn what_is_not_ours_and_in_the_way_is_said_and_stays() {
     let found = diff(&kernel, &plan, &Owned::default());
     assert_eq!(found.ops, vec![]);
     assert_eq!(found.withheld.len(), 2, "{:?}", found.withheld);
-    assert!(found.withheld[0].starts_with("UDP port 6080 (IPv6) is taken"), "{:?}", found.withheld);
-    assert!(found.withheld[1].contains("not ours"), "{:?}", found.withheld);
+    assert!(
+        found.withheld[0].starts_with("UDP port 6080 (IPv6) is used by another"),
+        "{:?}",
+        found.withheld
+    );
+    assert!(found.withheld[1].contains("lvsmesh did not create"), "{:?}", found.withheld);
     assert!(found.record.paths.is_empty());
     assert!(real_server_fault(&kernel, &plan.real_server).is_some());
 }
@@ -431,7 +435,7 @@ fn answers_take_the_detour_unless_the_gateway_is_this_machine() {
     ");
     assert_eq!(
         real_server_fault(&kernel, &plan.real_server).unwrap(),
-        "no way back through the director: route default via 192.0.2.1 table 7401 is not there"
+        "no return route through the director: route default via 192.0.2.1 table 7401 is missing"
     );
     perform_all(&mut kernel, &arriving);
     assert_eq!(real_server_fault(&kernel, &plan.real_server), None);
@@ -440,8 +444,8 @@ fn answers_take_the_detour_unless_the_gateway_is_this_machine() {
     kernel.addresses.insert(host_address("eth0", ip(1), true));
     let holding = diff(&kernel, &plan, &arriving.settled);
     insta::assert_snapshot!(script(&holding), @r"
-    remove rule from 192.0.2.3 ipproto tcp sport 80 lookup 7401: ours, and not needed by revision 3
-    remove route default via 192.0.2.1 table 7401: ours, and not needed by revision 3
+    remove rule from 192.0.2.3 ipproto tcp sport 80 lookup 7401: created by lvsmesh, and not needed by revision 3
+    remove route default via 192.0.2.1 table 7401: created by lvsmesh, and not needed by revision 3
     ");
     perform_all(&mut kernel, &holding);
     assert_eq!(real_server_fault(&kernel, &plan.real_server), None, "it is as ready as before");

@@ -128,13 +128,13 @@ pub(super) fn checks(
         for node in &block.children {
             match node.keyword() {
                 "connect_port" if block.keyword() == "PING_CHECK" => {
-                    outcomes.set(node.id, Outcome::Idle, "an echo comes from no port");
+                    outcomes.set(node.id, Outcome::Idle, "a ping has no source port");
                 }
                 "fwmark" if block.keyword() == "PING_CHECK" => {
                     outcomes.set(
                         node.id,
                         Outcome::Unsupported,
-                        "an echo is asked for without a mark",
+                        "pings are sent without a firewall mark",
                     );
                 }
                 "fwmark" => fwmark = value::number(node, 1, u32::MAX, outcomes),
@@ -217,7 +217,7 @@ fn command(block: &Node, earlier: &[Check], outcomes: &mut Outcomes) -> (model::
     if let Some(second) = dynamic.take_if(|_| earlier.iter().any(|check| check.settings.dynamic)) {
         outcomes.unsupported(
             second.id,
-            "only one check gives the weight: this one fails with any exit status but 0",
+            "only one health check can set the weight: this one fails on any non-zero exit status",
         );
     }
     let check =
@@ -236,7 +236,7 @@ fn lookup(block: &Node, outcomes: &mut Outcomes) -> Lookup {
                 match RecordType::ALL.into_iter().find(named) {
                     Some(record) => found.record = record,
                     None => {
-                        outcomes.wrong(node.id, format!("no record type `{value}`: SOA is taken"))
+                        outcomes.wrong(node.id, format!("unknown record type `{value}`: using SOA"))
                     }
                 }
             }

@@ -13,7 +13,10 @@ pub(super) fn forwarding(node: &Node, outcomes: &mut Outcomes) -> Option<Forward
         Some("TUN") => tunnel(node, outcomes).map(Forwarding::Tunnel),
         other => {
             let other = other.unwrap_or_default();
-            outcomes.wrong(node.id, format!("no forwarding method `{other}`: NAT, DR or TUN"));
+            outcomes.wrong(
+                node.id,
+                format!("unknown forwarding method `{other}`: expected NAT, DR or TUN"),
+            );
             None
         }
     }
@@ -45,7 +48,7 @@ fn tunnel(node: &Node, outcomes: &mut Outcomes) -> Option<Encapsulation> {
             .map(|read| checksum = read),
         };
         if read.is_none() {
-            outcomes.wrong(node.id, format!("the kind of tunnel cannot be read at `{word}`"));
+            outcomes.wrong(node.id, format!("invalid tunnel option `{word}`"));
             return None;
         }
     }

@@ -67,6 +67,6 @@ fn note(node: &Node, had: Option<Duration>, fits: Option<Duration>, outcomes: &m
         && had != fits
     {
         let [had, fits] = [had, fits].map(text::duration);
-        outcomes.changed(node.id, format!("{had} became {fits}"));
+        outcomes.changed(node.id, format!("{had} was changed to {fits}"));
     }
 }

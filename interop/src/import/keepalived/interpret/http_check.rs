@@ -42,14 +42,20 @@ fn page(url: &Node, outcomes: &mut Outcomes) -> Page {
         let value = node.value(1).unwrap_or_default();
         match node.keyword() {
             "path" if value.starts_with('/') => value.clone_into(&mut found.path),
-            "path" => outcomes.wrong(node.id, format!("`{value}` is no path: it begins with `/`")),
+            "path" => {
+                outcomes.wrong(node.id, format!("invalid path `{value}`: it must start with `/`"))
+            }
             "status_code" => match statuses(&node.words[1..]) {
                 Some(statuses) => found.status = statuses,
-                None => outcomes.wrong(node.id, "no statuses, such as `200` or `200-299`"),
+                None => outcomes
+                    .wrong(node.id, "invalid status: expected a value such as `200` or `200-299`"),
             },
             "digest" => found.digest = Some(value.to_ascii_lowercase()),
             "regex" if inverted => {
-                outcomes.unsupported(node.id, "a page must have a text, and cannot be without it");
+                outcomes.unsupported(
+                    node.id,
+                    "negated matches are not supported: `check.body` must match",
+                );
             }
             "regex" => match Regex::new(value) {
                 Ok(_) => found.body = Some(value.to_owned()),

@@ -66,20 +66,20 @@ pub(super) fn listens(
             Some(Ok(mark)) if mark > 0 => Some(vec![(Listen::Mark(mark, None), block.id)]),
             _ => {
                 let mark = block.value(2).unwrap_or_default();
-                outcomes.wrong(block.id, format!("`{mark}` is no firewall mark"));
+                outcomes.wrong(block.id, format!("invalid firewall mark `{mark}`"));
                 None
             }
         },
         Some(text) => {
             let Ok(address) = text.parse() else {
-                outcomes.wrong(block.id, format!("`{text}` is no address"));
+                outcomes.wrong(block.id, format!("invalid address `{text}`"));
                 return None;
             };
             let port = port(block.value(2), block.id, outcomes)?;
             Some(vec![(Listen::Address(address, port), block.id)])
         }
         None => {
-            outcomes.wrong(block.id, "a virtual server has an address, a mark or a group");
+            outcomes.wrong(block.id, "a virtual server needs an address, a fwmark or a group");
             None
         }
     }
@@ -106,10 +106,7 @@ fn group(
         found.extend(members.into_iter().map(|listen| (listen, line.id)));
     }
     if found.is_empty() {
-        outcomes.wrong(
-            block.id,
-            format!("virtual_server_group `{name}` names nothing that can be taken"),
-        );
+        outcomes.wrong(block.id, format!("virtual_server_group `{name}` has no usable entries"));
         return None;
     }
     Some(found)
@@ -135,10 +132,12 @@ fn mark(line: &Node) -> Result<Listen, String> {
         None => None,
         Some("inet") => Some(false),
         Some("inet6") => Some(true),
-        Some(other) => return Err(format!("`{other}` is no family: inet or inet6")),
+        Some(other) => {
+            return Err(format!("invalid address family `{other}`: expected inet or inet6"));
+        }
     };
     match line.value(1).map(str::parse::<u32>) {
         Some(Ok(mark)) if mark > 0 => Ok(Listen::Mark(mark, family)),
-        _ => Err("no firewall mark that can be read".to_owned()),
+        _ => Err("missing or invalid firewall mark".to_owned()),
     }
 }

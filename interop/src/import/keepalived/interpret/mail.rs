@@ -29,7 +29,7 @@ impl MailSettings {
         let mut text = || {
             let text = node.value(1).map(|text| (text.to_owned(), node.id));
             if text.is_none() {
-                outcomes.wrong(node.id, "no value");
+                outcomes.wrong(node.id, "missing value");
             }
             text
         };
@@ -43,7 +43,7 @@ impl MailSettings {
             "smtp_server" => {
                 let port = node.value(2).map(str::parse::<NonZeroU16>);
                 if let Some(Err(_)) = port {
-                    outcomes.wrong(node.id, "the second value is no port");
+                    outcomes.wrong(node.id, "the second value is not a valid port");
                 } else if let Some((server, id)) = text() {
                     let port = port.and_then(Result::ok).map(NonZeroU16::get);
                     match mail_server(&server) {
@@ -67,7 +67,7 @@ impl MailSettings {
 
     /// The same in the document's words; what its rules refuse is left out, and said.
     pub(crate) fn mail(&self, outcomes: &mut Outcomes) -> Option<Mail> {
-        let idle = "without notification_email and smtp_server nobody gets mail";
+        let idle = "no mail is sent without notification_email and smtp_server";
         let others = [&self.from, &self.helo].into_iter().flatten().map(|(_, id)| *id);
         let others = others.chain(self.timeout.map(|(_, id)| id));
         let (Some(block), Some((server, port, at))) = (self.block, &self.server) else {
@@ -76,7 +76,7 @@ impl MailSettings {
             if let Some(block) = self.block {
                 outcomes.unsupported(
                     block,
-                    "no smtp_server says how: name one in `fleet.notifications.mail.server`",
+                    "smtp_server is missing: set `fleet.notifications.mail.server`",
                 );
             }
             return None;
@@ -104,7 +104,7 @@ impl MailSettings {
             }
         }
         let Some(first) = mail.to.first().cloned() else {
-            outcomes.unsupported(block, "nobody is left to get mail");
+            outcomes.unsupported(block, "no valid recipient remains");
             others.chain([*at]).for_each(|id| outcomes.set(id, Outcome::Idle, idle));
             return None;
         };
@@ -112,11 +112,11 @@ impl MailSettings {
         match (&self.from, fault(&mail, "from")) {
             (None, _) => outcomes.changed(
                 block,
-                format!("no notification_email_from: {first} is the sender as well"),
+                format!("notification_email_from is missing: using {first} as the sender"),
             ),
             (Some(_), None) => {}
             (Some((_, id)), Some(why)) => {
-                outcomes.changed(*id, format!("{first} is the sender instead: {why}"));
+                outcomes.changed(*id, format!("using {first} as the sender instead: {why}"));
                 mail.from = first;
             }
         }
@@ -130,7 +130,7 @@ impl MailSettings {
         if let Some((timeout, id)) = self.timeout {
             let before = std::mem::replace(&mut mail.timeout, timeout);
             if let Some(why) = fault(&mail, "timeout") {
-                outcomes.changed(id, format!("left out: {why}"));
+                outcomes.changed(id, format!("skipped: {why}"));
                 mail.timeout = before;
             }
         }

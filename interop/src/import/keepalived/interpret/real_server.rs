@@ -36,7 +36,7 @@ pub(super) fn real_server(
 ) -> Option<Real> {
     let text = block.value(1).unwrap_or_default();
     let Ok(address) = text.parse() else {
-        outcomes.wrong(block.id, format!("`{text}` is no address"));
+        outcomes.wrong(block.id, format!("invalid address `{text}`"));
         return None;
     };
     let port = match block.value(2) {
@@ -85,4 +85,4 @@ impl Real {
 }
 
 /// Why a name of a host matters to nothing.
-pub(super) const NO_PAGE: &str = "no check asks for a page";
+pub(super) const NO_PAGE: &str = "there is no HTTP health check";

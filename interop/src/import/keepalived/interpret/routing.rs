@@ -41,7 +41,7 @@ pub(super) fn routing(instance: &Node, outcomes: &mut Outcomes) -> (Vec<VipRoute
     }
     let has = |line: &Node, word: &str| line.words.iter().any(|it| it == word);
     for line in lines("virtual_routes").filter(|line| has(line, "no_track") && has(line, "dev")) {
-        outcomes.differs(line.id, "a route's interface is tracked in spite of `no_track`");
+        outcomes.differs(line.id, "a route's interface is tracked despite `no_track`");
     }
     (routes, rules)
 }
@@ -73,7 +73,7 @@ fn route(words: &[String]) -> Result<VipRoute, String> {
     }
     let ipv6 = ipv6 || route.via.is_some_and(|via| via.is_ipv6());
     let default = if ipv6 { Ipv6Net::default().into() } else { IpNet::default() };
-    Ok(VipRoute { to: to.ok_or("no destination")?.unwrap_or(default), ..route })
+    Ok(VipRoute { to: to.ok_or("missing destination")?.unwrap_or(default), ..route })
 }
 
 fn rule(words: &[String], last: &mut u32) -> Result<VipRule, String> {
@@ -128,8 +128,8 @@ fn table(text: &str) -> Result<u32, String> {
     match text {
         "main" => Ok(MAIN_TABLE),
         "default" => Ok(253),
-        _ => text.parse().map_err(|_| {
-            format!("write the number of table `{text}`, from /etc/iproute2/rt_tables")
-        }),
+        _ => text
+            .parse()
+            .map_err(|_| format!("use the number of table `{text}`, from /etc/iproute2/rt_tables")),
     }
 }

@@ -15,7 +15,7 @@ pub(super) fn script(
 ) -> Option<Entry> {
     let (mut words, needs_shell) = split(line);
     let Some(program) = words.first() else {
-        outcomes.wrong(node.id, "no value");
+        outcomes.wrong(node.id, "missing value");
         return None;
     };
     if ["{address}", "{port}", "{instance}", "{state}", "{priority}"]
@@ -24,7 +24,7 @@ pub(super) fn script(
     {
         outcomes.unsupported(
             node.id,
-            "it has text that `agent.toml` takes for a placeholder: move it into a script file",
+            "it contains text that `agent.toml` treats as a placeholder: move it into a script file",
         );
         return None;
     }
@@ -35,13 +35,13 @@ pub(super) fn script(
         words = [SHELL, "-c", &text].map(str::to_owned).into();
         words.extend((!appended.is_empty()).then(|| SHELL.to_owned()));
     } else if program.is_empty() || (program.contains('/') && !program.starts_with('/')) {
-        outcomes.unsupported(node.id, "a relative path: write the program's absolute path");
+        outcomes.unsupported(node.id, "relative path: use the program's absolute path");
         return None;
     }
     if words.iter().any(|word| word == "keepalived" || word.ends_with(" keepalived")) {
         outcomes.differs(
             node.id,
-            "the command acts on keepalived, which will not run: let a tracked script fail instead",
+            "the command acts on keepalived, which will no longer run: make a tracked script fail instead",
         );
     }
     words.extend(appended.iter().map(|&word| word.to_owned()));
@@ -51,7 +51,7 @@ pub(super) fn script(
 /// The script of a block, which has its command line in `keyword`, and may have `user`.
 pub(super) fn of_block(block: &Node, keyword: &str, outcomes: &mut Outcomes) -> Option<Entry> {
     let Some(node) = block.child(keyword) else {
-        outcomes.wrong(block.id, format!("no {keyword}"));
+        outcomes.wrong(block.id, format!("missing {keyword}"));
         return None;
     };
     let entry = script(node, &node.words[1..].join(" "), &[], outcomes)?;

@@ -50,7 +50,9 @@ impl<'a> Blocks<'a> {
         if ["/tmp/", "/var/tmp/", "/home/", "/root/"].iter().any(|it| path.starts_with(it)) {
             outcomes.differs(
                 block.id,
-                format!("the agent's unit hides {path} from it: move the file to /run or /etc"),
+                format!(
+                    "the systemd unit hides {path} from the agent: move the file to /run or /etc"
+                ),
             );
         }
         if block
@@ -133,7 +135,7 @@ pub(super) fn section(
         }
     }
     if let Some((id, _)) = units.iter().find(|(_, unit)| Some(*unit) != units.values().next()) {
-        outcomes.differs(*id, "instances have different interfaces or track different things, and keepalived moved them one by one; all VIP groups move together");
+        outcomes.differs(*id, "the instances have different interfaces or tracking, and keepalived moved them independently; all VIP groups of a fleet move together");
     }
     for node in blocks.nodes {
         let kind = KINDS[..2].iter().find(|(_, definitions)| definitions.contains(&node.keyword()));
@@ -268,7 +270,7 @@ fn of_process(block: &Node, outcomes: &mut Outcomes) -> Option<Entry> {
     let Some([_, process, arguments @ ..]) =
         block.child("process").map(|node| node.words.as_slice())
     else {
-        outcomes.wrong(block.id, "no process");
+        outcomes.wrong(block.id, "missing process name");
         return None;
     };
     let mut delay = |word| {

@@ -15,13 +15,13 @@ where
     T: FromStr + PartialOrd + std::fmt::Display,
 {
     let Some(text) = node.value(1) else {
-        outcomes.wrong(node.id, "no value");
+        outcomes.wrong(node.id, "missing value");
         return None;
     };
     match text.parse::<T>() {
         Ok(value) if value >= least && value <= most => Some(value),
         Ok(_) | Err(_) => {
-            outcomes.wrong(node.id, format!("`{text}` is no whole number from {least} to {most}"));
+            outcomes.wrong(node.id, format!("invalid number `{text}`: expected {least} to {most}"));
             None
         }
     }
@@ -35,11 +35,11 @@ pub(super) fn next<'a, T: FromStr>(words: &mut impl Iterator<Item = &'a String>)
 /// Seconds with decimals. The document's durations are whole milliseconds; what is finer is rounded, and said.
 pub(super) fn timer(node: &Node, outcomes: &mut Outcomes) -> Option<Duration> {
     let Some(text) = node.value(1) else {
-        outcomes.wrong(node.id, "no value");
+        outcomes.wrong(node.id, "missing value");
         return None;
     };
     let Some((span, exact)) = seconds(text) else {
-        outcomes.wrong(node.id, format!("`{text}` is no number of seconds"));
+        outcomes.wrong(node.id, format!("invalid number of seconds `{text}`"));
         return None;
     };
     if !exact {
@@ -75,14 +75,14 @@ pub(super) fn seconds(text: &str) -> Option<(Duration, bool)> {
 /// The statement's first value as the name of an interface. The kernel takes nearly any; what nobody calls one is a slip: `=`, or a word processor's quotes.
 pub(super) fn interface(node: &Node, outcomes: &mut Outcomes) -> Option<String> {
     let Some(name) = node.value(1) else {
-        outcomes.wrong(node.id, "no value");
+        outcomes.wrong(node.id, "missing value");
         return None;
     };
     let usual = |c: char| c.is_ascii_alphanumeric() || "._-@+".contains(c);
     if name.chars().all(usual) {
         return Some(name.to_owned());
     }
-    outcomes.wrong(node.id, format!("`{name}` is no interface"));
+    outcomes.wrong(node.id, format!("invalid interface name `{name}`"));
     None
 }
 
@@ -91,7 +91,7 @@ pub(super) fn address(node: &Node, outcomes: &mut Outcomes) -> Option<IpAddr> {
     let text = node.value(1).unwrap_or_default();
     let address = text.parse().ok();
     if address.is_none() {
-        outcomes.wrong(node.id, format!("`{text}` is no address"));
+        outcomes.wrong(node.id, format!("invalid address `{text}`"));
     }
     address
 }
@@ -101,8 +101,10 @@ pub(super) fn version(node: &Node, outcomes: &mut Outcomes) -> Option<VrrpVersio
         Some("2") => Some(VrrpVersion::V2),
         Some("3") => Some(VrrpVersion::V3),
         other => {
-            outcomes
-                .wrong(node.id, format!("`{}` is no version: 2 or 3", other.unwrap_or_default()));
+            outcomes.wrong(
+                node.id,
+                format!("invalid version `{}`: expected 2 or 3", other.unwrap_or_default()),
+            );
             None
         }
     }
@@ -116,34 +118,35 @@ pub(super) fn range(text: &str) -> Result<Vec<IpAddr>, String> {
         return Ok(vec![address]);
     }
     let (first, last) = if let Some((base, bits)) = text.split_once('/') {
-        let base: IpAddr = base.parse().map_err(|_| format!("`{base}` is no address"))?;
+        let base: IpAddr = base.parse().map_err(|_| format!("invalid address `{base}`"))?;
         let (number, width) = as_number(base);
         let bits: u32 = bits
             .parse()
             .ok()
             .filter(|bits| *bits <= width)
-            .ok_or_else(|| format!("`{bits}` is no prefix length"))?;
+            .ok_or_else(|| format!("invalid prefix length `{bits}`"))?;
         let hosts = 1u128.checked_shl(width - bits).map_or(u128::MAX, |size| size - 1);
         ((base, number & !hosts), number | hosts)
     } else if let Some((base, end)) = text.split_once('-') {
-        let base: IpAddr = base.parse().map_err(|_| format!("`{base}` is no address"))?;
+        let base: IpAddr = base.parse().map_err(|_| format!("invalid address `{base}`"))?;
         let number = as_number(base).0;
         let last = match (end.parse::<IpAddr>(), base) {
             (Ok(end), _) if end.is_ipv4() == base.is_ipv4() => as_number(end).0,
             (Err(_), IpAddr::V4(_)) => {
-                let end: u8 = end.parse().map_err(|_| format!("`{end}` is no last byte"))?;
+                let end: u8 = end.parse().map_err(|_| format!("invalid end of range `{end}`"))?;
                 (number & !0xff) | u128::from(end)
             }
             (Err(_), IpAddr::V6(_)) => {
-                let end = u16::from_str_radix(end, 16)
-                    .map_err(|_| format!("`{end}` is no last group of an address"))?;
+                let end = u16::from_str_radix(end, 16).map_err(|_| {
+                    format!("invalid end of range `{end}`: expected a hexadecimal group")
+                })?;
                 (number & !0xffff) | u128::from(end)
             }
-            (Ok(_), _) => return Err(format!("`{text}`: two families")),
+            (Ok(_), _) => return Err(format!("`{text}` mixes address families")),
         };
         ((base, number), last)
     } else {
-        return Err(format!("`{text}` is no address and no range"));
+        return Err(format!("invalid address or range `{text}`"));
     };
     let (base, first) = first;
     if last < first {
@@ -175,7 +178,7 @@ pub(super) fn port(text: Option<&str>, id: usize, outcomes: &mut Outcomes) -> Op
     match text.parse() {
         Ok(port) => Some(port),
         Err(_) => {
-            outcomes.wrong(id, format!("`{text}` is no port"));
+            outcomes.wrong(id, format!("invalid port `{text}`"));
             None
         }
     }
@@ -222,12 +225,12 @@ mod tests {
             ("10.0.0.9/31",            "10.0.0.8 10.0.0.9"),
             ("ae00::9-a",              "ae00::9 ae00::a"),
             ("10.0.0.5-3",             "`10.0.0.5-3` ends before it begins"),
-            ("10.0.0.5-300",           "`300` is no last byte"),
+            ("10.0.0.5-300",           "invalid end of range `300`"),
             ("10.0.0.0/8",             "`10.0.0.0/8` is more than 4096 addresses"),
             ("::/0",                   "`::/0` is more than 4096 addresses"),
-            ("10.0.0.1/33",            "`33` is no prefix length"),
-            ("10.0.0.1-::1",           "`10.0.0.1-::1`: two families"),
-            ("www",                    "`www` is no address and no range"),
+            ("10.0.0.1/33",            "invalid prefix length `33`"),
+            ("10.0.0.1-::1",           "`10.0.0.1-::1` mixes address families"),
+            ("www",                    "invalid address or range `www`"),
         ];
         for (text, expected) in cases {
             assert_eq!(shown(text), expected, "{text}");

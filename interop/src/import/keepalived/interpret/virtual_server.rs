@@ -110,11 +110,15 @@ pub(super) fn virtual_server(
     if found.reals.iter().all(|real| real.checks.is_empty()) {
         for node in block.children.iter().filter(|node| Timing::KEYWORDS.contains(&node.keyword()))
         {
-            outcomes.set(node.id, Outcome::Idle, "no real server has a check that it is for");
+            outcomes.set(
+                node.id,
+                Outcome::Idle,
+                "no real server has a health check that this applies to",
+            );
         }
     }
     if found.reals.is_empty() {
-        outcomes.wrong(block.id, "no real server that can be taken: a service has one at least");
+        outcomes.wrong(block.id, "no usable real server: a service needs at least one");
         return None;
     }
     Some(found)
@@ -130,7 +134,10 @@ fn setting(node: &Node, found: &mut Virtual, outcomes: &mut Outcomes) {
             let word = node.value(1).unwrap_or_default().to_lowercase();
             found.protocol = Protocol::ALL.into_iter().find(|protocol| protocol.name() == word);
             if found.protocol.is_none() {
-                outcomes.wrong(node.id, format!("`{word}` is no protocol: TCP, UDP or SCTP"));
+                outcomes.wrong(
+                    node.id,
+                    format!("invalid protocol `{word}`: expected TCP, UDP or SCTP"),
+                );
             }
         }
         "persistence_timeout" => {
@@ -147,14 +154,14 @@ fn setting(node: &Node, found: &mut Virtual, outcomes: &mut Outcomes) {
                 (Ok(mask), _) => Some((Netmask::V4(mask.to_bits()), node.id)),
                 (_, Ok(bits @ 1..=128)) => Some((Netmask::V6(bits), node.id)),
                 _ => {
-                    outcomes.wrong(node.id, format!("`{text}` is no netmask and no prefix length"));
+                    outcomes.wrong(node.id, format!("invalid netmask or prefix length `{text}`"));
                     None
                 }
             };
         }
         "persistence_engine" => match node.value(1) {
             Some(name) => found.engine = Some((name.to_owned(), node.id)),
-            None => outcomes.wrong(node.id, "no value"),
+            None => outcomes.wrong(node.id, "missing value"),
         },
         "ops" => found.one_packet = Some(node.id),
         "sorry_server" => found.sorry = real_server(node, 1, Timing::default(), None, outcomes),
@@ -162,7 +169,7 @@ fn setting(node: &Node, found: &mut Virtual, outcomes: &mut Outcomes) {
             Some(sorry) => {
                 sorry.forwarding = forwarding(node, outcomes).map(|method| (method, node.id));
             }
-            None => outcomes.wrong(node.id, "no sorry_server stands before it"),
+            None => outcomes.wrong(node.id, "no sorry_server precedes it"),
         },
         "quorum" => {
             let number = value::number(node, 1, i32::MAX.unsigned_abs(), outcomes);
@@ -179,7 +186,10 @@ fn setting(node: &Node, found: &mut Virtual, outcomes: &mut Outcomes) {
             Some("inet6") => found.ipv6 = Some(true),
             other => {
                 let other = other.unwrap_or_default();
-                outcomes.wrong(node.id, format!("`{other}` is no family: inet or inet6"));
+                outcomes.wrong(
+                    node.id,
+                    format!("invalid address family `{other}`: expected inet or inet6"),
+                );
             }
         },
         _ => {}
@@ -190,7 +200,7 @@ fn scheduler(node: &Node, outcomes: &mut Outcomes) -> Option<Scheduler> {
     let name = node.value(1).unwrap_or_default();
     let found = Scheduler::ALL.into_iter().find(|scheduler| scheduler.name() == name);
     if found.is_none() {
-        outcomes.wrong(node.id, format!("no scheduler `{name}`: wlc is taken"));
+        outcomes.wrong(node.id, format!("unknown scheduler `{name}`: using wlc"));
     }
     found
 }

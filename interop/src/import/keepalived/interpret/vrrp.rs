@@ -68,7 +68,7 @@ pub(super) fn instance(
     outcomes: &mut Outcomes,
 ) -> Option<Instance> {
     let Some(name) = block.value(1) else {
-        outcomes.wrong(block.id, "an instance has a name");
+        outcomes.wrong(block.id, "an instance needs a name");
         return None;
     };
     // It may stand after the addresses that are compared with it.
@@ -108,15 +108,14 @@ pub(super) fn instance(
     // keepalived's own default, which is no question of order.
     let priority = match priority {
         Some((255, id)) => {
-            outcomes.changed(id, "255 is for the owner of the address; lvsmesh announces 254");
+            outcomes.changed(id, "255 is reserved for the address owner; lvsmesh advertises 254");
             254
         }
         Some((priority, _)) => priority,
         None => 100,
     };
     if addresses.is_empty() {
-        outcomes
-            .unsupported(block.id, "no address that can be taken: a VIP group has one at least");
+        outcomes.unsupported(block.id, "no usable address: a VIP group needs at least one");
         return None;
     }
     let Some(vrid) = vrid else {
@@ -135,7 +134,7 @@ pub(super) fn instance(
         if fits != span {
             let [had, fits] = [span, fits].map(lvsmesh_core::model::text::duration);
             let version = version.number();
-            outcomes.changed(id, format!("{had} cannot be sent in version {version}: {fits}"));
+            outcomes.changed(id, format!("{had} is not valid in version {version}: using {fits}"));
         }
         fits
     });
@@ -150,7 +149,7 @@ pub(super) fn instance(
     let (routes, rules) = routing::routing(block, outcomes);
     if version == VrrpVersion::V3 && auth.is_some() {
         auth = None;
-        outcomes.set(block.id, Outcome::Changed, "version 3 has no authentication: it is left out");
+        outcomes.set(block.id, Outcome::Changed, "version 3 has no authentication: skipped");
     }
     let mut vrrp = Vrrp {
         vrid,
@@ -192,16 +191,19 @@ fn unicast(block: &Node, outcomes: &mut Outcomes) -> Peers {
     for line in &block.children {
         match line.keyword().parse::<IpAddr>() {
             Ok(peer) if peer.is_multicast() || peer.is_unspecified() || peer.is_loopback() => {
-                outcomes.wrong(line.id, format!("{peer} is not the address of one other machine"));
+                outcomes.wrong(
+                    line.id,
+                    format!("{peer} is not the unicast address of another machine"),
+                );
             }
             Ok(peer) if listed.contains(&peer) => {}
             Ok(peer) => {
                 listed.push(peer);
                 if line.words.len() > 1 {
-                    outcomes.changed(line.id, "without its limits of the TTL");
+                    outcomes.changed(line.id, "its TTL limits are ignored");
                 }
             }
-            Err(_) => outcomes.wrong(line.id, format!("`{}` is no address", line.keyword())),
+            Err(_) => outcomes.wrong(line.id, format!("invalid address `{}`", line.keyword())),
         }
     }
     Peers::Unicast(listed)
@@ -224,15 +226,18 @@ fn authentication(block: &Node, outcomes: &mut Outcomes) -> Option<Auth> {
     if let Some(kind) = kind
         && kind.value(1) != Some("PASS")
     {
-        outcomes.unsupported(kind.id, "only PASS: adverts go out without authentication");
+        outcomes.unsupported(
+            kind.id,
+            "only PASS is supported: adverts are sent without authentication",
+        );
         if let Some(pass) = pass {
-            outcomes.unsupported(pass.id, "belongs to an authentication that is not supported");
+            outcomes.unsupported(pass.id, "belongs to an unsupported authentication type");
         }
         return None;
     }
     let pass = pass?;
     let Some(text) = pass.value(1).filter(|text| !text.is_empty()) else {
-        outcomes.wrong(pass.id, "no value");
+        outcomes.wrong(pass.id, "missing value");
         return None;
     };
     // keepalived sends the first eight bytes.
@@ -241,7 +246,7 @@ fn authentication(block: &Node, outcomes: &mut Outcomes) -> Option<Auth> {
         end -= 1;
     }
     if end < text.len() {
-        outcomes.changed(pass.id, "its first 8 bytes, as keepalived sends them");
+        outcomes.changed(pass.id, "truncated to 8 bytes, as in keepalived");
     }
     Some(Auth::Pass(text[..end].to_owned()))
 }
@@ -258,7 +263,7 @@ fn address(
         None => (line.keyword(), None),
     };
     let Ok(address) = text.parse::<IpAddr>() else {
-        outcomes.wrong(line.id, format!("`{text}` is no address"));
+        outcomes.wrong(line.id, format!("invalid address `{text}`"));
         return None;
     };
     let mut notes = Vec::new();
@@ -286,9 +291,9 @@ fn address(
             "nodad" if address.is_ipv6() => {}
             "brd" | "broadcast" | "scope" | "label" | "peer" | "preferred_lft" | "track_group" => {
                 let value = words.next().map_or("", String::as_str);
-                notes.push(format!("without {word} {value}"));
+                notes.push(format!("{word} {value} is ignored"));
             }
-            other => notes.push(format!("without {other}")),
+            other => notes.push(format!("{other} is ignored")),
         }
     }
     let elsewhere = elsewhere.filter(|name| Some(name.as_str()) != interface);

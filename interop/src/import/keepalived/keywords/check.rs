@@ -2,12 +2,12 @@
 
 use super::keyword::{Context, Word, changed, idle, not, taken};
 
-const OWN: &str = "belongs to a check that lvsmesh does not have";
-const TLS: &str = "a connection that ends early is a failure";
+const OWN: &str = "belongs to a health check that lvsmesh does not have";
+const TLS: &str = "a connection that closes early counts as a failure";
 const PROGRAM: &str = "`checks.script` in `agent.toml`; the document has only its name";
-const SOURCE: &str = "probes go out as the system routes them";
+const SOURCE: &str = "probes follow the system's routing";
 const ADDRESS: &str =
-    "each director has another address: name their network in `pools[].check.source`";
+    "each director has a different address: set their network in `pools[].check.source`";
 
 /// Where a check connects to.
 pub(super) const CONNECTION: &[Word] = &[
@@ -26,14 +26,14 @@ pub(super) const TIMING: &[Word] = &[
     taken("connect_timeout", "`pools[].check.timeout`"),
     taken("retry", "`pools[].check.retries`"),
     taken("delay_before_retry", "`pools[].check.delay_before_retry`"),
-    idle("warmup", "probes of a pool are spread out by themselves"),
+    idle("warmup", "probes are spread over the interval automatically"),
     taken("alpha", "`pools[].new_servers: down`"),
-    idle("log_all_failures", "`lvsctl status` says why a real server is down"),
+    idle("log_all_failures", "`lvsctl status` shows why a real server is down"),
 ];
 
 pub(super) const TCP: &[Word] = &[taken(
     "nb_get_retry",
-    "`pools[].check.retries`; keepalived 2.2.7 does not know the word here and retries once",
+    "`pools[].check.retries`; keepalived 2.2.7 ignores the keyword here and retries once",
 )
 .old()];
 
@@ -61,10 +61,10 @@ pub(super) const FOREIGN_TIMING: &[Word] = &[
 pub(super) const HTTP: &[Word] = &[
     taken("url", "`pools[].check`").holding(Context::Url),
     taken("nb_get_retry", "`pools[].check.retries`"),
-    changed("http_protocol", "probes speak HTTP/1.1"),
+    changed("http_protocol", "probes use HTTP/1.1"),
     idle("fast_recovery", "`pools[].check.rise` is 1"),
     taken("virtualhost", "`pools[].check.host`"),
-    idle("enable_sni", "the name is always sent"),
+    idle("enable_sni", "SNI is always sent"),
     taken("sni_name", "`pools[].check.host`").newer(),
     idle("tls_compliant", TLS).newer(),
 ];
@@ -75,11 +75,11 @@ pub(super) const URL: &[Word] = &[
     taken("status_code", "`pools[].check.status`"),
     taken("virtualhost", "`pools[].check.host`"),
     taken("regex", "`pools[].check.body`"),
-    not("regex_no_match", "a page must have a text, and cannot be without it"),
-    not("regex_options", "write them into the expression, such as `(?i)`"),
-    idle("regex_stack", "an expression needs no stack"),
-    not("regex_min_offset", "the whole page is searched"),
-    not("regex_max_offset", "the whole page is searched"),
+    not("regex_no_match", "negated matches are not supported: `check.body` must match"),
+    not("regex_options", "put the options into the regular expression, such as `(?i)`"),
+    idle("regex_stack", "the regular expression engine needs no stack setting"),
+    not("regex_min_offset", "the whole body is searched"),
+    not("regex_max_offset", "the whole body is searched"),
     idle("tls_compliant", TLS).newer(),
 ];
 
@@ -103,14 +103,14 @@ pub(super) const BFD: &[Word] = &[not("name", OWN), not("alpha", OWN)];
 pub(super) const UDP: &[Word] = &[
     taken("payload", "`pools[].check.payload`"),
     taken("require_reply", "`pools[].check.reply`"),
-    taken("min_reply_length", "`pools[].check.reply`, whose digits are then `X`"),
-    changed("max_reply_length", "an answer may be longer"),
+    taken("min_reply_length", "`pools[].check.reply`, with `X` for each digit"),
+    changed("max_reply_length", "replies of any length are accepted"),
 ];
 
 pub(super) const FILE: &[Word] = &[
     taken("track_file", "`pools[].check.file`"),
     taken("weight", "only 0"),
-    not("dynamic", "a file cannot change a weight"),
+    not("dynamic", "a file check cannot change a real server's weight"),
 ];
 
 pub(super) const SSL: &[Word] =

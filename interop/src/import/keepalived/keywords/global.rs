@@ -2,29 +2,28 @@
 
 use super::keyword::{Context, Word, changed, idle, not, taken};
 
-const ALERTS: &str = "whoever gets mail is told everything, once for the whole fleet";
-const SCRIPTS: &str =
-    "no script is run at these times: use a systemd unit, or `notify.script` in `agent.toml`";
-const SNMP: &str = "no SNMP: metrics are on the agent's Prometheus page and go out over OTLP";
+const ALERTS: &str = "all recipients get all events, once for the whole fleet";
+const SCRIPTS: &str = "no script is run at startup or shutdown: use a systemd unit, or `notify.script` in `agent.toml`";
+const SNMP: &str = "no SNMP: metrics are available through Prometheus and OTLP";
 const FIFO: &str = "`notify.fifo` in `agent.toml`";
 const FIFO_SCRIPT: &str =
-    "`notify.fifo` in `agent.toml` starts no reader: run it as a service of its own";
-const ROUTES: &str = "routes and rules that do not move stay in the system's network configuration";
-const PROCESS_NOTE: &str = "how keepalived's own processes run";
+    "`notify.fifo` in `agent.toml` does not start a reader: run it as a separate service";
+const ROUTES: &str = "static routes and rules belong in the system's network configuration";
+const PROCESS_NOTE: &str = "applies only to keepalived's own processes";
 const RELOAD: &str =
-    "`lvsctl apply` changes the whole fleet at once and is refused whole if it is wrong";
-const FIREWALL: &str = "lvsmesh uses no firewall rules of its own";
-const GARP: &str = "the holder's gratuitous ARP has a schedule of its own";
-const ADVERTS: &str = "lvsmesh announces itself by VRRP but is not governed by it";
-const BUFFERS: &str = "sizes of keepalived's own sockets";
-const BFD_NOTE: &str = "no BFD: a dead holder is noticed when its lease runs out";
+    "`lvsctl apply` validates a change and applies it to the whole fleet atomically";
+const FIREWALL: &str = "lvsmesh needs no firewall rules for this";
+const GARP: &str = "the holder sends gratuitous ARP on its own schedule";
+const ADVERTS: &str = "lvsmesh sends VRRP adverts, but elects its holder with Raft";
+const BUFFERS: &str = "applies only to keepalived's own sockets";
+const BFD_NOTE: &str = "no BFD: a dead holder is detected when its lease expires";
 
 pub(super) const TOP: &[Word] = &[
     taken("global_defs", "").holding(Context::Global),
     taken("vrrp_instance", "a VIP group in `vips`").holding(Context::Vrrp),
     taken("virtual_server", "`services` and a pool").holding(Context::VirtualServer),
-    taken("virtual_server_group", "the service is on all of its addresses").listing(),
-    changed("vrrp_sync_group", "all VIP groups of a fleet move together anyway")
+    taken("virtual_server_group", "the service listens on all of the group's addresses").listing(),
+    changed("vrrp_sync_group", "all VIP groups of a fleet always move together")
         .holding(Context::SyncGroup),
     taken("vrrp_script", "`track.script` in `agent.toml`").holding(Context::VrrpScript),
     taken("vrrp_track_process", "`track.process` in `agent.toml`").holding(Context::TrackProcess),
@@ -36,55 +35,49 @@ pub(super) const TOP: &[Word] = &[
     not("track_group", ROUTES).holding(Context::StaticTrackGroup),
     not("bfd_instance", BFD_NOTE).holding(Context::Bfd),
     idle("garp_group", GARP).holding(Context::GarpGroup),
-    idle("linkbeat_interfaces", "how keepalived watches links").listing(),
-    idle("linkbeat_use_polling", "how keepalived watches links"),
-    idle("interface_up_down_delays", "how keepalived watches links").listing(),
-    not(
-        "static_ipaddress",
-        "addresses that do not move stay in the system's network configuration",
-    )
-    .listing(),
+    idle("linkbeat_interfaces", "applies only to keepalived's link monitoring").listing(),
+    idle("linkbeat_use_polling", "applies only to keepalived's link monitoring"),
+    idle("interface_up_down_delays", "applies only to keepalived's link monitoring").listing(),
+    not("static_ipaddress", "static addresses belong in the system's network configuration")
+        .listing(),
     not("static_routes", ROUTES).listing(),
     not("static_rules", ROUTES).listing(),
-    not("SSL", "probes show no certificate").holding(Context::Ssl),
+    not("SSL", "health checks send no client certificate").holding(Context::Ssl),
     not("net_namespace", "start lvs-agent in that network namespace instead"),
     not("net_namespace_ipvs", "lvs-agent programs IPVS in its own network namespace"),
     idle("namespace_with_ipsets", FIREWALL),
     idle("instance", PROCESS_NOTE),
     idle("use_pid_dir", PROCESS_NOTE),
     idle("child_wait_time", PROCESS_NOTE),
-    taken("include", "the file's lines are read in its place"),
-    taken("includea", "the file's lines are read in its place"),
-    taken("includeb", "the file's lines are read in its place"),
-    taken("includem", "the file's lines are read in its place"),
-    taken("includer", "the file's lines are read in its place"),
-    taken("includew", "the file's lines are read in its place"),
+    taken("include", "the importer reads the included files in place of this line"),
+    taken("includea", "the importer reads the included files in place of this line"),
+    taken("includeb", "the importer reads the included files in place of this line"),
+    taken("includem", "the importer reads the included files in place of this line"),
+    taken("includer", "the importer reads the included files in place of this line"),
+    taken("includew", "the importer reads the included files in place of this line"),
 ];
 
 pub(super) const GLOBAL: &[Word] = &[
-    changed(
-        "router_id",
-        "names the director if several files are given and no --node names this one",
-    ),
-    changed("lvs_id", "names the director where a name is needed and none is given").old(),
-    taken("vrrp_version", "`vips[].vrrp.version`, where the instance says none"),
-    taken("default_interface", "`vips[].interface`, where the instance says none"),
+    changed("router_id", "used as the director's name if several files are given without --node"),
+    changed("lvs_id", "used as the director's name if no other is given").old(),
+    taken("vrrp_version", "default for `vips[].vrrp.version`"),
+    taken("default_interface", "default for `vips[].interface`"),
     taken("lvs_timeouts", "`fleet.ipvs.timeouts`"),
-    changed("lvs_sync_daemon", "`fleet.ipvs.sync`: follows whoever holds the VIPs"),
-    idle("lvs_flush", "lvsmesh never flushes: it takes away only what it made"),
-    idle("lvs_flush_on_stop", "an agent that stops leaves the table as it is"),
-    idle("lvs_flush_onstop", "an agent that stops leaves the table as it is"),
+    changed("lvs_sync_daemon", "`fleet.ipvs.sync`; the holder is the sync master"),
+    idle("lvs_flush", "lvsmesh never flushes the table: it removes only what it created"),
+    idle("lvs_flush_on_stop", "a stopping agent leaves the IPVS table in place"),
+    idle("lvs_flush_onstop", "a stopping agent leaves the IPVS table in place"),
     taken("notification_email", "`fleet.notifications.mail.to`").listing(),
     taken("notification_email_from", "`fleet.notifications.mail.from`"),
     taken("smtp_server", "`fleet.notifications.mail.server`"),
     taken("smtp_helo_name", "`fleet.notifications.mail.helo`"),
-    changed("smtp_connect_timeout", "`fleet.notifications.mail.timeout`, of the whole delivery"),
+    changed("smtp_connect_timeout", "`fleet.notifications.mail.timeout`, for the whole delivery"),
     changed("smtp_alert", ALERTS),
     changed("smtp_alert_vrrp", ALERTS),
     changed("smtp_alert_checker", ALERTS),
     not("no_email_faults", ALERTS),
     not("no_checker_emails", ALERTS),
-    idle("checker_log_all_failures", "`lvsctl status` says why a real server is down"),
+    idle("checker_log_all_failures", "`lvsctl status` shows why a real server is down"),
     not("rs_init_notifies", SCRIPTS),
     not("startup_script", SCRIPTS),
     not("startup_script_timeout", SCRIPTS),
@@ -109,19 +102,22 @@ pub(super) const GLOBAL: &[Word] = &[
     not("enable_snmp_rfcv3", SNMP),
     not("enable_traps", SNMP),
     not("snmp_vrrp_stats_update_interval", SNMP).newer(),
-    not("enable_dbus", "no D-Bus: lvsctl and gRPC have its verbs"),
-    not("dbus_service_name", "no D-Bus: lvsctl and gRPC have its verbs"),
-    not("dbus_no_interface_name", "no D-Bus: lvsctl and gRPC have its verbs").newer(),
+    not("enable_dbus", "no D-Bus: use lvsctl or gRPC"),
+    not("dbus_service_name", "no D-Bus: use lvsctl or gRPC"),
+    not("dbus_no_interface_name", "no D-Bus: use lvsctl or gRPC").newer(),
     not("vrrp_mcast_group4", "adverts go to 224.0.0.18 (RFC 9568 §5.1.1.2)"),
-    not("vrrp_mcast_group6", "adverts go to the group of RFC 9568"),
-    changed("vrrp_garp_master_delay", "as in an instance"),
-    changed("vrrp_garp_master_repeat", "`vips[].garp.repeat`, where the instance says none"),
+    not("vrrp_mcast_group6", "adverts always go to ff02::12 (RFC 9568)"),
+    changed("vrrp_garp_master_delay", "treated like the same keyword in a vrrp_instance"),
+    changed("vrrp_garp_master_repeat", "default for `vips[].garp.repeat`"),
     idle("vrrp_garp_lower_prio_delay", GARP),
     idle("vrrp_garp_lower_prio_repeat", GARP),
-    taken("vrrp_garp_master_refresh", "`vips[].garp.refresh`, where the instance says none"),
+    taken("vrrp_garp_master_refresh", "default for `vips[].garp.refresh`"),
     idle("vrrp_garp_master_refresh_repeat", GARP),
     taken("vrrp_garp_interval", "`vips[].garp.interval`"),
-    changed("vrrp_gna_interval", "`vips[].garp.interval`: the longer of both"),
+    changed(
+        "vrrp_gna_interval",
+        "`vips[].garp.interval`: the longer of the ARP and NA intervals is used",
+    ),
     idle("vrrp_min_garp", GARP),
     idle("vrrp_garp_extra_if", GARP),
     idle("vrrp_vmac_garp_intvl", GARP),
@@ -142,24 +138,36 @@ pub(super) const GLOBAL: &[Word] = &[
     idle("nftables_ifindex", FIREWALL),
     not(
         "nftables_ipvs",
-        "lvsmesh makes a service for each address instead of one for a firewall mark",
+        "lvsmesh creates a service for each address instead of one fwmark service",
     ),
     idle("nftables_ipvs_priority", FIREWALL),
     idle("nftables_ipvs_start_fwmark", FIREWALL),
     idle("disable_local_igmp", "lvsmesh names its macvlan devices itself"),
     idle("vmac_prefix", "lvsmesh names its macvlan devices itself"),
     idle("vmac_addr_prefix", "lvsmesh names its macvlan devices itself"),
-    idle("dynamic_interfaces", "an agent waits for its interfaces"),
-    idle("allow_if_changes", "an agent waits for its interfaces").old(),
-    idle("vrrp_startup_delay", "an agent that starts holds nothing until it has won the lease"),
-    idle("vrrp_delay_after_boot", "an agent that starts holds nothing until it has won the lease")
-        .newer(),
-    idle("timer_expired_backup", "a holder that was not scheduled in time has lost its lease")
-        .newer(),
-    idle("thread_timer_expired", "a holder that was not scheduled in time has lost its lease")
-        .newer(),
-    idle("random_seed", "no random numbers are made here"),
-    idle("include_check", "a file that cannot be read is reported"),
+    idle(
+        "dynamic_interfaces",
+        "lvs-agent always tolerates interfaces that appear or disappear at run time",
+    ),
+    idle(
+        "allow_if_changes",
+        "lvs-agent always tolerates interfaces that appear or disappear at run time",
+    )
+    .old(),
+    idle("vrrp_startup_delay", "a starting agent holds no VIP until it has the lease"),
+    idle("vrrp_delay_after_boot", "a starting agent holds no VIP until it has the lease").newer(),
+    idle(
+        "timer_expired_backup",
+        "a holder that is starved of CPU time loses its lease, so no delay limit is needed",
+    )
+    .newer(),
+    idle(
+        "thread_timer_expired",
+        "a holder that is starved of CPU time loses its lease, so no delay limit is needed",
+    )
+    .newer(),
+    idle("random_seed", "not applicable: no random values are generated"),
+    idle("include_check", "an unreadable file is always reported"),
     idle("reload_check_config", RELOAD),
     idle("reload_time_file", RELOAD),
     idle("reload_repeat", RELOAD),
@@ -218,7 +226,7 @@ pub(super) const PROCESS: &[Word] = &[
     idle("instance", PROCESS_NOTE),
     idle("use_pid_dir", PROCESS_NOTE),
     idle("child_wait_time", PROCESS_NOTE),
-    idle("linkbeat_use_polling", "how keepalived watches links"),
+    idle("linkbeat_use_polling", "applies only to keepalived's link monitoring"),
 ];
 
 pub(super) const TRACK_GROUP: &[Word] = &[not("group", ROUTES).listing()];

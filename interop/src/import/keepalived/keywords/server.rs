@@ -3,7 +3,7 @@
 use super::keyword::{Context, Word, changed, idle, not, taken};
 
 const SCRIPTS: &str = "`notify.script` in `agent.toml`";
-const ALERTS: &str = "whoever gets mail is told everything, once for the whole fleet";
+const ALERTS: &str = "all recipients get all events, once for the whole fleet";
 const SNMP: &str = "no SNMP: metrics name services and pools";
 
 pub(super) const VIRTUAL: &[Word] = &[
@@ -15,7 +15,7 @@ pub(super) const VIRTUAL: &[Word] = &[
     taken("persistence_timeout", "`services[].persistence`"),
     taken("persistence_granularity", "`services[].persistence_netmask`"),
     taken("persistence_engine", "`services[].persistence_engine`"),
-    idle("nat_mask", "no keepalived since 1.1 reads it").old(),
+    idle("nat_mask", "ignored by keepalived since version 1.1").old(),
     taken("ops", "`services[].one_packet`"),
     taken("flag-1", "`services[].flags`"),
     taken("flag-2", "`services[].flags`"),
@@ -25,17 +25,17 @@ pub(super) const VIRTUAL: &[Word] = &[
     taken("mh-port", "`services[].flags`"),
     taken("mh-fallback", "`services[].flags`"),
     idle("hashed", "the kernel sets this flag itself"),
-    taken("ip_family", "the family of a firewall mark's service"),
-    changed("ha_suspend", "the leader alone probes, and it holds the VIPs"),
-    idle("omega", "an agent that stops runs nothing down"),
+    taken("ip_family", "the address family of a fwmark service"),
+    changed("ha_suspend", "health checks run on the leader, which holds the VIPs"),
+    idle("omega", "a stopping agent does not remove real servers"),
     taken("quorum", "`pools[].quorum`"),
     taken("hysteresis", "`pools[].hysteresis`"),
     taken("quorum_up", SCRIPTS),
     taken("quorum_down", SCRIPTS),
     taken("sorry_server", "`pools[].sorry`, a pool of its own"),
-    not("sorry_server_inhibit", "a sorry server leaves the table when the pool is back"),
+    not("sorry_server_inhibit", "a sorry server is removed from the table when the pool recovers"),
     taken("sorry_server_lvs_method", "`forwarding` of the sorry server"),
-    taken("weight", "`weight` of real servers that say none"),
+    taken("weight", "default `weight` of the real servers"),
     taken("virtualhost", "`pools[].check.host`"),
     changed("smtp_alert", ALERTS),
     idle("snmp_name", SNMP),
@@ -76,7 +76,7 @@ pub(super) const TIMING: &[Word] = &[
     taken("connect_timeout", "`pools[].check.timeout`"),
     taken("retry", "`pools[].check.retries`"),
     taken("delay_before_retry", "`pools[].check.delay_before_retry`"),
-    idle("warmup", "probes of a pool are spread out by themselves"),
+    idle("warmup", "probes are spread over the interval automatically"),
     taken("alpha", "`pools[].new_servers: down`"),
     taken("inhibit_on_failure", "`pools[].on_failure: drain`"),
 ];

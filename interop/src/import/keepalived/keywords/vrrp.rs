@@ -3,14 +3,14 @@
 use super::keyword::{Context, Word, changed, idle, not, taken};
 
 const SCRIPTS: &str = "`notify.script` in `agent.toml`";
-const ALERTS: &str = "whoever gets mail is told everything, once for the whole fleet";
-const TRACKING: &str = "only the lease decides who holds; a node that fails loses it";
+const ALERTS: &str = "all recipients get all events, once for the whole fleet";
+const TRACKING: &str = "only the lease decides the holder; a failed node loses it";
 const PROCESS: &str = "`track.process` in `agent.toml`";
-const GARP: &str = "the holder's gratuitous ARP has a schedule of its own";
-const PACE: &str = "say `vips[].garp.interval` for each VIP group of the interface";
-const ADVERTS: &str = "lvsmesh announces itself by VRRP but is not governed by it";
-const MAC: &str = "the virtual MAC is that of the instance's own interface and addresses";
-const HMAC: &str = "no HMAC authentication: the lease's own messages are authenticated";
+const GARP: &str = "the holder sends gratuitous ARP on its own schedule";
+const PACE: &str = "set `vips[].garp.interval` for each VIP group of the interface";
+const ADVERTS: &str = "lvsmesh sends VRRP adverts, but elects its holder with Raft";
+const MAC: &str = "the virtual MAC applies to the instance's own interface and addresses";
+const HMAC: &str = "no HMAC in VRRP; lease messages are authenticated";
 const SOURCE: &str = "adverts come from the interface's first address";
 
 pub(super) const INSTANCE: &[Word] = &[
@@ -26,9 +26,9 @@ pub(super) const INSTANCE: &[Word] = &[
     taken("virtual_ipaddress_excluded", "`vips[].excluded`").listing(),
     taken("authentication", "`vips[].vrrp.auth`").holding(Context::Authentication),
     not("auth_hmac", HMAC).holding(Context::AuthHmac).newer(),
-    idle("state", "nobody holds before it has the lease; the order is `vips[].preference`"),
+    idle("state", "no node holds the VIPs without the lease; the order is `vips[].preference`"),
     taken("nopreempt", "`fleet.failback: never`"),
-    taken("preempt", "`fleet.failback: immediate`, also without this word"),
+    taken("preempt", "`fleet.failback: immediate`, also without this keyword"),
     taken("preempt_delay", "`fleet.failback`, delayed"),
     changed(
         "old_unicast_checksum",
@@ -39,7 +39,7 @@ pub(super) const INSTANCE: &[Word] = &[
     not("mcast_src_ip", SOURCE),
     changed(
         "unicast_src_ip",
-        "adverts come from the interface's first address; a peer that another file names here is a director",
+        "adverts come from the interface's first address; a peer with this address in another file is recognized as a director",
     ),
     idle("track_src_ip", SOURCE),
     taken(
@@ -47,34 +47,34 @@ pub(super) const INSTANCE: &[Word] = &[
         "`vips[].vrrp.peers: unicast`; directors are known, others go to `vips[].vrrp.unicast_peers`",
     )
     .listing(),
-    idle("unicast_ttl", "adverts go out with TTL 255"),
-    idle("unicast_fault_no_peer", "`lvsctl status` says when there is no peer"),
-    idle("check_unicast_src", "whoever is no member is a foreign router, listed or not"),
-    taken("use_vmac", "`vips[].vrrp.virtual_mac`; the device has a name of lvsmesh's, and the VIP is on `lo`"),
+    idle("unicast_ttl", "adverts are sent with TTL 255"),
+    idle("unicast_fault_no_peer", "`lvsctl status` warns if there is no peer"),
+    idle("check_unicast_src", "any router outside the fleet counts as external, listed or not"),
+    taken("use_vmac", "`vips[].vrrp.virtual_mac`; lvsmesh names the device, and the VIP is on `lo`"),
     not("use_vmac_addr", MAC),
     idle("vmac_xmit_base", "adverts always leave by the parent interface"),
     idle("netlink_notify_msg", MAC).newer(),
     not("use_ipvlan", "no ipvlan device: the VIP is on the interface itself"),
-    not("vrf", "no VRF: the interface is named"),
-    idle("native_ipv6", "the addresses say which family it is"),
-    idle("accept", "the holder answers at the address"),
-    not("no_accept", "the holder answers at the address: a virtual service needs it to"),
-    not("no_virtual_ipaddress", "a VIP group has addresses").newer(),
+    not("vrf", "no VRF setting: name the interface"),
+    idle("native_ipv6", "the address family follows from the addresses"),
+    idle("accept", "the holder always accepts packets for the VIP"),
+    not("no_accept", "the holder always accepts packets for the VIP; virtual services need that"),
+    not("no_virtual_ipaddress", "a VIP group must have at least one address").newer(),
     taken("virtual_routes", "`vips[].routes`").listing(),
     taken("virtual_rules", "`vips[].rules`").listing(),
-    idle("promote_secondaries", "VIPs are /32 addresses: none is another's primary"),
+    idle("promote_secondaries", "VIPs are /32 addresses, so none is a secondary address"),
     idle("dont_track_primary", TRACKING),
-    idle("linkbeat_use_polling", "how keepalived watches links"),
-    changed("lvs_sync_daemon_interface", "`fleet.ipvs.sync`: follows whoever holds the VIPs"),
-    idle("kernel_rx_buf_size", "sizes of keepalived's own sockets"),
-    idle("debug", "keepalived's own log"),
+    idle("linkbeat_use_polling", "applies only to keepalived's link monitoring"),
+    changed("lvs_sync_daemon_interface", "`fleet.ipvs.sync`; the holder is the sync master"),
+    idle("kernel_rx_buf_size", "applies only to keepalived's own sockets"),
+    idle("debug", "applies only to keepalived's own log"),
     idle("down_timer_adverts", ADVERTS),
     idle("lower_prio_no_advert", ADVERTS),
     idle("higher_prio_send_advert", ADVERTS),
     idle("skip_check_adv_addr", ADVERTS),
     idle("strict_mode", ADVERTS),
     idle("owner_ignore_adverts", ADVERTS).newer(),
-    changed("garp_master_delay", "announcements thin out over five seconds; 0 halves their number"),
+    changed("garp_master_delay", "gratuitous ARP is always spread over five seconds; a delay of 0 halves `garp.repeat`"),
     changed("garp_master_repeat", "`vips[].garp.repeat`: twice as many, as keepalived repeats them after garp_master_delay"),
     idle("garp_lower_prio_delay", GARP),
     idle("garp_lower_prio_repeat", GARP),
@@ -111,7 +111,7 @@ pub(super) const NOTIFY: &[Word] = &[
     ),
     idle(
         "notify_priority_changes",
-        "the priority is the same for the whole fleet, and never changes by itself",
+        "the VRRP priority is the same for the whole fleet, and does not change",
     ),
     changed("smtp_alert", ALERTS),
 ];
@@ -126,7 +126,7 @@ pub(super) const TRACK: &[Word] = &[
 ];
 
 pub(super) const SYNC_GROUP: &[Word] = &[
-    changed("group", "all VIP groups of a fleet move together anyway").listing(),
+    changed("group", "all VIP groups of a fleet always move together").listing(),
     idle("global_tracking", TRACKING),
     idle("sync_group_tracking_weight", TRACKING),
 ];
@@ -146,7 +146,7 @@ pub(super) const SCRIPT: &[Word] = &[
     taken("rise", "`track.script.NAME.rise`"),
     taken("fall", "`track.script.NAME.fall`"),
     taken("user", "`track.script.NAME.user`"),
-    idle("init_fail", "nobody hands the VIPs to a director before its programs have passed"),
+    idle("init_fail", "a director is not eligible until its tracked scripts have passed"),
 ];
 
 pub(super) const TRACK_PROCESS: &[Word] = &[

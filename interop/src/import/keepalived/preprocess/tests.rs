@@ -76,9 +76,9 @@ fn includes_are_relative_to_their_own_file() {
         report,
         [
             "/etc/k/k.conf:2 include conf.d/* taken: /etc/k/conf.d/1, /etc/k/conf.d/4",
-            "/etc/k/k.conf:4 include none.conf wrong: no file has such a name",
+            "/etc/k/k.conf:4 include none.conf wrong: no file matches",
             "/etc/k/conf.d/1:2 include 2/x taken: /etc/k/conf.d/2/x",
-            "/etc/k/conf.d/2/x:2 includer ../3 wrong: no file has such a name",
+            "/etc/k/conf.d/2/x:2 includer ../3 wrong: no file matches",
         ]
     );
 }
@@ -99,8 +99,9 @@ fn conditions_choose_lines_by_the_directors_id() {
     let (lines, report) = read(&shelf, Some("other"));
     assert_eq!(lines, ["/a:2 priority 200", "/a:4 x $P y"]);
     assert!(
-        report
-            .contains(&"/a:1 @main priority 240 not needed: not for the director other".to_owned()),
+        report.contains(
+            &"/a:1 @main priority 240 not needed: does not apply to director other".to_owned()
+        ),
         "{report:?}"
     );
     let (lines, report) = read(&shelf, None);
@@ -150,7 +151,7 @@ fn what_has_no_end_is_stopped() {
 fn stops(files: Vec<(String, String)>) -> Vec<String> {
     let files = files.into_iter().map(|(name, text)| (&*name.leak(), &*text.leak()));
     let (_, mut report) = read(&Shelf(files.collect()), None);
-    report.retain(|line| line.ends_with("the rest is left out"));
+    report.retain(|line| line.ends_with("the rest is skipped"));
     report
 }
 

@@ -30,9 +30,9 @@ fn whoever_got_mail_gets_it() {
     7   taken          notification_email_from lvs@example.org  # `fleet.notifications.mail.from`
     8   taken          smtp_server 192.0.2.25 26  # `fleet.notifications.mail.server`
     9   taken          smtp_helo_name lvs-1  # `fleet.notifications.mail.helo`
-    10  changed        smtp_connect_timeout 20  # `fleet.notifications.mail.timeout`, of the whole delivery
-    11  changed        smtp_alert  # whoever gets mail is told everything, once for the whole fleet
-    12  not supported  no_checker_emails  # whoever gets mail is told everything, once for the whole fleet
+    10  changed        smtp_connect_timeout 20  # `fleet.notifications.mail.timeout`, for the whole delivery
+    11  changed        smtp_alert  # all recipients get all events, once for the whole fleet
+    12  not supported  no_checker_emails  # all recipients get all events, once for the whole fleet
     ");
 }
 
@@ -47,30 +47,30 @@ fn what_no_mail_can_be_sent_with_is_said() {
     ];
     insta::assert_snapshot!(cases.map(told).join("\n"), @r#"
     no mail
-    2  not supported  notification_email  # no smtp_server says how: name one in `fleet.notifications.mail.server` (with 1 line inside)
+    2  not supported  notification_email  # smtp_server is missing: set `fleet.notifications.mail.server` (with 1 line inside)
 
     a@example.org -> a@example.org by mail as - within 30s
-    2  changed        notification_email  # no notification_email_from: a@example.org is the sender as well
-    3  not supported  root  # "root" is not a mail address
-    4  changed        a@example.org  # no notification_email_from: a@example.org is the sender as well
+    2  changed        notification_email  # notification_email_from is missing: using a@example.org as the sender
+    3  not supported  root  # invalid mail address "root"
+    4  changed        a@example.org  # notification_email_from is missing: using a@example.org as the sender
     6  taken          smtp_server mail  # `fleet.notifications.mail.server`
 
     no mail
-    2  not supported  notification_email  # nobody is left to get mail (with 1 line inside)
-    5  not needed     smtp_server mail  # without notification_email and smtp_server nobody gets mail
-    6  not needed     smtp_connect_timeout 5  # without notification_email and smtp_server nobody gets mail
+    2  not supported  notification_email  # no valid recipient remains (with 1 line inside)
+    5  not needed     smtp_server mail  # no mail is sent without notification_email and smtp_server
+    6  not needed     smtp_connect_timeout 5  # no mail is sent without notification_email and smtp_server
 
     a@example.org -> a@example.org by mail as - within 30s
     2  taken          notification_email  # `fleet.notifications.mail.to`
     3  taken          a@example.org
-    5  changed        notification_email_from root  # a@example.org is the sender instead: "root" is not a mail address
+    5  changed        notification_email_from root  # using a@example.org as the sender instead: invalid mail address "root"
     6  taken          smtp_server mail  # `fleet.notifications.mail.server`
-    7  changed        smtp_connect_timeout 0  # left out: 0s is outside 1s to 5m
-    8  not supported  smtp_helo_name a/b  # "a/b" is not a host's name
+    7  changed        smtp_connect_timeout 0  # skipped: 0s is outside 1s to 5m
+    8  not supported  smtp_helo_name a/b  # invalid host name "a/b"
 
     no mail
-    2  not needed     smtp_server mail  # without notification_email and smtp_server nobody gets mail
-    3  not needed     notification_email_from a@example.org  # without notification_email and smtp_server nobody gets mail
+    2  not needed     smtp_server mail  # no mail is sent without notification_email and smtp_server
+    3  not needed     notification_email_from a@example.org  # no mail is sent without notification_email and smtp_server
     "#);
 }
 

@@ -46,7 +46,7 @@ fn either_of_two_directors_goes_on_alone_as_before() {
     assert_eq!(directors(&[text.as_str(); 3]).document.fleet.no_quorum, NoQuorum::VrrpFallback);
     let alone = directors(&[&text]);
     assert_eq!(alone.document.fleet.no_quorum, NoQuorum::Strict);
-    assert!(remarks(&alone).starts_with("one file does not show the other directors"));
+    assert!(remarks(&alone).starts_with("a single file does not describe the other directors"));
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn a_router_id_names_no_director_where_there_is_one_file() {
     let other = text.replace("GATEWAY", "SPARE");
     let sources = [source(None, "a", &text), source(None, "b", &other)];
     let said = remarks(&import(&sources, &Alone, None, &names(None)));
-    assert!(said.contains("made from router_id: gateway, spare"), "{said}");
+    assert!(said.contains("names from router_id: gateway, spare"), "{said}");
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn a_page_is_asked_for_as_keepalived_did() {
     let two = Page { path: "/two".into(), ..Page::default() };
     let pages: Vec<_> = checks.into_iter().map(|check| (check.kind, check.page)).collect();
     assert_eq!(pages, [Page::default(), two].map(|page| (CheckKind::Http, Some(page))));
-    assert!(report.text().contains("cannot be without it"), "{}", report.text());
+    assert!(report.text().contains("negated matches are not supported"), "{}", report.text());
 }
 
 #[test]
@@ -258,7 +258,7 @@ fn a_name_server_is_asked_as_keepalived_did() {
     let lookup = Lookup { name: "www.lab.test".into(), record: RecordType::Aaaa };
     assert_eq!((check.lookup, check.port, check.retries), (Some(lookup), Some(5353), 2));
     let (_, report) = asked("   type LOC\n");
-    assert!(report.text().contains("no record type `LOC`: SOA is taken"), "{}", report.text());
+    assert!(report.text().contains("unknown record type `LOC`: using SOA"), "{}", report.text());
 }
 
 #[test]
@@ -307,7 +307,7 @@ fn a_check_that_no_document_can_have_is_left_out() {
     let made = one(&(instance("a", 9, 100, "") + &checked(check)));
     assert_eq!((faults(&made.document), made.document.pools[0].checks.len()), (vec![], 0));
     let text = made.report.text();
-    assert!(text.contains("left out: `name`: \"*.lab.test\" is not a DNS name"), "{text}");
+    assert!(text.contains("skipped: `name`: \"*.lab.test\" is not a DNS name"), "{text}");
 }
 
 #[test]
@@ -345,14 +345,18 @@ fn a_sorry_server_becomes_a_pool_of_its_own() {
     for (words, expected) in cases {
         let (found, report) = sorry(words);
         assert_eq!(found, Some(expected), "{words}\n{report}");
-        assert_eq!(report.contains("became 3, as in keepalived"), words.contains('5'), "{report}");
+        assert_eq!(
+            report.contains("was limited to 3, as in keepalived"),
+            words.contains('5'),
+            "{report}"
+        );
         assert!(!report.contains("not supported"), "{report}");
     }
     #[rustfmt::skip]
     let cases = [
-        (" sorry_server 127.0.0.1 80",         "not supported  sorry_server 127.0.0.1 80  # each director"),
-        (" sorry_server fd00::9 80",           "not supported  sorry_server fd00::9 80  # it is of another IP version"),
-        (" sorry_server 198.51.100.9 80",         "not supported  sorry_server 198.51.100.9 80  # real server left out"),
+        (" sorry_server 127.0.0.1 80",         "not supported  sorry_server 127.0.0.1 80  # this address is a different machine on each director"),
+        (" sorry_server fd00::9 80",           "not supported  sorry_server fd00::9 80  # its IP version differs"),
+        (" sorry_server 198.51.100.9 80",         "not supported  sorry_server 198.51.100.9 80  # real server skipped"),
         (" sorry_server_lvs_method NAT",       "wrong          sorry_server_lvs_method NAT  # no sorry_server"),
     ];
     for (words, line) in cases {
@@ -385,7 +389,7 @@ fn every_check_of_a_real_server_is_taken() {
     assert!(!report.contains("not supported"), "{report}");
     let (told, report) = import("  TCP_CHECK {\n  }\n  TCP_CHECK {\n  }\n");
     assert_eq!(told, "tcp 1");
-    assert!(report.contains("# another check asks the same"), "{report}");
+    assert!(report.contains("# duplicate of another health check"), "{report}");
 }
 
 #[test]
