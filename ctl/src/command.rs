@@ -1,7 +1,7 @@
 //! The commands of `lvsctl`: each has a file here, with its arguments and what it does.
 //!
 //! For a new command, write such a file, say `hello.rs`, and name it below: `mod hello;` and, in the list, `Hello(hello::Hello)`.
-//! Then list the calls that it makes in `auth/verbs.rs`, and describe it in `docs/reference.md`.
+//! Then list the calls that it makes in `auth/command_calls.rs`, and regenerate the reference.
 //!
 //! ```text
 //! /// What `lvsctl --help` says about it.

@@ -1,105 +1,55 @@
-//! Makes what a package has beside the programs: manual pages, completion for three shells, and an `agent.toml` to start from.
-//!
-//! ```text
-//! pages DIRECTORY
-//! ```
-//!
-//! A program of its own, so that neither `lvs-agent` nor `lvsctl` has to be built with what only a package needs.
+//! Generates documentation from the programs' own definitions. A separate binary, so that `lvs-agent` and `lvsctl` need not link the generators.
+
+mod man;
+mod reference;
+mod schema;
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use clap::{Command, CommandFactory as _, Parser};
-use clap_complete::{Shell, generate_to};
-use clap_mangen::Man;
-use clap_mangen::roff::{Roff, bold, roman};
+use clap::{CommandFactory as _, Parser};
 use lvsmesh_agent::arguments::Arguments;
 use lvsmesh_agent::config;
 
+/// Write a package's manual pages, shell completions, `agent.toml` and JSON Schema.
 #[derive(Parser)]
-struct Wanted {
-    /// Where to write; it is made if it is not there.
+struct Options {
+    /// Write the generated files of the source tree instead.
+    #[arg(long)]
+    reference: bool,
+    /// The output directory; it is created if missing.
     directory: PathBuf,
 }
 
-/// A program, and what `clap` does not know of it.
-struct Program {
-    command: Command,
-    /// Of the manual.
-    section: &'static str,
-    /// Files and variables, and what each is for.
-    files: &'static [(&'static str, &'static str)],
-    see_also: &'static str,
-}
-
 fn main() -> io::Result<()> {
-    let Wanted { directory } = Wanted::parse();
-    let agent = Program {
-        command: Arguments::command(),
-        section: "8",
-        files: &[
-            (
-                config::PATH,
-                "Configuration of this machine's agent. Each key is explained in the file.",
-            ),
-            (
-                "/var/lib/lvsmesh",
-                "The node's identity and the Raft log. Do not copy it to another machine.",
-            ),
-            ("/run/lvsmesh", "Runtime state that survives an agent restart, but not a reboot."),
-        ],
-        see_also: "lvsctl(1), systemctl(1), ipvsadm(8)",
-    };
-    let lvsctl = Program {
-        command: lvsmesh_ctl::usage(),
-        section: "1",
-        files: &[(
-            "~/.config/lvsmesh/config.yaml",
-            "Agent endpoints and the operator's certificate. Not needed as root on a director.",
-        )],
-        see_also: "lvs-agent(8), ipvsadm(8)",
-    };
-    for program in [agent, lvsctl] {
-        let name = program.command.get_name().to_owned();
-        for (shell, live, file) in [
-            (Shell::Bash, lvsmesh_ctl::Shell::Bash, "lvsctl.bash"),
-            (Shell::Zsh, lvsmesh_ctl::Shell::Zsh, "_lvsctl"),
-            (Shell::Fish, lvsmesh_ctl::Shell::Fish, "lvsctl.fish"),
-        ] {
-            let folder = directory.join("completions").join(shell.to_string());
-            fs::create_dir_all(&folder)?;
-            match name.as_str() {
-                // It knows what the fleet has.
-                "lvsctl" => fs::write(folder.join(file), live.script())?,
-                _ => drop(generate_to(shell, &mut program.command.clone(), &name, folder)?),
-            }
-        }
-        let folder = directory.join("man");
-        fs::create_dir_all(&folder)?;
-        let mut command = program.command.clone().disable_help_subcommand(true);
-        command.build();
-        manual(&program, &command, &folder)?;
+    let Options { reference, directory } = Options::parse();
+    if reference {
+        return write_reference(&directory);
     }
+    man::write(&directory)?;
+    fs::write(directory.join("document.schema.json"), schema::schema())?;
     fs::write(directory.join("agent.toml"), config::template())
 }
 
-/// Writes the page of a command and those of its subcommands, which are named as those of `git` are: `lvsctl-ipvs-list(1)`.
-fn manual(program: &Program, command: &Command, folder: &Path) -> io::Result<()> {
-    for command in command.get_subcommands().filter(|command| !command.is_hide_set()) {
-        manual(program, command, folder)?;
+fn write_reference(root: &Path) -> io::Result<()> {
+    let pages = [
+        (
+            "lvsctl.md",
+            include_str!("prefaces/lvsctl.txt"),
+            reference::commands(&lvsmesh_ctl::usage()),
+        ),
+        (
+            "lvs-agent.md",
+            include_str!("prefaces/lvs-agent.txt"),
+            reference::commands(&Arguments::command()),
+        ),
+        ("document.md", include_str!("prefaces/document.txt"), reference::document()),
+    ];
+    let directory = root.join("docs/reference");
+    fs::create_dir_all(&directory)?;
+    for (name, preface, body) in pages {
+        fs::write(directory.join(name), reference::page(preface, &body))?;
     }
-    let page = Man::new(command.clone()).section(program.section).manual("lvsmesh");
-    let mut text = Vec::new();
-    page.render(&mut text)?;
-    if command.get_name() == program.command.get_name() {
-        let mut more = Roff::new();
-        more.control("SH", ["FILES"]);
-        for (file, about) in program.files {
-            more.control("TP", []).text([bold(*file)]).text([roman(*about)]);
-        }
-        more.control("SH", ["SEE ALSO"]).text([roman(program.see_also)]);
-        more.to_writer(&mut text)?;
-    }
-    fs::write(folder.join(page.get_filename()), text)
+    fs::write(directory.join("document.schema.json"), schema::schema())
 }

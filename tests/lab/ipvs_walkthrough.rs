@@ -1,4 +1,4 @@
-//! `docs/walkthrough.md` as it stands there: from a keepalived pair and a Consul to a fleet with discovery and dashboards.
+//! The walk-through in `docs/migrate.md`, as written: from a keepalived pair and a Consul to a fleet with discovery and dashboards.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -12,9 +12,9 @@ use lvsmesh_tests::reference::{PAGE, patience};
 use lvsmesh_tests::site::Site;
 use lvsmesh_tests::{Lab, eventually, link, pace};
 
-use crate::markdown::blocks;
+use crate::markdown::{blocks, section};
 
-const TEXT: &str = include_str!("../../docs/walkthrough.md");
+const TEXT: &str = include_str!("../../docs/migrate.md");
 const SPAN: Duration = Duration::from_secs(20);
 
 fn write(site: &Site, machine: &str, file: &str, text: &str) {
@@ -57,7 +57,8 @@ fn shows(site: &Site, command: &str, fits: impl Fn(&str) -> bool) {
 #[test]
 fn a_keepalived_pair_and_a_consul_become_a_fleet_with_dashboards() {
     Lab::require_ipvs();
-    let [install, import, take, stop, discover, watch] = &blocks(TEXT, Some("sh"))[..] else {
+    let steps = section(TEXT, "## Walk-through").expect("the page has a walk-through");
+    let [install, import, take, stop, discover, watch] = &blocks(steps, Some("sh"))[..] else {
         panic!("the page has commands that nobody runs")
     };
     let site = Site::boot(Path::new("/"));

@@ -47,6 +47,7 @@ mod reach;
 mod readme;
 mod responder;
 mod safe_changes;
+mod schema;
 mod secrets;
 mod shells;
 mod silence;

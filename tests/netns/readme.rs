@@ -71,8 +71,8 @@ fn a_program_that_hangs_is_killed(site: &Site) {
 
 /// As the manual says. Her machine is one of the fleet's, where without her login she is root alone.
 fn an_operator_comes_and_goes(site: &Site) {
-    let operations = page("docs/operations.md");
-    let part = section(&operations, "### Operators").expect("it says how to get one");
+    let security = page("docs/security.md");
+    let part = section(&security, "## Operators").expect("it says how to get one");
     let [make, take, withdraw] = &blocks(part, Some("sh"))[..] else {
         panic!("not three blocks: {part}")
     };
@@ -114,9 +114,8 @@ fn an_operator_comes_and_goes(site: &Site) {
 fn a_fleet_runs_with_certificates_from_files_as_the_manual_says() {
     let commands = commands(&page("README.md"));
     let (install, run) = commands.split_once('\n').expect("several lines");
-    let operations = page("docs/operations.md");
-    let part =
-        section(&operations, "### Certificates from files").expect("it says how to make them");
+    let security = page("docs/security.md");
+    let part = section(&security, "## Certificates from files").expect("it says how to make them");
     let [make, give, operator] = &blocks(part, Some("sh"))[..] else {
         panic!("not three blocks: {part}")
     };

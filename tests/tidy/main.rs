@@ -145,7 +145,7 @@ fn tests_are_never_left_out() {
 /// A row of the table that no test shows is a promise.
 #[test]
 fn every_case_of_a_disaster_names_tests_that_there_are() {
-    let file = root().join("docs/disasters.md");
+    let file = root().join("tests/recovery.md");
     let text = std::fs::read_to_string(&file)
         .unwrap_or_else(|error| panic!("{}: {error}", file.display()));
     let tests: BTreeSet<String> =

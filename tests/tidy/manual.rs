@@ -1,5 +1,4 @@
-//! The manual says what the programs do: every table of `docs/reference.md` is compared with them, and every link, path and command in the
-//! pages has to be one.
+//! The manual matches the programs: its tables are compared with them, and every link, path and command in it must exist.
 
 mod commands;
 mod keys;
@@ -16,8 +15,6 @@ use lvsmesh_core::model::ipvs::SETTINGS;
 use super::{files, root, shown};
 use markdown::{blocks, spans};
 
-const REFERENCE: &str = "docs/reference.md";
-
 fn read(page: &str) -> String {
     std::fs::read_to_string(root().join(page)).unwrap_or_else(|error| panic!("{page}: {error}"))
 }
@@ -29,8 +26,8 @@ fn pages() -> Vec<(PathBuf, String)> {
 
 /// Rows of the tables between a heading and the next one of the same or a higher level, without head and rule.
 fn rows(text: &str, heading: &str) -> Vec<Vec<String>> {
-    let section = markdown::section(text, heading)
-        .unwrap_or_else(|| panic!("{REFERENCE} has no heading `{heading}`"));
+    let section =
+        markdown::section(text, heading).unwrap_or_else(|| panic!("no heading `{heading}`"));
     let lines: Vec<&str> = section.lines().collect();
     let is_rule = |line: &str| line.starts_with("|---");
     let rows = lines.iter().enumerate().filter(|(number, line)| {
@@ -53,7 +50,7 @@ fn same(what: &str, page: &BTreeSet<String>, program: &BTreeSet<String>) {
     let excess: Vec<_> = page.difference(program).collect();
     assert!(
         missing.is_empty() && excess.is_empty(),
-        "{REFERENCE}: {what}: the page lacks {missing:?}, and the program has no {excess:?}"
+        "{what}: the page lacks {missing:?}, and the program has no {excess:?}"
     );
 }
 
@@ -72,17 +69,15 @@ fn every_exit_code_is_in_the_reference() {
         .map(|(_, code)| code.to_owned())
         .collect();
     assert!(codes.len() > 5, "these are not all: {codes:?}");
-    let rows = rows(&read(REFERENCE), "### Exit codes");
+    let rows = rows(&read("docs/reference/lvsctl.md"), "## Exit codes");
     let listed = rows.iter().flat_map(|row| row.first()).cloned().collect();
     same("exit codes", &listed, &codes);
 }
 
 #[test]
 fn everything_that_the_doctor_finds_is_in_the_reference() {
-    let text = read(REFERENCE);
-    let (_, table) = text.split_once("| finding | what is wrong |\n").expect("there is a table");
-    let table = table.split("\n\n").next().unwrap_or_default();
-    let listed = table.lines().skip(1).filter_map(|row| markdown::cells(row).into_iter().next());
+    let rows = rows(&read("docs/troubleshooting.md"), "## Doctor findings");
+    let listed = rows.iter().flat_map(|row| row.first()).cloned();
     let checks = Check::ALL.iter().map(|check| check.name().to_owned());
     same("findings", &listed.collect(), &checks.collect());
 }
@@ -98,7 +93,7 @@ fn every_metric_is_in_the_reference() {
         let total = if measure.kind == Kind::Counter { "_total" } else { "" };
         format!("lvsmesh_{}{unit}{total}", measure.name.replace('.', "_"))
     });
-    let listed = names(&rows(&read(REFERENCE), "## Metrics"));
+    let listed = names(&rows(&read("docs/reference/metrics.md"), "# Metrics"));
     let bare = |name: &String| name.split('{').next().unwrap_or_default().to_owned();
     same("metrics", &listed.iter().map(bare).collect(), &measures.collect());
 }
@@ -115,7 +110,7 @@ fn every_sysctl_of_ipvs_is_in_the_reference() {
             setting.kernel()
         )
     });
-    let rows = rows(&read(REFERENCE), "### IPVS sysctls");
+    let rows = rows(&read("docs/reference/sysctls.md"), "# IPVS sysctls");
     let listed = rows.iter().map(|row| match row.as_slice() {
         [name, range, default, recommended, _] => {
             format!("{name} {range}, {default}, {recommended}")
@@ -144,16 +139,57 @@ fn every_key_of_the_agents_configuration_is_in_the_reference() {
             printed.insert(format!("{section}{key}"), (line.starts_with('#'), value.to_owned()));
         }
     }
-    let rows = rows(&read(REFERENCE), "## agent.toml");
+    let rows = rows(&read("docs/reference/agent-toml.md"), "# agent.toml");
     same("agent.toml", &names(&rows), &printed.keys().cloned().collect());
     for row in &rows {
         let [key, default, ..] = row.as_slice() else { panic!("not three cells: {row:?}") };
-        let (optional, value) = &printed[&spans(key)[0]];
-        assert_eq!(default == "required", !optional, "{key}: required or not");
-        for said in spans(default).iter().filter(|said| !said.contains('.') || said.contains('"')) {
-            assert_eq!(said, value, "{REFERENCE}: the default of {key}");
+        for key in spans(key) {
+            let (optional, value) = &printed[&key];
+            assert_eq!(default == "required", !optional, "{key}: required or not");
+            for said in
+                spans(default).iter().filter(|said| !said.contains('.') || said.contains('"'))
+            {
+                assert_eq!(said, value, "the default of {key}");
+            }
         }
     }
+}
+
+#[test]
+fn every_alert_has_a_runbook_entry() {
+    let rules = read("deploy/prometheus/alerts.yml");
+    let alerts = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: "));
+    let listed = names(&rows(&read("docs/troubleshooting.md"), "## Alerts"));
+    same("alerts", &listed, &alerts.map(str::to_owned).collect());
+}
+
+#[test]
+fn generated_files_are_current() {
+    let fresh = tempfile::tempdir().expect("a temporary directory");
+    commands::output("pages", &["--reference", &fresh.path().to_string_lossy()]);
+    let files = std::fs::read_dir(fresh.path().join("docs/reference")).expect("it was generated");
+    let files: Vec<PathBuf> = files.map(|file| file.expect("it is readable").path()).collect();
+    assert_ne!(files.len(), 0);
+    for file in files {
+        let page = file.strip_prefix(fresh.path()).expect("it is below").to_string_lossy();
+        let current = std::fs::read_to_string(&file).expect("it is text") == read(&page);
+        assert!(current, "{page} is outdated: run `cargo run --bin pages -- --reference .`");
+    }
+}
+
+#[test]
+fn complete_documents_in_the_pages_are_valid() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let file = directory.path().join("document.yaml");
+    let mut checked = 0;
+    for block in pages().iter().flat_map(|(_, text)| blocks(text, Some("yaml"))) {
+        if block.starts_with("fleet:") && block.contains("\nservices:") {
+            std::fs::write(&file, block).expect("it is writable");
+            commands::output("lvsctl", &["lint", "-f", &file.to_string_lossy()]);
+            checked += 1;
+        }
+    }
+    assert!(checked >= 2, "only {checked} documents were found");
 }
 
 #[test]
@@ -182,7 +218,8 @@ fn links_between_pages_lead_somewhere() {
 /// Source files are named without their `.rs` where a module is meant.
 #[test]
 fn paths_in_the_pages_are_in_the_tree() {
-    let folders = ["agent", "core", "ctl", "deploy", "docs", "kernel", "proto", "tests"];
+    let folders =
+        ["agent", "common", "core", "ctl", "deploy", "docs", "interop", "kernel", "proto", "tests"];
     let mut wrong = Vec::new();
     let mut checked = 0;
     for (page, text) in pages() {

@@ -29,7 +29,8 @@ pub(crate) const CHECK: Object = Object { name: "Check", planned: &[], keys: &[
     Key::new("fwmark", Kind::Number(&MARK), "Firewall mark of the probes; not for `command`, `file` and `ping`"),
     Key::new("interval", Kind::Duration(&INTERVAL), "Time between probes; keepalived's `delay_loop`").default("`6s`"),
     Key::new("timeout", Kind::Duration(&TIMEOUT), "Timeout of a probe").default("`3s`"),
-    Key::new("retries", Kind::Number(&RETRIES), "Failed retries before a real server is down. `fall: N` means `retries: N-1`").default("`3`"),
+    Key::new("retries", Kind::Number(&RETRIES), "Failed retries before a real server is down. `fall: N` means `retries: N-1`").default("`3`")
+        .or(&Key::new("fall", Kind::Number(&FALL), "Consecutive failures before a real server is down; replaces `retries`")),
     Key::new("delay_before_retry", Kind::Duration(&RETRY_DELAY), "Time between a failed probe and its retry").default("`3s`"),
     Key::new("rise", Kind::Number(&RISE), "Consecutive successes before a real server is up again").default("`1`"),
     Key::new("host", Kind::Text("host name or address"), "`tls`, `http`, `https`, `grpc`, `grpcs`: Host header and SNI").default("the real server's address"),

@@ -1,7 +1,7 @@
 //! Sources that real servers are found by.
 //!
 //! To add a source, add it to [`Discovery`]. Its keys get a file in `core/src/document/discovery/`, its client one in `agent/src/discovery/`,
-//! and its message goes into `proto/lvsmesh/v1/desired.proto`. Describe it in `docs/reference.md`.
+//! and its message goes into `proto/lvsmesh/v1/desired.proto`. Describe it in `docs/guides/discovery.md`.
 
 use std::net::SocketAddr;
 use std::time::Duration;

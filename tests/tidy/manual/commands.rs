@@ -6,7 +6,7 @@ use std::process::Command;
 use lvsmesh_tests::process::program;
 
 use super::markdown::{blocks, section, spans};
-use super::{REFERENCE, names, pages, read, rows, same, shown};
+use super::{pages, read, shown};
 
 /// Options by command: `lvsctl node remove NAME` has `-y, --yes`.
 type Commands = BTreeMap<String, BTreeSet<String>>;
@@ -64,61 +64,38 @@ fn program_commands(name: &str) -> Commands {
     found
 }
 
-/// A row in bold is a command, the rows after it are its options.
-fn page_commands(heading: &str, program: &str) -> Commands {
-    let mut found = Commands::new();
-    let mut command = None;
-    for row in rows(&read(REFERENCE), heading) {
-        let Some(name) = row.first().and_then(|cell| spans(cell).first().cloned()) else {
-            continue;
-        };
-        if row[0].starts_with("**") {
-            assert!(!found.contains_key(&name), "{name} is listed twice");
-            found.insert(name.clone(), BTreeSet::new());
-            command = Some(name);
-        } else if let Some(options) = command.as_ref().and_then(|name| found.get_mut(name)) {
-            options.insert(name);
+/// Every option in a command's `--help` is in its section, or is an option of all commands.
+fn compare(name: &str) {
+    let page = read(&format!("docs/reference/{name}.md"));
+    let global = section(&page, "## Options").expect("the program has options");
+    for (command, options) in program_commands(name).iter().filter(|(command, _)| *command != name)
+    {
+        let words: Vec<&str> = command.split(' ').take_while(is_fixed).collect();
+        let own = section(&page, &format!("### {}", words.join(" ")));
+        let own = own.unwrap_or_else(|| panic!("`{command}` has no section"));
+        for option in options {
+            let long = option.split(' ').find(|word| word.starts_with("--")).unwrap_or(option);
+            let listed = global.contains(option)
+                || own.contains(option)
+                || own.contains(&format!("`{long}`"));
+            assert!(listed, "`{command}` lacks {option}");
         }
     }
-    found.retain(|name, _| name.split(' ').next() == Some(program));
-    found
 }
 
-fn compare(page: &Commands, program: &Commands) {
-    let keys = |commands: &Commands| commands.keys().cloned().collect();
-    same("commands", &keys(page), &keys(program));
-    for (name, options) in program {
-        same(name, &page[name], options);
-    }
-}
-
-/// Options that every command of lvsctl takes: the first table below its heading.
-fn global() -> BTreeSet<String> {
-    let text = read(REFERENCE);
-    let lvsctl = section(&text, "## lvsctl").expect("lvsctl has a section");
-    let (first, _) = lvsctl.split_once("\n### ").expect("and its commands sections of their own");
-    names(&rows(&format!("\n## lvsctl\n{first}"), "## lvsctl"))
-        .into_iter()
-        .filter(|name| name.starts_with('-'))
-        .collect()
+/// A name in capitals stands for an argument.
+fn is_fixed(word: &&str) -> bool {
+    word.chars().all(|c| c.is_lowercase() || c == '-')
 }
 
 #[test]
 fn every_command_of_lvsctl_is_in_the_reference() {
-    let global = global();
-    let mut program = program_commands("lvsctl");
-    let top = program.remove("lvsctl").expect("the program has options of its own");
-    same("options of every command", &global, &top);
-    for options in program.values_mut() {
-        assert!(global.is_subset(options), "{global:?} {options:?}");
-        options.retain(|option| !global.contains(option));
-    }
-    compare(&page_commands("## lvsctl", "lvsctl"), &program);
+    compare("lvsctl");
 }
 
 #[test]
 fn every_command_of_lvs_agent_is_in_the_reference() {
-    compare(&page_commands("## lvs-agent", "lvs-agent"), &program_commands("lvs-agent"));
+    compare("lvs-agent");
 }
 
 /// In prose and in blocks: `lvsctl vip take web` is one, and so is `lvsctl status`.
@@ -138,10 +115,9 @@ fn commands_that_the_pages_name_are_there() {
                 else {
                     continue;
                 };
-                // A name in capitals stands for an argument. `lvsctl ipvs` alone means all of its commands.
-                let fixed = |word: &&str| word.chars().all(|c| c.is_lowercase() || c == '-');
+                // `lvsctl ipvs` alone means all of its commands.
                 let known = commands.iter().filter(|(known, _)| {
-                    known.split(' ').filter(fixed).zip(&words).all(|(own, word)| own == *word)
+                    known.split(' ').filter(is_fixed).zip(&words).all(|(own, word)| own == *word)
                 });
                 let options: BTreeSet<&str> = known
                     .clone()

@@ -7,9 +7,11 @@ use lvsmesh_core::model::text;
 use serde_json::{Value as Json, json};
 
 use super::markdown::spans;
-use super::{REFERENCE, names, read, rows, same};
+use super::{names, read, rows, same};
 
-/// Where each kind of map stands. A tunnel may be a real server's, too, and an etcd a registry.
+const REFERENCE: &str = "docs/reference/document.md";
+
+/// Where each kind of map stands. One that occurs twice is described at the first place.
 const PLACES: &[(&str, &str)] = &[
     ("", "Document"),
     ("fleet", "Fleet"),
@@ -24,6 +26,7 @@ const PLACES: &[(&str, &str)] = &[
     ("fleet.publish[]", "Publication"),
     ("fleet.publish[].consul", "ConsulAgent"),
     ("fleet.publish[].dns", "DnsZone"),
+    ("fleet.publish[].etcd", "EtcdSource"),
     ("vips[]", "Vip"),
     ("vips[].garp", "Garp"),
     ("vips[].vrrp", "Vrrp"),
@@ -37,14 +40,13 @@ const PLACES: &[(&str, &str)] = &[
     ("pools[].discovery.dns", "DnsSource"),
     ("pools[].discovery.http", "HttpSource"),
     ("pools[].discovery.consul", "ConsulSource"),
-    ("pools[].discovery.etcd", "EtcdSource"),
     ("pools[].discovery.kubernetes", "KubernetesSource"),
     ("pools[].discovery.nacos", "NacosSource"),
     ("pools[].discovery.push", "PushSource"),
     ("pools[].check", "Check"),
     ("pools[].check.headers[]", "Header"),
     ("services[]", "Service"),
-    ("services[].tunnel", "Tunnel"),
+    ("pools[].real_servers[].tunnel", "Tunnel"),
 ];
 
 /// Keys of checks that `https` has no use for, and a kind that has.
@@ -72,6 +74,7 @@ fn whole() -> Json {
             "publish": [
                 { "consul": { "url": "https://web.example/" } },
                 { "dns": { "zone": "web.example", "server": "192.0.2.53" } },
+                { "etcd": { "prefix": "/web/", "endpoints": ["https://web.example/"] } },
             ],
         },
         "vips": [{
@@ -80,7 +83,10 @@ fn whole() -> Json {
             "routes": [{ "to": "10.0.0.0/8", "via": "192.0.2.1" }], "rules": [{ "priority": 9, "table": 9 }],
         }],
         "pools": [
-            { "name": "listed", "real_servers": [{ "address": "192.0.2.3", "port": 80 }], "check": { "kind": "https" },
+            { "name": "listed", "real_servers": [
+                { "address": "192.0.2.3", "port": 80 },
+                { "address": "192.0.2.5", "port": 80, "forwarding": "tunnel", "tunnel": { "kind": "ipip" } },
+              ], "check": { "kind": "https" },
               "sorry": "page" },
             { "name": "page", "real_servers": [{ "address": "192.0.2.4", "port": 80 }] },
             { "name": "file", "discovery": { "file": { "path": "/srv/web.json" } } },
@@ -155,7 +161,7 @@ fn json(text: &str) -> Json {
 
 fn table() -> Vec<Vec<String>> {
     let text = read(REFERENCE);
-    ["### fleet", "### vips", "### pools", "### services"]
+    ["## fleet", "## vips", "## pools", "## services"]
         .iter()
         .flat_map(|heading| rows(&text, heading))
         .collect()

@@ -39,17 +39,23 @@ pub struct Key {
     pub required: bool,
     /// The default: a value in backticks, or a description. May be empty.
     pub default: &'static str,
+    /// A key that may be written instead of this one.
+    pub alternative: Option<&'static Self>,
 }
 
 impl Key {
     /// An optional key without a default.
     #[must_use]
     pub const fn new(name: &'static str, kind: Kind, description: &'static str) -> Self {
-        Self { name, kind, description, required: false, default: "" }
+        Self { name, kind, description, required: false, default: "", alternative: None }
     }
 
     pub(crate) const fn required(self) -> Self {
         Self { required: true, ..self }
+    }
+
+    pub(crate) const fn or(self, alternative: &'static Self) -> Self {
+        Self { alternative: Some(alternative), ..self }
     }
 
     pub(crate) const fn default(self, default: &'static str) -> Self {

@@ -1,6 +1,6 @@
 //! Every word of keepalived's configuration, old and new, and what becomes of it.
 //!
-//! One table: the importer, `docs/import.md` and the tests read it. keepalived.conf(5) of 2.2.7 says what the words mean; words that only older
+//! One table: the importer, `docs/reference/keepalived.md` and the tests read it. keepalived.conf(5) of 2.2.7 says what the words mean; words that only older
 //! or only newer versions know are marked.
 
 mod check;

@@ -8,7 +8,8 @@ use crate::import::report::Outcome;
 fn page() -> String {
     let mut page = String::from(PREFACE);
     for context in Context::ALL {
-        page += &format!("\n### {}\n\n| word | fate | note |\n|---|---|---|\n", context.title());
+        page +=
+            &format!("\n### {}\n\n| keyword | result | note |\n|---|---|---|\n", context.title());
         for word in context.words().iter().copied().flatten() {
             let age = match word.age {
                 Age::Current => "",
@@ -22,12 +23,12 @@ fn page() -> String {
     page
 }
 
-/// What stands before the lists. `docs/import.md` is made from this; a test compares them.
-const PREFACE: &str = include_str!("preface.md");
+/// What stands before the lists. `docs/reference/keepalived.md` is made from this; a test compares them.
+const PREFACE: &str = include_str!("preface.txt");
 
 #[test]
 fn the_page_lists_the_table() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/import.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/keepalived.md");
     let written = std::fs::read_to_string(path).unwrap_or_default();
     let made = page();
     if written != made && std::env::var_os("LVSMESH_UPDATE").is_some() {
@@ -36,7 +37,7 @@ fn the_page_lists_the_table() {
     }
     assert!(
         written == made,
-        "docs/import.md is not what the table says: run this test with LVSMESH_UPDATE=1"
+        "docs/reference/keepalived.md is not what the table says: run this test with LVSMESH_UPDATE=1"
     );
 }
 
