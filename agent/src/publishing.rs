@@ -7,7 +7,7 @@
 mod consul;
 mod dns;
 mod etcd;
-mod registry;
+mod registry_client;
 #[cfg(test)]
 mod tests;
 
@@ -32,7 +32,7 @@ use crate::raft::{Applied, RaftStatus};
 use consul::Consul;
 use dns::Dns;
 use etcd::Etcd;
-use registry::Registry;
+use registry_client::Registry;
 
 /// Changes that follow one another sooner are published as one.
 const PACE: Duration = Duration::from_secs(1);

@@ -1,22 +1,24 @@
 //! The loop that makes this machine's kernel match its plan.
 //!
 //! *In*: the applied state, the tenure, the kernel and its events. *Out*: operations on the kernel, the owner record, a report.
-//! [`lvsmesh_core::plan`] decides what to change; this room decides when to look.
+//! [`lvsmesh_core::plan`] decides what to change; this module decides when to look.
 //!
-//! A round observes, plans, records, performs and reads back (`round.rs`). `memory.rs` says how much of the table it reads, `perform.rs` carries out the
-//! operations, `monitor.rs` follows the kernel's events, and `seen.rs` keeps a restarted agent from acting on an older state.
+//! A round observes, plans, records, performs and reads back (`iteration.rs`). `table_cache.rs` says how much of the table it reads, `execute.rs` carries out the
+//! operations, `monitor.rs` follows the kernel's events, and `applied_index.rs` keeps a restarted agent from acting on an older state.
 
 pub mod applied_index;
 mod execute;
+mod iteration;
 mod monitor;
 mod report;
-mod round;
 pub mod routing;
 mod table_cache;
 mod teardown;
 #[cfg(test)]
 mod tests;
 
+pub use iteration::PutBack;
+use iteration::Rounds;
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::placement::Interfaces;
@@ -24,8 +26,6 @@ use lvsmesh_kernel::Kernel;
 use lvsmesh_kernel::address::Event;
 pub use monitor::{Links, monitor};
 pub use report::NodeReport;
-pub use round::PutBack;
-use round::Rounds;
 use table_cache::Look;
 pub use teardown::{TeardownError, teardown};
 use tokio::sync::{mpsc, watch};

@@ -4,26 +4,26 @@
 //! look like; and [`explain()`] and [`chains()`], the same decisions in words. All ask one function whether a real server gets traffic, so that a status never
 //! says otherwise than the table.
 
-mod director;
+mod director_settings;
+mod document_index;
 mod eligibility;
 mod explain;
+mod forwarding_setup;
 mod full_plan;
-mod host;
 mod incremental;
-mod index;
 mod interfaces;
 mod ipvs_table;
 mod listen_addresses;
-mod name_index;
+mod lookup_cache;
 mod preference;
 mod real_server_setup;
 mod sorry_pools;
 #[cfg(test)]
 mod tests;
-mod weight_chain;
+mod weight_explanation;
 mod weights;
 
-pub use director::implied_sysctls;
+pub use director_settings::implied_sysctls;
 pub use explain::{
     Quorum, RealServerView, ServiceView, SorryView, Standing, explain, listened, on_sorry, quorums,
     standings,
@@ -33,7 +33,7 @@ pub use incremental::{Change, Placer};
 pub use interfaces::Interfaces;
 pub use listen_addresses::{ListenAddress, doors, takes};
 pub use preference::{preferred, standing};
-pub use weight_chain::{Chain, Link, PoolChains, chains, listens, named, wanted};
+pub use weight_explanation::{Chain, Link, PoolChains, chains, listens, named, wanted};
 
 // Names of earlier releases.
 #[doc(hidden)]

@@ -2,7 +2,7 @@
 
 mod encapsulation;
 mod forwarding_paths;
-mod probers;
+mod probe_location;
 mod scheduler;
 mod slow_start;
 mod standby_results;
@@ -11,7 +11,7 @@ mod tests;
 
 pub use encapsulation::wrap;
 pub use forwarding_paths::ForwardingPath;
-pub use probers::Delegate;
+pub use probe_location::Delegate;
 pub use scheduler::{Change, ProbeScheduler, Query};
 pub use slow_start::SlowStart;
 pub use standby_results::{Differing, Opinion, Opinions};

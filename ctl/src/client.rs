@@ -1,6 +1,6 @@
 //! One call to one agent out of several: connect, ask, give up in time.
 
-mod level;
+mod feature_level;
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::failure::{Exit, Failure, chain, is_no_quorum, is_out_of_it, tls_refus
 use crate::telemetry;
 use crate::tls::{self, Certificates};
 
-pub(crate) use level::Keys;
+pub(crate) use feature_level::Keys;
 
 /// An agent that has not answered the handshakes within this is down, or behind a broken link: the next one is asked.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

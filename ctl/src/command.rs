@@ -51,6 +51,7 @@ mod doctor;
 mod drain;
 mod duration;
 mod edit;
+mod edit_by_key;
 mod events;
 mod explain;
 mod export;
@@ -62,8 +63,7 @@ mod ipvs;
 mod lint;
 mod login;
 mod node;
-mod object;
-mod open;
+mod open_ui;
 mod operator;
 mod overrides;
 mod plan;
@@ -106,7 +106,7 @@ commands! {
         Override(overrides::Override),
         Status(status::Status),
         Top(top::Top),
-        Open(open::Open),
+        Open(open_ui::Open),
         Explain(explain::Explain),
         Doctor(doctor::Doctor),
         #[command(subcommand)]

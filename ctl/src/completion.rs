@@ -3,7 +3,7 @@
 //! A shell runs `lvsctl __complete WORD...` with the words up to the cursor. Each line of the answer is a word that can stand there and, behind a tab, what it is.
 //! Exit code 1: a file's name can stand there, which the shell knows better. Nothing goes to standard error, whatever happens.
 
-mod line;
+mod command_line;
 mod names;
 
 use std::ffi::{OsStr, OsString};
@@ -15,7 +15,7 @@ use clap_complete::engine::{ArgValueCandidates, ArgValueCompleter, CompletionCan
 
 use crate::completion_kinds::Names;
 use crate::output::write;
-use line::Line;
+use command_line::Line;
 
 /// The first argument of a shell that asks.
 const ASKED: &str = "__complete";

@@ -14,14 +14,14 @@
 pub(crate) mod arbitrary;
 pub mod assemble;
 mod differences;
-mod draft;
+mod intermediate_model;
 pub(crate) mod ipvs_table;
 pub mod ipvsadm;
 pub mod keepalived;
 pub mod live_table;
-mod names;
-mod outcomes;
+mod object_names;
 pub mod report;
+mod statement_results;
 
 use lvsmesh_core::model::Document;
 // `arbitrary` looks for it beside itself.

@@ -1,6 +1,6 @@
 //! A kernel in memory: it keeps what is put into it and refuses what Linux refuses, with the same error numbers.
 
-mod paths;
+mod tunnels_and_routes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};

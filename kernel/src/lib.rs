@@ -11,7 +11,6 @@
 #![warn(missing_docs)]
 
 pub mod address;
-pub mod boot_record;
 pub mod clock;
 pub mod datagram;
 pub mod egress_filter;
@@ -33,6 +32,7 @@ pub mod poll;
 pub mod raw;
 pub mod route_socket;
 pub mod routing;
+pub mod runtime_state_file;
 pub mod sockets;
 pub mod sysctl;
 pub mod vip_probe;
@@ -53,8 +53,8 @@ use lvsmesh_core::plan::{
 // Paths of earlier releases.
 #[doc(hidden)]
 pub use {
-    crate::boot_record as record, crate::egress_filter as gate, crate::icmp_echo as echo,
-    crate::poll as wait, crate::vip_probe as through,
+    crate::egress_filter as gate, crate::icmp_echo as echo, crate::poll as wait,
+    crate::runtime_state_file as record, crate::vip_probe as through,
 };
 
 /// lvsmesh's mark on the addresses that it adds: `IFA_PROTO` 0x4C, the letter L (Linux 5.18 and later keep and show it; older kernels

@@ -7,10 +7,10 @@ use lvsmesh_proto::v1::control_server::Control;
 use lvsmesh_proto::v1::{self, StatusRequest, StatusResponse};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::handles::Handles;
+use super::dependencies::Handles;
 use super::{
-    apply, backup, ca, confirm, diagnostics, drain, events, explain, failover, ipvs, operators,
-    overrides, plan, read, remove_node, sync_pool, tokens, trace, upgrade,
+    apply, backup, ca, confirm, diagnostics, drain, events, explain_weights, failover, ipvs,
+    operators, overrides, plan, read_state, remove_node, sync_pool, tokens, trace, upgrade,
 };
 use crate::fleet::leader::CallContext;
 use crate::status::{ipvs_table, traffic, watch};
@@ -76,10 +76,10 @@ impl Control for ControlService {
     ) -> Result<Response<v1::GetResponse>, Status> {
         let (wanted, context) = (request.get_ref().revision, Self::context(&request, true));
         let client = context.level;
-        let (answer, stale) = read::read(
+        let (answer, stale) = read_state::read(
             &self.handles.fleet,
             context,
-            |state| read::get(state, wanted, client),
+            |state| read_state::get(state, wanted, client),
             async |channels, address, context| {
                 let request = context.request(v1::GetRequest { revision: wanted });
                 channels.control(address).get(request).await.map(Response::into_inner)
@@ -98,10 +98,10 @@ impl Control for ControlService {
         request: Request<v1::HistoryRequest>,
     ) -> Result<Response<v1::HistoryResponse>, Status> {
         let limit = request.get_ref().limit;
-        let (answer, stale) = read::read(
+        let (answer, stale) = read_state::read(
             &self.handles.fleet,
             Self::context(&request, true),
-            |state| Ok(read::history(state, limit)),
+            |state| Ok(read_state::history(state, limit)),
             async |channels, address, context| {
                 let request = context.request(v1::HistoryRequest { limit });
                 channels.control(address).history(request).await.map(Response::into_inner)
@@ -116,7 +116,7 @@ impl Control for ControlService {
         request: Request<v1::ListEventsRequest>,
     ) -> Result<Response<v1::ListEventsResponse>, Status> {
         let limit = request.get_ref().limit;
-        let (answer, stale) = read::read(
+        let (answer, stale) = read_state::read(
             &self.handles.fleet,
             Self::context(&request, true),
             |state| Ok(events::list(state, limit)),
@@ -186,7 +186,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::ExplainRequest>,
     ) -> Result<Response<v1::ExplainResponse>, Status> {
-        Ok(Response::new(explain::explain(&self.handles.kernel, request).await?))
+        Ok(Response::new(explain_weights::explain(&self.handles.kernel, request).await?))
     }
 
     async fn trace(

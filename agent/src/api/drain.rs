@@ -15,7 +15,7 @@ use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use super::apply::check_message;
-use super::explain;
+use super::explain_weights;
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
 use crate::fleet::handle::FleetHandle;
@@ -158,7 +158,7 @@ fn asked(state: &State, request: &v1::DrainRequest) -> Result<Vec<Place>, CallEr
         return Err(CallError::Field { field: "service", reason });
     }
     if state.document().services.iter().all(|known| known.name != *service) {
-        return Err(explain::no_service(state, service));
+        return Err(explain_weights::no_service(state, service));
     }
     let alone = |place| Place { service: Some(service.clone()), ..place };
     Ok(places.into_iter().map(alone).collect())

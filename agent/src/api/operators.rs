@@ -15,7 +15,7 @@ use tonic::{Request, Response};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::authorization::permissions;
-use super::read;
+use super::read_state;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::CallContext;
@@ -162,7 +162,7 @@ pub(super) async fn list(
     if pki.keys.is_none() {
         return Err(CallError::NoOperators);
     }
-    let (answer, stale) = read::read(
+    let (answer, stale) = read_state::read(
         &pki.fleet,
         CallContext::from_call(&request, "", true),
         |state| {

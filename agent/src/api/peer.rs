@@ -11,7 +11,7 @@ use lvsmesh_proto::internal::v1::peer_server::Peer;
 use lvsmesh_proto::internal::v1::{self as wire, JoinRequest, JoinResponse, Verdict};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::handles::Handles;
+use super::dependencies::Handles;
 use super::readiness::Reports;
 use super::{ca, dry_run, enrolment, trace};
 use crate::controllers::{failback, hash_order, local_changes};

@@ -12,7 +12,7 @@ use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
-use super::read;
+use super::read_state;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::CallContext;
@@ -204,7 +204,7 @@ pub(super) async fn list(
     if pki.keys.is_none() {
         return Err(CallError::NoAuthority);
     }
-    let (answer, stale) = read::read(
+    let (answer, stale) = read_state::read(
         &pki.fleet,
         CallContext::from_call(&request, "", true),
         |state| {

@@ -95,7 +95,7 @@ impl Members {
         for _ in 0..self.source.endpoints.len() {
             let extent = Extent { bytes: MOST, lines: Some(1) };
             let answer = timeout(PATIENCE, self.call(path, sent, extent)).await;
-            let answer = answer.unwrap_or_else(|_| Err(ClientError::Timeout(PATIENCE)));
+            let answer = answer.unwrap_or(Err(ClientError::Timeout(PATIENCE)));
             match answer.and_then(|answer| read(&answer)) {
                 Ok(answer) => return Ok(answer),
                 Err(reason) => {

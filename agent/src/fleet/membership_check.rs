@@ -242,7 +242,7 @@ async fn ask(inquiry: &MembershipCheck) -> Option<NonMember> {
         match told {
             // Of a removed node's copy, this is the reason that matters.
             Ok(Some(non_member)) if non_member.kind == NonMemberKind::Copy => {
-                worst = Some(non_member)
+                worst = Some(non_member);
             }
             Ok(non_member) => worst = worst.or(non_member),
             Err(error) => tracing::error!(%error, "the membership check panicked"),

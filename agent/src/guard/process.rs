@@ -450,7 +450,7 @@ fn say_goodbye(held: &Held) {
         match sent {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::debug!(vip = group, %error, "cannot send the priority-0 VRRP advert")
+                tracing::debug!(vip = group, %error, "cannot send the priority-0 VRRP advert");
             }
             Err(error) => {
                 tracing::debug!(vip = group, error = %chain(&error), "cannot send the priority-0 VRRP advert");

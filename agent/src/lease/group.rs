@@ -14,14 +14,14 @@
 
 mod claim;
 mod coexist;
-mod describe;
-mod fallback;
+mod hold_without_quorum;
 mod local_conflicts;
 mod no_quorum_policy;
 mod receive;
-mod resources;
 mod send;
+mod send_context;
 mod state;
+mod warnings;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -31,7 +31,7 @@ use lvsmesh_core::vrrp::fallback::{Input as FallbackInput, Policy};
 
 pub(super) use local_conflicts::LocalAddresses;
 pub(super) use no_quorum_policy::NodeTerms;
-pub(super) use resources::Resources;
+pub(super) use send_context::Resources;
 pub(super) use state::Group;
 
 impl Group {

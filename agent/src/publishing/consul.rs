@@ -11,7 +11,7 @@ use lvsmesh_core::publishing::{Change, Entry, Health};
 use serde::de::IgnoredAny;
 use serde_json::json;
 
-use super::registry::Registry;
+use super::registry_client::Registry;
 use crate::clients::consul as wire;
 use crate::clients::http_exchange::encoded;
 use crate::clients::secret_files::Secrets;

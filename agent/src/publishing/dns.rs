@@ -17,7 +17,7 @@ use lvsmesh_core::model::DnsZone;
 use lvsmesh_core::publishing::{Change, Entry, Health};
 use tokio::time::Instant;
 
-use super::registry::Registry;
+use super::registry_client::Registry;
 use crate::clients::secret_files::Secrets;
 use exchange::Server;
 

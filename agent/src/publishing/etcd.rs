@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
-use super::registry::Registry;
+use super::registry_client::Registry;
 use crate::clients::etcd::{Members, Pair};
 use crate::clients::secret_files::Secrets;
 

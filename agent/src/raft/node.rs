@@ -16,7 +16,7 @@
 
 mod candidacy;
 mod election_backoff;
-mod exclusion;
+mod force_remove_voter;
 mod interface;
 mod logging;
 mod message_kind;

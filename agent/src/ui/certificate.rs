@@ -116,7 +116,7 @@ impl UiCertificate {
             match again {
                 Ok(material) => read.1 = material,
                 Err(error) => {
-                    tracing::warn!(%error, "cannot reload the web UI certificate; keeping the previous one")
+                    tracing::warn!(%error, "cannot reload the web UI certificate; keeping the previous one");
                 }
             }
         }

@@ -6,14 +6,14 @@
 //! Every type of the model is destructured here, and every enum matched, so that a new field or variant does not compile until it has a level. A new key
 //! needs a call of `Needs::add` with the level of the next release, and a place in [`for_client`] and [`keep_hidden`].
 
-mod clients;
-mod known;
+mod key_levels;
+mod older_clients;
 mod pool;
 mod vip;
 
-pub use clients::{for_client, keep_hidden};
-pub use known::Need;
-use known::{Needs, as_old_as_its_parent};
+pub use key_levels::Need;
+use key_levels::{Needs, as_old_as_its_parent};
+pub use older_clients::{for_client, keep_hidden};
 
 use crate::model::{
     Connections, ConsulAgent, DnsZone, Document, Failback, Fleet, Ipvs, Mail, MailTls, NoQuorum,

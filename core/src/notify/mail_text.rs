@@ -82,7 +82,7 @@ fn headlines(
             Kind::TakenBack => _ = rest.insert("a change was ROLLED BACK".to_owned()),
             Kind::NoQuorum => _ = rest.insert("quorum was lost".to_owned()),
             Kind::SourceFailed => {
-                _ = rest.insert(format!("discovery for {} is failing", event.pool))
+                _ = rest.insert(format!("discovery for {} is failing", event.pool));
             }
             Kind::SourceBack => {
                 _ = rest.insert(format!("discovery for {} recovered", event.pool));

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use super::host;
-use super::index::{Lookup, Reported};
+use super::forwarding_setup;
+use super::lookup_cache::{Lookup, Reported};
 use super::real_server_setup::{can_be_behind, mixed};
 use crate::command::{Drain, Override, Place, Verdict};
 use crate::health::Unhealthy;
@@ -180,7 +180,7 @@ pub(super) fn drains(pool: &Pool, service: &Service) -> bool {
 
 /// Why a real server that was found cannot be behind the service; of listed ones that is checked when the document is.
 fn unfit(service: &Service, forwarding: Forwarding, real_server: &RealServer) -> Option<String> {
-    if let Some(reason) = host::unreceivable(forwarding, real_server) {
+    if let Some(reason) = forwarding_setup::unreceivable(forwarding, real_server) {
         return Some(reason);
     }
     let Listen::Port { port, .. } = service.listen else { return None };
@@ -205,7 +205,7 @@ fn unready(
     vip: IpAddr,
 ) -> Option<Obstacle> {
     let name = &node.name;
-    let share = host::share(lookup.state.document(), service, vip, real_server, node);
+    let share = forwarding_setup::share(lookup.state.document(), service, vip, real_server, node);
     if let Some(reason) = impossible(lookup, service, real_server, node, &share) {
         return Some(Cure::Document.of(reason));
     }

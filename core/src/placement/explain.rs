@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use super::eligibility::{self, Assessment};
-use super::index::Lookup;
 use super::ipvs_table::key;
+use super::lookup_cache::Lookup;
 use super::sorry_pools;
 use crate::model::{NodeName, Pool, Service, Vip};
 use crate::plan::ServiceKey;

@@ -1,9 +1,9 @@
 //! The whole plan of a node, placed at once.
 
-use super::director::director_side;
-use super::host;
-use super::index::Lookup;
+use super::director_settings::director_side;
+use super::forwarding_setup;
 use super::ipvs_table::virtual_services;
+use super::lookup_cache::Lookup;
 use crate::model::{NodeId, Vip};
 use crate::plan::{NodePlan, RealServerSide, Table};
 use crate::state::State;
@@ -37,7 +37,7 @@ pub(super) fn place_all(lookup: &mut Lookup<'_>, node: NodeId, holding: bool) ->
         let Some((vip, pool)) = lookup.names.parts(index, service) else { continue };
         table.extend(virtual_services(lookup, service, vip, pool, holding, &real_server));
     }
-    let routing = host::routing(state, &lookup.names);
+    let routing = forwarding_setup::routing(state, &lookup.names);
     let director = director_side(state, holding, &real_server, &routing);
     NodePlan { revision, table, real_server, director, vips: document.vips.clone() }
 }

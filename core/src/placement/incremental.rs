@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::director::director_side;
+use super::director_settings::director_side;
+use super::document_index::ByName;
+use super::forwarding_setup;
 use super::full_plan::place_all;
-use super::host;
-use super::index::Lookup;
 use super::interfaces::Interfaces;
 use super::ipvs_table::{key, virtual_services};
-use super::name_index::ByName;
+use super::lookup_cache::Lookup;
 use super::real_server_setup::Sides;
 use crate::model::{Document, Forwarding, NodeId, Pool, RealServer, Service, tiers};
 use crate::plan::{Extent, NodePlan, ServiceKey, Sysctl, Table, Want};
@@ -104,7 +104,7 @@ impl Placer {
         }
         let mut lookup = Lookup::new(state);
         let plan = Arc::new(self.interfaces.plan(place_all(&mut lookup, self.own, holding)));
-        let routing = host::routing(state, &lookup.names);
+        let routing = forwarding_setup::routing(state, &lookup.names);
         let (sides, reported) = lookup.findings();
         let unconfirmed = reported.into_iter().filter(|(_, current)| !current);
         let unconfirmed = unconfirmed.map(|(node, _)| node).collect();
@@ -182,12 +182,12 @@ impl Last {
             }
             let behind = pools_of(&pools.is, index, service)?;
             let bound = Bound::of(state, service, &behind, &managed);
-            translates |= host::translates(state, service, behind.into_iter());
+            translates |= forwarding_setup::translates(state, service, behind.into_iter());
             match old {
                 Some(old) => {
                     let behind = pools_of(&pools.was, index, old)?;
                     let was_bound = Bound::of(&before, old, &behind, &managed);
-                    translates |= host::translates(&before, old, behind.into_iter());
+                    translates |= forwarding_setup::translates(&before, old, behind.into_iter());
                     let unbound = bound.is_none() && was_bound.is_none();
                     if !unbound && (old != service || bound != was_bound) {
                         return None;
@@ -207,7 +207,7 @@ impl Last {
             if Bound::of(&before, old, &behind, &managed).is_some() {
                 return None;
             }
-            translates |= host::translates(&before, old, behind.into_iter());
+            translates |= forwarding_setup::translates(&before, old, behind.into_iter());
             old_keys.extend(keys(&before, old));
         }
 
@@ -219,7 +219,7 @@ impl Last {
             }
         }
         if translates {
-            self.routing = host::routing(state, &lookup.names);
+            self.routing = forwarding_setup::routing(state, &lookup.names);
         }
         let (sides, reported) = lookup.findings();
         self.sides = sides;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use super::index::Lookup;
+use super::lookup_cache::Lookup;
 use super::sorry_pools;
 use super::weights::Weights;
 use crate::model::{Connections, Forwarding, Listen, Pool, Scheduler, SchedulerFlag, Service, Vip};

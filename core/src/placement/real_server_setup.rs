@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::host;
-use super::name_index::Names;
+use super::document_index::Names;
+use super::forwarding_setup;
 use crate::model::{Document, Forwarding, Member, NodeId, RealServer, Service};
 use crate::plan::{RealServerSide, arp_sysctls};
 use crate::state::State;
@@ -52,8 +52,10 @@ pub(super) fn real_server_sides<'a>(
                     for address in service.served(vip) {
                         let mixed = mixed(document, all, address);
                         if can_be_behind(service, own, address, mixed) {
-                            side.paths
-                                .merge(host::share(document, service, address, own, member).paths);
+                            side.paths.merge(
+                                forwarding_setup::share(document, service, address, own, member)
+                                    .paths,
+                            );
                         }
                     }
                 }

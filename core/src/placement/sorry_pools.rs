@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::eligibility::{self, Assessment};
-use super::index::Lookup;
+use super::lookup_cache::Lookup;
 use crate::command::WHOLE;
 use crate::model::{Pool, Scheduler, Service};
 use crate::state::State;

@@ -15,7 +15,7 @@ use crate::state::State;
 use crate::time::Mono;
 
 use super::forwarding_paths::{self, ForwardingPath};
-use super::probers::{self, Delegate};
+use super::probe_location::{self, Delegate};
 
 /// First probes are this far apart, so that a new leader does not open thousands of connections at once; closer if they would not fit into one interval.
 pub(super) const SPREAD: Duration = Duration::from_millis(5);
@@ -161,13 +161,13 @@ impl ProbeScheduler {
         }
         let mut before = std::mem::take(&mut self.asked);
         let mut new: BTreeMap<Query, Vec<Key>> = BTreeMap::new();
-        let agents = probers::agents(state);
+        let agents = probe_location::agents(state);
         // A real server that is down stays down in a renamed pool, or in a new one with the same check.
         let all = before.values().flat_map(|asked| &asked.checks);
         let down: BTreeMap<Query, Check> =
             all.filter(|(_, check)| check.health() == Health::Down).cloned().collect();
         for pool in &state.document().pools {
-            let wishes = probers::wishes(pool, self.left_out + 1);
+            let wishes = probe_location::wishes(pool, self.left_out + 1);
             if wishes.is_empty() {
                 continue;
             }

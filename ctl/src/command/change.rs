@@ -1,7 +1,7 @@
 //! What every command does that makes a new revision: it asks before something is taken away, sends the document, and waits for it.
 
+mod apply_request;
 mod drain_first;
-mod proposal;
 mod removals;
 mod wait;
 
@@ -15,7 +15,7 @@ use crate::client::Client;
 use crate::failure::{Exit, Failure};
 use crate::output::{Done, Format, present};
 use crate::render::pending_change;
-pub(super) use proposal::{Change, Consent, author, check_length, check_message, request_id};
+pub(super) use apply_request::{Change, Consent, author, check_length, check_message, request_id};
 use removals::{Losses, MOST};
 
 impl Change {

@@ -88,7 +88,7 @@ async fn kernels(node: String, options: &Options) -> Result<Done, Failure> {
         .call(Repeat::Freely, request, async |control, request| control.plan(request).await)
         .await?;
     let nodes = &answer.nodes;
-    let json = KernelJson { revision: answer.revision, nodes: &nodes };
+    let json = KernelJson { revision: answer.revision, nodes };
     let table = || {
         let idle = format!("in sync with revision {}", answer.revision);
         let others = nodes.iter().flat_map(|node| {

@@ -10,7 +10,7 @@ use lvsmesh_core::model::{Document, PoolSource, RealServer};
 use lvsmesh_proto::v1;
 
 use super::change::Consent;
-use super::object::submit;
+use super::edit_by_key::submit;
 use crate::client::{Client, Repeat};
 use crate::completion_kinds::Names;
 use crate::failure::{Exit, Failure};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::change::Consent;
-use super::object::{Add, Remove, SERVICE, Setting, change, merge_file, setting};
+use super::edit_by_key::{Add, Remove, SERVICE, Setting, change, merge_file, setting};
 use crate::completion_kinds::Names;
 use crate::failure::Failure;
 use crate::options::Options;

@@ -4,8 +4,8 @@ use lvsmesh_core::model::{Coexist, Document, NoQuorum};
 use lvsmesh_proto::v1;
 
 use super::change::{author, request_id};
+use super::edit_by_key::{Add, Remove, Set, VIP};
 use super::get::{Desired, desired};
-use super::object::{Add, Remove, Set, VIP};
 use super::watch::Again;
 use crate::client::{Client, Repeat};
 use crate::completion_kinds::Names;

@@ -9,7 +9,7 @@ use lvsmesh_core::document;
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_proto::v1;
 
-use super::line::Line;
+use super::command_line::Line;
 use crate::args::Args;
 use crate::completion_kinds::Names;
 use crate::config::contexts::Contexts;

@@ -10,10 +10,10 @@ use std::net::IpAddr;
 use lvsmesh_core::model::{Attach, Document, Vip, VrrpVersion};
 
 use super::differences;
-use super::draft::{Draft, Entry, Group};
-use super::names;
-use super::outcomes::Outcomes;
+use super::intermediate_model::{Draft, Entry, Group};
+use super::object_names;
 use super::report::Report;
+use super::statement_results::Outcomes;
 use builder::{Made, Used, VipOrigin};
 use prune::prune;
 use split_groups::{Part, parts};
@@ -155,7 +155,7 @@ fn build(
                 ));
             }
             let vip = Vip {
-                name: names::unique(&group.name, "vip", &mut vip_names),
+                name: object_names::unique(&group.name, "vip", &mut vip_names),
                 addresses: addresses.iter().map(|&(address, _)| address).collect(),
                 excluded,
                 interface: group.interface.clone(),

@@ -11,8 +11,8 @@ use lvsmesh_core::model::{
 use lvsmesh_core::plan::{Destination, Method, ServiceKey, ServiceSpec, Table};
 use lvsmesh_proto::v1;
 
-use super::draft::{Draft, Entry};
-use super::outcomes::Outcomes;
+use super::intermediate_model::{Draft, Entry};
+use super::statement_results::Outcomes;
 
 /// One service of a table, with the lines that it and its real servers come from.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,8 +8,8 @@ use super::Import;
 use super::assemble::{Names, assemble};
 use super::ipvs_table::{Row, draft};
 use super::live_table::row;
-use super::outcomes::Outcomes;
 use super::report::{Outcome, Place, Report};
+use super::statement_results::Outcomes;
 use crate::ipvsadm::normalize::{self, Rule};
 use crate::ipvsadm::{Added, Rules};
 

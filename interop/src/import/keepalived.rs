@@ -6,8 +6,8 @@ mod interpret;
 mod keywords;
 mod lex;
 mod merge;
-mod positions;
 mod preprocess;
+mod source_positions;
 mod syntax_tree;
 mod translate;
 
@@ -18,10 +18,10 @@ pub use preprocess::{Files, Text};
 
 use super::Import;
 use super::assemble::{Names, assemble};
-use super::outcomes::Outcomes;
 use super::report::{Outcome, Place, Report};
+use super::statement_results::Outcomes;
 use keywords::{Context, Inner};
-use positions::Places;
+use source_positions::Places;
 use syntax_tree::Node;
 
 /// One director's configuration.

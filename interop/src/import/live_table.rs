@@ -10,8 +10,8 @@ use lvsmesh_proto::v1;
 use super::Import;
 use super::assemble::{Names, assemble};
 use super::ipvs_table::{Row, draft};
-use super::outcomes::Outcomes;
 use super::report::{Outcome, Place, Report};
+use super::statement_results::Outcomes;
 use crate::ipvsadm::listing::save;
 
 /// Makes a document of a node's table. The report's lines are the rules that make the table.

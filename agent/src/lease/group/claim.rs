@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::resources::Resources;
+use super::send_context::Resources;
 use super::state::Group;
 use crate::lease::advert_schedule::Schedule;
 

@@ -3,7 +3,7 @@
 use lvsmesh_core::vrrp::coexist::{Effect, Foreign, Input, State};
 use lvsmesh_core::vrrp::fallback;
 
-use super::resources::Resources;
+use super::send_context::Resources;
 use super::state::Group;
 
 impl Group {

@@ -7,9 +7,9 @@ use lvsmesh_core::vrrp::coexist::{Foreign, Input, State};
 use lvsmesh_core::vrrp::fallback::{self, Policy};
 use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE, TTL};
 
-use super::describe::Hex;
-use super::resources::Resources;
+use super::send_context::Resources;
 use super::state::Group;
+use super::warnings::Hex;
 use crate::lease::advert_mismatch::Reason;
 use crate::lease::sockets::{Sighting, Transmission};
 

@@ -2,7 +2,7 @@
 
 use crate::lease::advert_schedule::Due;
 
-use super::resources::Resources;
+use super::send_context::Resources;
 use super::state::Group;
 
 /// Questions that are looked at in one go, so that a flood of them cannot keep the thread from its adverts.

@@ -1,6 +1,6 @@
 //! Levels of the keys of pools, their health checks and their discovery sources.
 
-use super::known::{Needs, as_old_as_its_parent};
+use super::key_levels::{Needs, as_old_as_its_parent};
 use crate::document::pool::{SETTINGS, check_name};
 use crate::model::{
     By, Check, CheckKind, ConsulSource, Discovery, DnsRecord, DnsSource, EtcdSource, Exchange,

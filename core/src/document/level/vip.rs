@@ -1,6 +1,6 @@
 //! Levels of the keys of VIP groups and their services.
 
-use super::known::{Needs, as_old_as_its_parent};
+use super::key_levels::{Needs, as_old_as_its_parent};
 use crate::model::{
     Attach, Auth, Checksum, Coexist, Encapsulation, Engine, Forwarding, Garp, Listen, Marking,
     Peers, Persistence, PortRange, Protocol, Scheduler, SchedulerFlag, Service, TunnelChecksum,

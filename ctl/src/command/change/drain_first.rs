@@ -12,7 +12,7 @@ use lvsmesh_core::placement::listened;
 use lvsmesh_proto::v1::IpvsService;
 use tokio::time::sleep;
 
-use super::proposal::{Change, Consent};
+use super::apply_request::{Change, Consent};
 use crate::client::Client;
 use crate::command::drain::wait::{counted, settle};
 use crate::command::get::desired;
@@ -84,7 +84,7 @@ pub(super) async fn see_off(
         match settle(client, &real_servers, &services, patience).await {
             Ok(None) => {}
             Ok(Some(left)) => {
-                tell(&format!("drain timeout reached; remaining: {}", counted(&left)))
+                tell(&format!("drain timeout reached; remaining: {}", counted(&left)));
             }
             Err(failure) => {
                 let hint = match confirm_within {

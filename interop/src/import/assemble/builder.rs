@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use lvsmesh_core::model::{Document, Listen, Pool, PoolSource, Protocol, RealServer, Service, Vip};
 
-use crate::import::draft::Entry;
-use crate::import::names;
-use crate::import::outcomes::Outcomes;
+use crate::import::intermediate_model::Entry;
+use crate::import::object_names;
+use crate::import::statement_results::Outcomes;
 
 /// A document with the statements that its objects come from.
 #[derive(Debug, Default)]
@@ -99,7 +99,7 @@ impl Made {
         let wanted = service_name(&vip.name, &entry.service);
         self.services.push(origins);
         self.document.services.push(Service {
-            name: names::unique(&wanted, "service", &mut used.services),
+            name: object_names::unique(&wanted, "service", &mut used.services),
             vip: vip.name.clone(),
             addresses,
             pool: self.document.pools[pool].name.clone(),
@@ -158,7 +158,7 @@ impl Made {
             *known == Pool { name: known.name.clone(), ..pool.clone() }
         };
         let index = alike.iter().find(same).copied().unwrap_or_else(|| {
-            let name = names::unique(wanted, "pool", &mut used.pools);
+            let name = object_names::unique(wanted, "pool", &mut used.pools);
             self.document.pools.push(Pool { name, ..pool });
             self.pools.push(vec![BTreeSet::new(); origins.len()]);
             alike.push(self.pools.len() - 1);

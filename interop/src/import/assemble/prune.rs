@@ -7,8 +7,8 @@ use lvsmesh_core::document::{Fault, faults};
 use lvsmesh_core::model::{Document, Pool, PoolSource, Service};
 
 use super::builder::Made;
-use crate::import::outcomes::Outcomes;
 use crate::import::report::{Outcome, Report};
+use crate::import::statement_results::Outcomes;
 
 /// Leaves out what the document's rules refuse, until what is left keeps them all.
 pub(super) fn prune(made: &mut Made, outcomes: &mut Outcomes, report: &mut Report) {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use lvsmesh_core::document::limits;
 
-use crate::import::draft::Group;
+use crate::import::intermediate_model::Group;
 
 /// Addresses of one VIP group.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::import::outcomes::Outcomes;
 use crate::import::report::Outcome;
+use crate::import::statement_results::Outcomes;
 
 const ADVICE: &str = "run the script, and import the output of `ipvsadm -Sn`";
 

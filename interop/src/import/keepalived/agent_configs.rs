@@ -6,8 +6,8 @@ use lvsmesh_core::model::{CheckKind, Document};
 
 use super::interpret::{Director, Instance, Listen, Virtual, generalise, span};
 use crate::agent_config::{AgentFile, Entries, Entry, Section};
-use crate::import::names;
-use crate::import::outcomes::Outcomes;
+use crate::import::object_names;
+use crate::import::statement_results::Outcomes;
 
 /// Gives the scripts of all checks their names: a program's own, without its arguments, which may be secrets. Every director gets them all.
 pub(super) fn name_checks(directors: &mut [Director]) -> Entries {
@@ -24,8 +24,9 @@ pub(super) fn name_checks(directors: &mut [Director]) -> Entries {
                 .next()
                 .and_then(|file| file.split('.').next())
                 .unwrap_or_default();
-            let name =
-                names.entry(script).or_insert_with(|| names::unique(stem, "check", &mut taken));
+            let name = names
+                .entry(script)
+                .or_insert_with(|| object_names::unique(stem, "check", &mut taken));
             check.settings.command = Some(name.clone());
         }
     }
@@ -71,8 +72,10 @@ pub(super) fn track_own_servers(directors: &mut [Director], outcomes: &mut Outco
             director.notifies.retain(|notify| notify.owner != server.origin);
             let mut names: BTreeSet<String> = director.track.names().cloned().collect();
             for check in server.reals.iter().flat_map(|real| &real.checks) {
-                let (settings, name) =
-                    (&check.settings, names::unique(&format!("server-{port}"), "", &mut names));
+                let (settings, name) = (
+                    &check.settings,
+                    object_names::unique(&format!("server-{port}"), "", &mut names),
+                );
                 let entry = Entry {
                     interval: Some(span(settings.interval)),
                     timeout: Some(span(settings.timeout)),
@@ -143,7 +146,7 @@ pub(super) fn files(
             notify: notify(director, document),
         };
         let wanted = director.name.clone().unwrap_or_else(|| format!("director-{}", index + 1));
-        (names::unique(&wanted, "director", &mut directories), file)
+        (object_names::unique(&wanted, "director", &mut directories), file)
     };
     directors.iter().enumerate().map(file).collect()
 }
@@ -169,7 +172,7 @@ fn notify(director: &Director, document: &Document) -> Section {
         let vip = notify.address.and_then(group);
         if vip.is_some() == notify.address.is_some() {
             section.script.insert(
-                names::unique(&notify.label, "notify", &mut names),
+                object_names::unique(&notify.label, "notify", &mut names),
                 Entry { vip, ..notify.entry.clone() },
             );
         }

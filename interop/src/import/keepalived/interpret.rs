@@ -32,7 +32,7 @@ pub(super) use vrrp::Instance;
 
 use super::syntax_tree::Node;
 use crate::agent_config::Section;
-use crate::import::outcomes::Outcomes;
+use crate::import::statement_results::Outcomes;
 
 /// What one director's configuration asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -133,7 +133,7 @@ fn globals(
                 defaults.garp.take(node, outcomes);
             }
             "notify_fifo" | "vrrp_notify_fifo" | "lvs_notify_fifo" => {
-                fifo(node, director, outcomes)
+                fifo(node, director, outcomes);
             }
             "vrrp_version" => defaults.version = value::version(node, outcomes),
             "default_interface" => defaults.interface = value::interface(node, outcomes),

@@ -11,12 +11,12 @@ use lvsmesh_core::model::{
 };
 
 use super::interpret::{Director, Instance};
-use super::positions::Places;
+use super::source_positions::Places;
 use super::translate;
-use crate::import::draft::{Draft, Entry, Group};
-use crate::import::names;
-use crate::import::outcomes::Outcomes;
+use crate::import::intermediate_model::{Draft, Entry, Group};
+use crate::import::object_names;
 use crate::import::report::Report;
+use crate::import::statement_results::Outcomes;
 
 pub(super) fn merge(
     directors: &mut [Director],
@@ -97,7 +97,7 @@ fn failback(groups: &[Gathered], outcomes: &mut Outcomes) -> Failback {
 fn name_directors(directors: &mut [Director], outcomes: &mut Outcomes, report: &mut Report) {
     let ids: Vec<Option<String>> = directors
         .iter()
-        .map(|director| director.router_id.as_ref().map(|(id, _)| names::of(id)))
+        .map(|director| director.router_id.as_ref().map(|(id, _)| object_names::of(id)))
         .collect();
     for index in 0..directors.len() {
         let Some(id) = ids[index].clone() else { continue };
@@ -108,7 +108,7 @@ fn name_directors(directors: &mut [Director], outcomes: &mut Outcomes, report: &
         match &director.name {
             Some(name) => outcomes.changed(node, format!("the director is named `{name}`")),
             None if alone => {
-                outcomes.changed(node, "not usable as a director name: use --node NAME=FILE")
+                outcomes.changed(node, "not usable as a director name: use --node NAME=FILE");
             }
             None if unique && text::is_name(&id) => {
                 outcomes.changed(node, format!("assuming that the director is `{id}`"));

@@ -11,10 +11,10 @@ use lvsmesh_core::model::{
 };
 
 use super::interpret::{Check, Director, InheritedFlag, Listen, Netmask, Real, Virtual};
-use super::positions::Places;
-use crate::import::draft::Entry;
-use crate::import::outcomes::Outcomes;
+use super::source_positions::Places;
+use crate::import::intermediate_model::Entry;
 use crate::import::report::Outcome;
+use crate::import::statement_results::Outcomes;
 
 /// keepalived's default for a persistent service, keepalived.conf(5).
 const PERSISTENCE: Duration = Duration::from_secs(360);

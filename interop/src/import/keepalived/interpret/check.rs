@@ -10,8 +10,8 @@ use super::track::{self, Blocks};
 use super::{script, value};
 use crate::agent_config::Entry;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Outcomes;
 use crate::import::report::Outcome;
+use crate::import::statement_results::Outcomes;
 
 /// Checks that a document can have.
 const CHECKS: [&str; 9] = [
@@ -236,7 +236,8 @@ fn lookup(block: &Node, outcomes: &mut Outcomes) -> Lookup {
                 match RecordType::ALL.into_iter().find(named) {
                     Some(record) => found.record = record,
                     None => {
-                        outcomes.wrong(node.id, format!("unknown record type `{value}`: using SOA"))
+                        outcomes
+                            .wrong(node.id, format!("unknown record type `{value}`: using SOA"));
                     }
                 }
             }

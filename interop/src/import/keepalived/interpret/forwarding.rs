@@ -4,7 +4,7 @@ use lvsmesh_core::model::{Encapsulation, Forwarding, TunnelChecksum};
 
 use super::value;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Outcomes;
+use crate::import::statement_results::Outcomes;
 
 pub(super) fn forwarding(node: &Node, outcomes: &mut Outcomes) -> Option<Forwarding> {
     match node.value(1) {

@@ -7,7 +7,7 @@ use lvsmesh_core::model::{Garp, text};
 
 use super::value;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Outcomes;
+use crate::import::statement_results::Outcomes;
 
 /// What `global_defs` or an instance says.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

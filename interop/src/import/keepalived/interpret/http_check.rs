@@ -4,7 +4,7 @@ use lvsmesh_core::model::{Check, CheckKind, Page, Statuses};
 use regex_lite::Regex;
 
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Outcomes;
+use crate::import::statement_results::Outcomes;
 
 /// A check for each page, with the statement that names it. `above`: the name that the real or virtual server says.
 pub(super) fn page_checks(
@@ -43,7 +43,7 @@ fn page(url: &Node, outcomes: &mut Outcomes) -> Page {
         match node.keyword() {
             "path" if value.starts_with('/') => value.clone_into(&mut found.path),
             "path" => {
-                outcomes.wrong(node.id, format!("invalid path `{value}`: it must start with `/`"))
+                outcomes.wrong(node.id, format!("invalid path `{value}`: it must start with `/`"));
             }
             "status_code" => match statuses(&node.words[1..]) {
                 Some(statuses) => found.status = statuses,

@@ -8,8 +8,8 @@ use lvsmesh_core::model::{Document, Mail, MailTls};
 
 use super::value;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Outcomes;
 use crate::import::report::Outcome;
+use crate::import::statement_results::Outcomes;
 
 /// What `global_defs` say about mail, each with its statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use super::virtual_server::Virtual;
 use super::vrrp::Instance;
 use crate::agent_config::Entry;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Outcomes;
+use crate::import::statement_results::Outcomes;
 
 /// One script, before VIP groups have names.
 #[derive(Clone, Debug, PartialEq, Eq)]

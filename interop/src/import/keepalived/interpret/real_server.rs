@@ -8,8 +8,8 @@ use super::check::{Check, Timing, checks};
 use super::forwarding::forwarding;
 use super::value::{self, port};
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Outcomes;
 use crate::import::report::Outcome;
+use crate::import::statement_results::Outcomes;
 
 /// One real server.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use lvsmesh_core::document::faults;
 use lvsmesh_core::model::{Document, MAIN_TABLE, Vip, VipRoute, VipRule};
 
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Outcomes;
+use crate::import::statement_results::Outcomes;
 
 /// keepalived gives this to the first rule without a priority, and one less to each further one.
 const FIRST_PRIORITY: u32 = 16384;

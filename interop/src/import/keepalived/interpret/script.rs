@@ -2,7 +2,7 @@
 
 use crate::agent_config::{Entry, User};
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Outcomes;
+use crate::import::statement_results::Outcomes;
 
 const SHELL: &str = "/bin/bash";
 

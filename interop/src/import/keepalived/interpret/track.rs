@@ -9,9 +9,9 @@ use super::vrrp::Instance;
 use super::{script, value};
 use crate::agent_config::{Entry, Section};
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::names;
-use crate::import::outcomes::Outcomes;
+use crate::import::object_names;
 use crate::import::report::Outcome;
+use crate::import::statement_results::Outcomes;
 
 /// How often processes, files and links are looked at. keepalived gets events for them.
 const POLL: Duration = Duration::from_millis(250);
@@ -155,7 +155,7 @@ pub(super) fn section(
             "track_file" => &mut section.file,
             _ => &mut section.interface,
         };
-        entries.insert(names::unique(called, "track", &mut names), entry);
+        entries.insert(object_names::unique(called, "track", &mut names), entry);
     }
     section
 }

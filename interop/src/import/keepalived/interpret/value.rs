@@ -7,7 +7,7 @@ use std::time::Duration;
 use lvsmesh_core::model::VrrpVersion;
 
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Outcomes;
+use crate::import::statement_results::Outcomes;
 
 /// The statement's first value as a number, or a word with the range.
 pub(super) fn number<T>(node: &Node, least: T, most: T, outcomes: &mut Outcomes) -> Option<T>

@@ -11,8 +11,8 @@ use super::listen::{Groups, Listen, listens};
 use super::real_server::{NO_PAGE, Real, real_server};
 use super::value;
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Outcomes;
 use crate::import::report::Outcome;
+use crate::import::statement_results::Outcomes;
 
 /// One virtual server.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,8 +10,8 @@ use lvsmesh_core::model::{
 
 use super::{garp, routing, value};
 use crate::import::keepalived::syntax_tree::Node;
-use crate::import::outcomes::Outcomes;
 use crate::import::report::Outcome;
+use crate::import::statement_results::Outcomes;
 
 /// What `global_defs` says for instances that say nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -23,7 +23,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use super::name_index::Names;
+use super::document_index::Names;
 use crate::model::{
     Document, Encapsulation, Forwarding, Listen, Marking, Member, Pool, PortRange, Protocol,
     RealServer, Service, TunnelChecksum, Vip,

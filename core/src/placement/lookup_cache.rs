@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::name_index::Names;
+use super::document_index::Names;
 use super::real_server_setup::{Sides, real_server_side, real_server_sides};
 use crate::model::{Member, NodeId};
 use crate::plan::RealServerSide;

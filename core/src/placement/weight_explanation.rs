@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 
 use super::eligibility::{Assessment, Cure, Obstacle};
 use super::explain::{listened, stranded};
-use super::index::Lookup;
 use super::ipvs_table::virtual_services;
+use super::lookup_cache::Lookup;
 use super::sorry_pools::{self, Tier};
 use super::weights::Weights;
 use crate::command::{Drain, Override, SourceStatus, Verdict, WHOLE};

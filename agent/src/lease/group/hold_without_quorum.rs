@@ -6,7 +6,7 @@ use lvsmesh_core::vrrp::fallback::{Effect, Input};
 use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE};
 
 use super::no_quorum_policy::NodeTerms;
-use super::resources::Resources;
+use super::send_context::Resources;
 use super::state::Group;
 
 impl Group {
