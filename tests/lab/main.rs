@@ -14,6 +14,7 @@ mod ipvs_found;
 mod ipvs_import;
 mod ipvs_instance;
 mod ipvs_keep;
+mod ipvs_manual;
 mod ipvs_modes;
 mod ipvs_plans;
 mod ipvs_readme;

@@ -199,7 +199,7 @@ const SLIPS: [(&Kind, &str, &str, &str); 16] = [
     (&REPORTED, "interface eth0", "Interface eth0",    "Interface eth0  # unknown keepalived keyword here; did you mean `interface`?"),
     (&REPORTED, "interface eth0", "interface = eth0",  "interface = eth0  # invalid interface name `=`"),
     (&REPORTED, "interface eth0", "interface “eth0”",  "invalid interface name `“eth0”`"),
-    (&REPORTED, "weight 3",       "weight",            "weight  # no value"),
+    (&REPORTED, "weight 3",       "weight",            "weight  # missing value"),
     (&REPORTED, "weight 3",       "weight: 3",         "did you mean `weight`?"),
     (&REPORTED, "lb_kind DR",     "lb_kind direct",    "unknown forwarding method `direct`: expected NAT, DR or TUN"),
     (&REPORTED, "192.0.2.3 80",   "192.0.2.3:80",      "invalid address `192.0.2.3:80`"),

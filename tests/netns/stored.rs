@@ -22,7 +22,9 @@ pub(crate) fn events_are_kept(then: &[Value], now: &[Value]) -> bool {
             .any(|kind| then["kind"] == *kind);
         then.as_object().expect("an event is an object").iter().all(|(field, value)| {
             let worded = field == "text" || (field == "reason" && composed);
-            if worded { now[field].is_string() } else { now[field] == *value }
+            // After a downgrade, these two appear only as part of `reason`.
+            let newer = ["author", "message"].contains(&field.as_str()) && now[field].is_null();
+            if worded { now[field].is_string() } else { newer || now[field] == *value }
         })
     };
     then.len() <= now.len() && then.iter().zip(now).all(is_kept)

@@ -28,7 +28,7 @@ pub(crate) fn blocks(text: &str, language: Option<&str>) -> Vec<String> {
 /// From a heading, itself left out, to the next one of the same or a higher level.
 pub(crate) fn section<'a>(text: &'a str, heading: &str) -> Option<&'a str> {
     let level = |line: &str| line.bytes().take_while(|byte| *byte == b'#').count();
-    let start = text.find(&format!("\n{heading}\n"))? + heading.len() + 2;
+    let start = format!("\n{text}").find(&format!("\n{heading}\n"))? + heading.len() + 1;
     let rest = &text[start..];
     let (mut end, mut fenced) = (0, false);
     for line in rest.split_inclusive('\n') {

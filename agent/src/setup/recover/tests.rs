@@ -118,7 +118,7 @@ fn a_survivors_disk_is_shown_and_not_changed() {
         "fleet      web, epoch 0",
         "node       n2 (id 2)",
         "ends at term 4 entry 5",
-        "up to entry 4; 1 after it",
+        "up to entry 4; 1 later",
         "member     n1 (id 1, voter) at 127.0.0.1:1",
     ] {
         assert!(text.contains(part), "{part} is not in\n{text}");
