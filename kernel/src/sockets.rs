@@ -2,6 +2,8 @@
 //!
 //! The programs behind them are known only to root with all rights: for others, and for the agent in its unit, there is just somebody.
 
+mod tcp_diag;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::{fs, io};
@@ -32,6 +34,10 @@ struct Socket {
 /// The addresses of all listening TCP sockets or unconnected UDP sockets; `None` if a table cannot be read.
 #[must_use]
 pub fn listening(tcp: bool) -> Option<Vec<SocketAddr>> {
+    tcp.then(tcp_diag::listening).flatten().or_else(|| from_proc(tcp))
+}
+
+fn from_proc(tcp: bool) -> Option<Vec<SocketAddr>> {
     let (names, state) =
         if tcp { (["tcp", "tcp6"], LISTENS) } else { (["udp", "udp6"], UNCONNECTED) };
     let mut sockets = Vec::new();

@@ -1,12 +1,13 @@
 //! What a fleet costs at rest and how fast a change reaches it, by its number of machines: all of them in network namespaces of this one.
 //!
 //! ```text
-//! cargo build -p lvsmesh-agent -p lvsmesh-ctl -p lvsmesh-tests --bins
-//! target/debug/size 3 30 100 250                              # numbers of machines; root
+//! cargo build --release --bin lvs-agent --bin lvsctl
+//! TMPDIR=/dev/shm LVSMESH_PROGRAMS=$PWD/target/release target/debug/size 30 100 250      # as root
 //! ```
 //!
-//! Two of the machines are directors, the others real servers. *At rest*, for 20 s: processor time of all agents together, packets on their links, open
-//! descriptors of all and of the agent that has most. *A changed VIP*: from `lvsctl apply` until each real server is ready, and the log entries that it took.
+//! Two nodes are directors and one is a witness. Changes are timed from `lvsctl apply` until every real server is ready; the VIP change is the median of
+//! three. Idle figures are measured over 20 s.
+
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
 use std::io::{Read as _, Write as _};
@@ -29,8 +30,8 @@ const FLEET: &str = "size";
 #[derive(Parser)]
 #[command(about = "What a fleet costs by its number of machines")]
 struct Arguments {
-    /// Numbers of machines, 3 at least.
-    #[arg(required = true, value_parser = clap::value_parser!(u8).range(3..=250))]
+    /// Numbers of machines, at least 4.
+    #[arg(required = true, value_parser = clap::value_parser!(u8).range(4..=250))]
     machines: Vec<u8>,
 }
 
@@ -39,8 +40,10 @@ struct Arguments {
 struct Used {
     processor: Duration,
     packets: u64,
+    /// CPU time of the real servers that do not vote.
+    real_servers: Duration,
+    /// Of the agent that has most.
     descriptors: usize,
-    most: usize,
 }
 
 struct Fleet {
@@ -50,21 +53,34 @@ struct Fleet {
 }
 
 fn main() {
-    println!("machines  processor  packets/s  descriptors  most of one  changed VIP  log entries");
+    println!(
+        "| nodes | first document | VIP change | log entries | elections | idle CPU: all | per real server | its RSS | packets/s | leader's descriptors |"
+    );
+    println!("|---|---|---|---|---|---|---|---|---|---|");
     for machines in Arguments::parse().machines {
         let fleet = Fleet::start(machines);
+        let term = fleet.metric("lvsmesh_raft_term");
+        let (first, _) = fleet.change(machines, 1);
         std::thread::sleep(REST);
         let (before, began) = (fleet.used(), Instant::now());
         std::thread::sleep(REST);
         let (after, seconds) = (fleet.used(), began.elapsed().as_secs_f64());
-        let share = (after.processor - before.processor).as_secs_f64() / seconds * 100.0;
-        let packets = (after.packets - before.packets) as f64 / seconds;
-        let (took, entries) = fleet.change(machines);
+        let percent = |time: Duration| time.as_secs_f64() / seconds * 100.0;
+        let mut changes = [2, 3, 4].map(|revision| fleet.change(machines, revision));
+        changes.sort();
+        let (took, entries) = changes[1];
+        let last = fleet.agents.last().map_or(0, |agent| agent.process().resident_kib());
         println!(
-            "{machines:8}  {share:7.1} %  {packets:9.0}  {:11}  {:11}  {:9.2} s  {entries:11}",
+            "| {machines} | {:.2} s | {:.2} s | {entries} | {} | {:.1} % | {:.2} % | {} MiB | {:.0} | {} |",
+            first.as_secs_f64(),
+            took.as_secs_f64(),
+            fleet.metric("lvsmesh_raft_term") - term,
+            percent(after.processor.saturating_sub(before.processor)),
+            percent(after.real_servers.saturating_sub(before.real_servers))
+                / f64::from(machines - 3),
+            last / 1024,
+            (after.packets - before.packets) as f64 / seconds,
             after.descriptors,
-            after.most,
-            took.as_secs_f64()
         );
     }
 }
@@ -116,8 +132,9 @@ impl Fleet {
             agents.push(agent);
         }
         let fleet = Self { agents, ctl, lab };
-        let _applied = fleet.ctl.apply(&document(machines, 1), &[]).succeeded();
-        fleet.until(|status| ready(status, machines));
+        fleet.until(|status| {
+            status.nodes.iter().filter(|node| node.reachable).count() == names.len()
+        });
         fleet
     }
 
@@ -127,34 +144,32 @@ impl Fleet {
 
     fn used(&self) -> Used {
         let mut used = Used::default();
-        for agent in &self.agents {
+        for (index, agent) in self.agents.iter().enumerate() {
             let process = format!("/proc/{}", agent.process().pid());
-            used.processor += agent.process().processor_time();
+            let time = cpu_time(&process);
+            used.processor += time;
+            used.real_servers += if index < 3 { Duration::ZERO } else { time };
             let open = std::fs::read_dir(format!("{process}/fd")).map_or(0, Iterator::count);
-            used.descriptors += open;
-            used.most = used.most.max(open);
+            used.descriptors = used.descriptors.max(open);
             used.packets += packets(self.lab.node(&agent.name));
         }
         used
     }
 
-    /// Gives the VIP group one address more. Returns how long that took to be in place everywhere, and in how many log entries.
-    fn change(&self, machines: u8) -> (Duration, u64) {
-        let before = self.committed();
+    /// Applies that revision, which has one VIP more than the last. Returns how long the rollout took, and in how many log entries.
+    fn change(&self, machines: u8, revision: u8) -> (Duration, u64) {
+        let before = self.metric("lvsmesh_raft_commit");
         let began = Instant::now();
-        let applied = self.ctl.apply(&document(machines, 2), &["--yes"]).succeeded();
-        assert!(applied.contains("revision 2"), "{applied}");
+        let _applied = self.ctl.apply(&document(machines, revision), &["--yes"]).succeeded();
         self.until(|status| {
-            status.revision == 2
-                && ready(status, machines)
-                && status.nodes.iter().all(|node| node.revision == 2)
+            ready(status, machines)
+                && status.nodes.iter().all(|node| node.revision == u64::from(revision))
         });
-        let took = began.elapsed();
-        (took, self.committed() - before)
+        (began.elapsed(), self.metric("lvsmesh_raft_commit") - before)
     }
 
-    /// Entries of the log, as the first machine's metrics page has them.
-    fn committed(&self) -> u64 {
+    /// A metric of the first node.
+    fn metric(&self, name: &str) -> u64 {
         let read = || -> std::io::Result<String> {
             let mut page = String::new();
             let mut stream = TcpStream::connect("127.0.0.1:7402")?;
@@ -163,7 +178,7 @@ impl Fleet {
             Ok(page)
         };
         let page = self.ctl.namespace.inside(read).unwrap_or_default();
-        let value = page.lines().find_map(|line| line.strip_prefix("lvsmesh_raft_commit "));
+        let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         // `17.0`.
         value.and_then(|value| value.split('.').next()?.parse().ok()).unwrap_or_default()
     }
@@ -174,6 +189,20 @@ fn ready(status: &Status, machines: u8) -> bool {
     status.nodes.len() == usize::from(machines)
         && status.services.iter().all(|service| service.ready == u32::from(machines) - 2)
         && !status.services.is_empty()
+}
+
+/// CPU time of a process's threads, from the scheduler. The ticks in `stat` are too coarse for an idle agent.
+fn cpu_time(process: &str) -> Duration {
+    let threads = std::fs::read_dir(format!("{process}/task")).into_iter().flatten().flatten();
+    let times = threads.filter_map(|thread| {
+        std::fs::read_to_string(thread.path().join("schedstat"))
+            .ok()?
+            .split(' ')
+            .next()?
+            .parse()
+            .ok()
+    });
+    times.map(Duration::from_nanos).sum()
 }
 
 /// Packets that went out of a machine.

@@ -59,7 +59,7 @@ pub struct Rpc {
 
 /// Every RPC there is, with the least role that may call it. One that is not here is refused.
 #[rustfmt::skip]
-pub const RPCS: [Rpc; 65] = [
+pub const RPCS: [Rpc; 67] = [
     Rpc { path: "/lvsmesh.v1.Control/Apply",                   access: Role(Editor),        span: Some("api.apply") },
     Rpc { path: "/lvsmesh.v1.Control/ApplyOnTrial",            access: Role(Editor),        span: Some("api.apply_on_trial") },
     Rpc { path: "/lvsmesh.v1.Control/Plan",                    access: Role(Viewer),        span: Some("api.plan") },
@@ -104,6 +104,8 @@ pub const RPCS: [Rpc; 65] = [
     Rpc { path: "/lvsmesh.internal.v1.Peer/Join",              access: Node,                span: Some("api.join") },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Report",            access: Access::Member,              span: Some("api.report") },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Self",              access: Node,                span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/WatchSelf",         access: Access::Member,      span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/StatusReports",     access: Access::Member,      span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Greet",             access: Node,                span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Announce",          access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Compare",           access: Access::Member,              span: None },

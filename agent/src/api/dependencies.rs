@@ -11,16 +11,20 @@ use crate::fleet::handle::FleetHandle;
 use crate::fleet::resignations::Resignations;
 use crate::health::AllowedPrograms;
 use crate::pki::handle::Pki;
+use crate::reconcile::NodeReport;
 use crate::status::diagnostics::Diagnostics;
 use crate::status::ipvs_table::KernelReader;
 use crate::ui::WebUi;
 use std::sync::Arc;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Handles {
     pub(crate) fleet: FleetHandle,
+    /// The reconciler's latest report.
+    pub(crate) reconciled: watch::Receiver<NodeReport>,
     pub(crate) pki: Pki,
     pub(crate) changes: Changes,
     pub(crate) kernel: KernelReader,

@@ -42,7 +42,7 @@ pub(super) async fn explain(
     let v1::ExplainRequest { service, real_server } = request.into_inner();
     // Refuses an unknown name without asking any node.
     chosen(&kernel.fleet.applied(), &service, &real_server)?;
-    let answers = kernel.fleet.answers().await;
+    let answers = kernel.fleet.statuses().await;
     let state = served(kernel.fleet.applied(), &answers);
     let pools = chosen(&state, &service, &real_server)?;
     let holds = |member: &Member| matches!(answers.get(&member.id), Some(Ok(said)) if said.holding);

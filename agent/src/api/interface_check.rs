@@ -15,7 +15,7 @@ pub(super) async fn missing(fleet: &FleetHandle, document: &Document) -> Vec<Str
     if interfaces(document).all(|interface| known.contains(interface)) {
         return Vec::new();
     }
-    lacking(&state, &fleet.answers().await, document)
+    lacking(&state, &fleet.directors_answers().await, document)
 }
 
 /// The document's VIP groups whose interface no director that answers has, each with the reason.
@@ -23,9 +23,7 @@ pub(super) async fn unclaimable(
     fleet: &FleetHandle,
     document: &Document,
 ) -> BTreeMap<String, String> {
-    let directors: Vec<_> =
-        fleet.applied().members().filter(|it| it.is_director()).cloned().collect();
-    let answers = fleet.answers_of(directors).await;
+    let answers = fleet.directors_answers().await;
     let known: BTreeSet<&String> =
         answers.values().flatten().flat_map(|said| &said.interfaces).collect();
     let lacking =

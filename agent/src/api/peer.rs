@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
 use lvsmesh_core::command::{Candidate, Command, Outcome, Readiness};
 use lvsmesh_core::failback::SAMPLE;
 use lvsmesh_core::model::NodeId;
@@ -20,8 +21,10 @@ use crate::fleet::call_error::CallError;
 use crate::fleet::leader::CallContext;
 use crate::fleet::membership_check::NonMemberKind;
 use crate::fleet::peer_check::Judgement;
+use crate::fleet::status_reports;
 use crate::health::probe_server;
 use crate::status::ipvs_table::failed;
+use crate::status::watch::withdrawn;
 use crate::tls::peer_identity::Caller;
 
 /// The service.
@@ -279,6 +282,27 @@ impl Peer for PeerService {
             .accept_resignation(&self.handles.resignations, request.into_inner(), deadline)
             .await?;
         Ok(Response::new(wire::ResignResponse {}))
+    }
+
+    type WatchSelfStream = BoxStream<'static, Result<wire::SelfResponse, Status>>;
+
+    async fn watch_self(
+        &self,
+        request: Request<wire::SelfRequest>,
+    ) -> Result<Response<Self::WatchSelfStream>, Status> {
+        let Handles { fleet, reconciled, shutdown, .. } = &self.handles;
+        let reports = status_reports::stream(fleet.clone(), reconciled.clone())
+            .take_until(shutdown.clone().cancelled_owned())
+            .take_until(withdrawn(fleet, &request));
+        Ok(Response::new(reports.map(Ok).boxed()))
+    }
+
+    async fn status_reports(
+        &self,
+        _: Request<wire::StatusReportsRequest>,
+    ) -> Result<Response<wire::StatusReportsResponse>, Status> {
+        let reports = self.handles.fleet.current_reports().into_iter().collect();
+        Ok(Response::new(wire::StatusReportsResponse { reports }))
     }
 
     async fn ping(

@@ -21,6 +21,7 @@ use crate::discovery::push_queue::PushQueues;
 use crate::doctor::Doctor;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::membership_check::{self, MembershipCheck};
+use crate::fleet::status_reports;
 use crate::guard::Guard;
 use crate::health::{self, slow_start};
 use crate::metrics::endpoint::Endpoint;
@@ -117,6 +118,7 @@ impl Wiring {
                 rate_limit,
                 shutdown: shutdown.clone(),
             },
+            reconciled: local.report.clone(),
             clones: local.clones.clone(),
             resignations: watch::Sender::default(),
             programs: Arc::new(health::AllowedPrograms::with_scripts(config)),
@@ -134,6 +136,20 @@ impl Wiring {
 
     fn stop(&self) -> CancellationToken {
         self.handles.shutdown.clone()
+    }
+
+    /// Delays a task that only directors and voters need until this node is one, so that it never wakes up an ordinary real server.
+    fn once_needed<F: Future<Output = ()>>(&self, task: F) -> impl Future<Output = ()> + use<F> {
+        let (director, stop) = (self.is_director(), self.stop());
+        let mut status = self.handles.fleet.raft.status.clone();
+        async move {
+            let needed =
+                async { status.wait_for(|status| director || status.votes()).await.is_ok() };
+            match stop.run_until_cancelled(needed).await {
+                Some(true) => task.await,
+                Some(false) | None => stop.cancelled().await,
+            }
+        }
     }
 
     fn is_director(&self) -> bool {
@@ -188,7 +204,11 @@ impl Wiring {
         spawn.fallible("reconciler", reconcile::run(reconciler, self.stop()));
         spawn.part(
             "hash order",
-            hash_order::run(self.handles.hash_order.clone(), unordered, self.stop()),
+            self.once_needed(hash_order::run(
+                self.handles.hash_order.clone(),
+                unordered,
+                self.stop(),
+            )),
         );
         links
     }
@@ -305,12 +325,19 @@ impl Wiring {
             patience: handles.fleet.timeouts.answer,
             membership: handles.fleet.membership.clone(),
         };
+        spawn.part("status reports", status_reports::collect(self.fleet(), stop()));
+        spawn.part("idle channels", handles.fleet.channels.clone().close_idle(stop()));
         spawn.part("membership check", membership_check::run(inquiry, stop()));
         spawn.part("commit of local changes", local_changes::run(self.fleet(), stop()));
         spawn.part("override expiry", override_expiry::run(serving.clone(), name.clone(), stop()));
         spawn.part(
             "automatic rollback",
-            auto_rollback::run(raft.clone(), observer.clone(), name.clone(), stop()),
+            self.once_needed(auto_rollback::run(
+                raft.clone(),
+                observer.clone(),
+                name.clone(),
+                stop(),
+            )),
         );
         let reporter = readiness::ReadinessReporter { fleet: self.fleet(), report: report.clone() };
         spawn.part("readiness report", readiness::run(reporter, stop()));
@@ -319,19 +346,23 @@ impl Wiring {
             undelivered: self.local.undelivered.clone(),
             unpublished: self.local.unpublished.clone(),
         };
-        spawn.part("event monitor", event_monitor::run(monitor, stop()));
-        spawn.part("failback", failback::run(handles.handover.clone(), stop()));
-        spawn
-            .part("ranking", ranking::run(handles.handover.clone(), config.track.interval, stop()));
-        spawn
-            .part("failover traces", failover_trace::run(self.fleet(), telemetry.tracer(), stop()));
+        spawn.part("event monitor", self.once_needed(event_monitor::run(monitor, stop())));
+        spawn.part("failback", self.once_needed(failback::run(handles.handover.clone(), stop())));
+        spawn.part(
+            "ranking",
+            self.once_needed(ranking::run(handles.handover.clone(), config.track.interval, stop())),
+        );
+        spawn.part(
+            "failover traces",
+            self.once_needed(failover_trace::run(self.fleet(), telemetry.tracer(), stop())),
+        );
         let prober = failover_readiness::Prober {
             fleet: self.fleet(),
             config: Arc::clone(config),
             survival: self.local.survival.clone(),
             doctor: handles.doctor.clone(),
         };
-        spawn.part("failover readiness", failover_readiness::run(prober, stop()));
+        spawn.part("failover readiness", self.once_needed(failover_readiness::run(prober, stop())));
         if self.is_director() {
             // Listing routes and addresses blocks.
             spawn.apart(

@@ -82,7 +82,7 @@ async fn keep(monitor: &EventMonitor) {
         }
         if leads == Leads::Own && asked.elapsed() >= ASK {
             asked = Instant::now();
-            let answers = monitor.fleet.answers().await;
+            let answers = monitor.fleet.statuses().await;
             let answers = answers.into_iter().filter_map(|(id, answer)| Some((id, answer.ok()?)));
             tell(&monitor.fleet, answers.flat_map(|(id, answer)| said(id, answer)).collect()).await;
         }

@@ -404,7 +404,7 @@ async fn arrived(
             sleep_until(next).await;
             continue;
         }
-        let holder = match timeout_at(deadline - WAY_BACK, fleet.answers()).await {
+        let holder = match timeout_at(deadline - WAY_BACK, fleet.directors_answers()).await {
             Err(_) => "no node reported holding them in time".to_owned(),
             Ok(answers) => {
                 let mut holders = answers.iter().filter_map(|(id, answer)| {

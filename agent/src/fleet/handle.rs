@@ -11,6 +11,7 @@ use tokio::sync::RwLock;
 use super::leader::Leader;
 use super::membership_check::MembershipState;
 use super::served_state::ServedState;
+use super::status_reports::StatusReports;
 use super::timeouts::Timeouts;
 use crate::lease::LeaseHandle;
 use crate::node::identity::Identity;
@@ -51,6 +52,8 @@ pub struct FleetHandle {
     pub admission: Arc<RwLock<()>>,
     /// This node's own status.
     pub local: Arc<dyn LocalStatus>,
+    /// The statuses that real servers push to this node while it leads.
+    pub reports: StatusReports,
 }
 
 impl FleetHandle {

@@ -58,6 +58,14 @@ impl FleetHandle {
         self.answers_of(members).await
     }
 
+    /// The same for the directors only.
+    pub(crate) async fn directors_answers(&self) -> Answers {
+        let state = self.applied();
+        let directors: Vec<Member> =
+            state.members().filter(|it| it.is_director()).cloned().collect();
+        self.answers_of(directors).await
+    }
+
     /// Asks these members for their status, all at once.
     pub(crate) async fn answers_of(&self, members: impl IntoIterator<Item = Member>) -> Answers {
         let mut tasks = JoinSet::new();
@@ -90,7 +98,7 @@ impl FleetHandle {
 
     /// The node that says that it holds the VIPs.
     pub(crate) async fn holder(&self) -> Option<NodeId> {
-        let answers = self.answers().await;
+        let answers = self.directors_answers().await;
         answers
             .into_iter()
             .find_map(|(id, answer)| answer.is_ok_and(|said| said.holding).then_some(id))

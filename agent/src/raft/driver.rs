@@ -31,7 +31,7 @@ use super::storage::{FIRST_TERM, LogStore, StoreError};
 
 const TICK: Duration = Duration::from_millis(TICK_MS);
 /// A node without a vote elects nobody and sends no heartbeats, so it takes so many ticks at a time: most machines of a large fleet are like that.
-const TICKS_WITHOUT_VOTE: u32 = 10;
+const TICKS_WITHOUT_VOTE: u32 = 100;
 /// Jobs that may share one round, so that the first answer does not wait for too many others.
 const MOST_AT_ONCE: usize = 1024;
 
@@ -142,11 +142,7 @@ where
     let handle = RaftHandle::new(state_seen, status_seen, voted_before, inbox, heard, writes);
     let thread = std::thread::Builder::new()
         .name("raft".to_owned())
-        .spawn(move || {
-            // Otherwise a busy machine delays elections. If this is not permitted, the lease thread says so.
-            let _allowed = favour().is_ok();
-            driver.run()
-        })
+        .spawn(move || driver.run())
         .map_err(RaftError::System)?;
     Ok((handle, thread))
 }
@@ -175,7 +171,17 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
     fn rounds(&mut self) -> Result<(), RaftError> {
         let (mut next_tick, mut ticks) = (Instant::now() + TICK, 1);
         let mut effects = Vec::new();
+        let mut favoured = false;
         loop {
+            if self.node.view().votes() {
+                // Otherwise a busy machine delays elections. If this is not permitted, the lease thread reports it.
+                if !std::mem::replace(&mut favoured, true) {
+                    let _allowed = favour().is_ok();
+                }
+                if ticks > 1 {
+                    (next_tick, ticks) = (Instant::now() + TICK, 1);
+                }
+            }
             let patience = next_tick.saturating_duration_since(Instant::now());
             let mut running = true;
             match self.outlet.queue.recv_timeout(patience) {

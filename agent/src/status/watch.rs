@@ -1,4 +1,4 @@
-//! `Status` and `Watch`: asks every node, and sends a new status whenever it differs, with the revisions that a client has not seen.
+//! `Status` and `Watch`: collects every node's status, and sends a new status whenever it differs, with the revisions that a client has not seen.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 /// The status now.
 pub(crate) async fn look(fleet: &FleetHandle) -> StatusResponse {
     let asked_in = fleet.applied();
-    let answers = fleet.answers().await;
+    let answers = fleet.statuses().await;
     let raft = fleet.raft.status.borrow().clone();
     let state = served(fleet.applied(), &answers);
     let mut status = fleet_status(&state, &raft, &answers, &fleet.identity.name);

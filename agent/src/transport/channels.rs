@@ -3,17 +3,20 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use lvsmesh_proto::internal::v1::peer_client::PeerClient;
 use lvsmesh_proto::v1::control_client::ControlClient;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::transport::Channel;
 
 use super::dial::Connector;
 use super::trailers::REASON;
 
-/// More channels than this are not kept: the fleet's members change, and addresses that no member has any more are never asked for again.
-const MOST: usize = 1024;
+/// A channel that no call has started on for this long is closed; open streams keep their connection.
+const IDLE: Duration = Duration::from_secs(20);
 /// Longest answer: an IPVS table of a hundred thousand real servers with their counters has about 15 MiB.
 const LONGEST_ANSWER: usize = 64 << 20;
 
@@ -21,7 +24,7 @@ const LONGEST_ANSWER: usize = 64 << 20;
 #[derive(Clone, Debug)]
 pub struct Channels {
     connector: Connector,
-    channels: Arc<Mutex<BTreeMap<SocketAddr, Channel>>>,
+    channels: Arc<Mutex<BTreeMap<SocketAddr, (Channel, Instant)>>>,
 }
 
 impl Channels {
@@ -40,16 +43,29 @@ impl Channels {
     /// What agents may ask the agent there.
     #[must_use]
     pub fn peer(&self, address: SocketAddr) -> PeerClient<Channel> {
-        PeerClient::new(self.channel(address))
+        PeerClient::new(self.channel(address)).max_decoding_message_size(LONGEST_ANSWER)
     }
 
     fn channel(&self, address: SocketAddr) -> Channel {
         // Nothing panics between two changes of the map.
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        if channels.len() >= MOST && !channels.contains_key(&address) {
-            channels.clear();
+        let (channel, used) = channels
+            .entry(address)
+            .or_insert_with(|| (self.connector.channel(address), Instant::now()));
+        *used = Instant::now();
+        channel.clone()
+    }
+
+    /// Closes idle channels until `shutdown` is cancelled. Otherwise each node that ever called all others would keep pinging them.
+    pub(crate) async fn close_idle(self, shutdown: CancellationToken) {
+        while shutdown.run_until_cancelled(sleep(IDLE / 2)).await.is_some() {
+            self.retain(|used| used.elapsed() < IDLE);
         }
-        channels.entry(address).or_insert_with(|| self.connector.channel(address)).clone()
+    }
+
+    fn retain(&self, is_recent: impl Fn(Instant) -> bool) {
+        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        channels.retain(|_, (_, used)| is_recent(*used));
     }
 }
 
@@ -73,6 +89,20 @@ pub fn one_line(status: &Status) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn only_idle_channels_are_closed_however_many_there_are() {
+        let channels = Channels::new(Connector::new(None));
+        let address = |port| SocketAddr::from(([127, 0, 0, 1], port));
+        let open = || channels.channels.lock().unwrap().len();
+        (1..=2000).for_each(|port| drop(channels.peer(address(port))));
+        assert_eq!(open(), 2000);
+        sleep(Duration::from_millis(1)).await;
+        let since = Instant::now();
+        drop(channels.peer(address(1)));
+        channels.retain(|used| used >= since);
+        assert_eq!(open(), 1);
+    }
 
     #[test]
     fn a_cause_is_said_once() {

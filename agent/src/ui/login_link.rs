@@ -75,7 +75,7 @@ async fn nearest(ui: &WebUi) -> Result<String, CallError> {
     if ui.sessions.is_some() {
         return Ok(ui.fleet.identity.name.clone());
     }
-    let answers = ui.fleet.answers().await;
+    let answers = ui.fleet.statuses().await;
     let serves = answers.iter().find(|(_, said)| said.as_ref().is_ok_and(|it| !it.page.is_empty()));
     let state = ui.fleet.applied();
     let member = serves.and_then(|(id, _)| state.member(*id));

@@ -14,6 +14,7 @@ mod overrides;
 mod own;
 mod plan;
 mod replicas;
+mod reports;
 mod roles;
 mod trial;
 

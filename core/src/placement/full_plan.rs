@@ -4,6 +4,7 @@ use super::director_settings::director_side;
 use super::forwarding_setup;
 use super::ipvs_table::virtual_services;
 use super::lookup_cache::Lookup;
+use super::real_server_setup::real_server_side;
 use crate::model::{NodeId, Vip};
 use crate::plan::{NodePlan, RealServerSide, Table};
 use crate::state::State;
@@ -24,13 +25,15 @@ pub(super) fn place_all(lookup: &mut Lookup<'_>, node: NodeId, holding: bool) ->
         return NodePlan { revision, ..NodePlan::default() };
     };
     let document = state.document();
+    if !member.is_director() {
+        // Only a director needs the settings of all real servers.
+        let real_server = real_server_side(state, document, &lookup.names, member);
+        return NodePlan { revision, real_server, ..NodePlan::default() };
+    }
     let real_server = match member.is_real_server() {
         true => lookup.side(member).clone(),
         false => RealServerSide::default(),
     };
-    if !member.is_director() {
-        return NodePlan { revision, real_server, ..NodePlan::default() };
-    }
 
     let mut table = Table::new();
     for (index, service) in document.services.iter().enumerate() {

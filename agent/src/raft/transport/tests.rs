@@ -63,6 +63,22 @@ impl Peer for Sink {
         Err(Status::unimplemented(""))
     }
 
+    type WatchSelfStream = futures_util::stream::Empty<Result<wire::SelfResponse, Status>>;
+
+    async fn watch_self(
+        &self,
+        _: Request<wire::SelfRequest>,
+    ) -> Result<Response<Self::WatchSelfStream>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn status_reports(
+        &self,
+        _: Request<wire::StatusReportsRequest>,
+    ) -> Result<Response<wire::StatusReportsResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn self_(
         &self,
         _: Request<wire::SelfRequest>,
