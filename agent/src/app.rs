@@ -45,7 +45,7 @@ use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader::Leader;
 use crate::fleet::membership_check::{self, MembershipState};
 use crate::fleet::served_state::ServedState;
-use crate::fleet::status_reports::StatusReports;
+use crate::fleet::status_report_store::StatusReports;
 use crate::fleet::timeouts::Timeouts;
 use crate::fleet::verdict_inputs::Observer;
 use crate::guard::{self, Guard};

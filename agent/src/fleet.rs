@@ -17,6 +17,7 @@ pub mod node_status;
 pub mod peer_check;
 pub mod resignations;
 pub mod served_state;
+pub mod status_report_store;
 pub mod status_reports;
 pub mod timeouts;
 pub mod verdict_facts;

@@ -11,7 +11,7 @@ use tokio::sync::RwLock;
 use super::leader::Leader;
 use super::membership_check::MembershipState;
 use super::served_state::ServedState;
-use super::status_reports::StatusReports;
+use super::status_report_store::StatusReports;
 use super::timeouts::Timeouts;
 use crate::lease::LeaseHandle;
 use crate::node::identity::Identity;

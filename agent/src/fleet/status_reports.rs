@@ -4,7 +4,6 @@
 //! for which it has no current report, such as a dead one or one of an older release, is asked directly too.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::{Stream, stream};
@@ -19,6 +18,7 @@ use tonic::{Code, Status};
 use super::handle::FleetHandle;
 use super::leader_task;
 use super::node_status::Answers;
+use super::status_report_store::StatusReports;
 
 /// Changes within this time share one report.
 const DEBOUNCE: Duration = Duration::from_millis(50);
@@ -28,16 +28,6 @@ const REFRESH: Duration = Duration::from_secs(3);
 const RESUBSCRIBE: Duration = Duration::from_secs(1);
 /// Delay before retrying a node whose release does not report.
 const UNSUPPORTED: Duration = Duration::from_secs(30);
-
-/// The latest report of each node with an open subscription. Empty unless this node leads.
-#[derive(Clone, Debug, Default)]
-pub struct StatusReports(Arc<Mutex<BTreeMap<NodeId, SelfResponse>>>);
-
-impl StatusReports {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, SelfResponse>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// Removes a node's report when its subscription ends, for whatever reason.
 struct Subscription<'a>(&'a StatusReports, NodeId);
