@@ -54,6 +54,14 @@ impl Load {
         Self { over, asked, tasks: vec![calls, watch] }
     }
 
+    /// Returns when that many more requests have succeeded, or one has failed, which `end` reports.
+    async fn await_requests(&self, count: u64) {
+        let target = self.asked.load(Ordering::Relaxed) + count;
+        while self.asked.load(Ordering::Relaxed) < target && !self.tasks[0].is_finished() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+
     async fn end(self) {
         self.over.store(true, Ordering::Relaxed);
         for task in self.tasks {
@@ -300,8 +308,7 @@ async fn certificates_and_their_authority_are_replaced_in_files_by_the_manual() 
             answer.made_by == "files" && answer.nodes.iter().all(fits)
         })
         .await;
-        // For requests that meet the one and the other.
-        sleep(Duration::from_millis(300)).await;
+        load.await_requests(4).await;
     }
     load.end().await;
     assert_eq!(tenure(&one).await, before, "the lease was lost, or has moved");
