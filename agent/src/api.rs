@@ -117,7 +117,7 @@ impl Api {
         let local = LocalSocket::bind(run_dir)
             .map_err(|error| {
                 let run_dir = run_dir.display();
-                tracing::warn!(%error, %run_dir, "cannot create the local socket for lvsctl; root on this machine needs a certificate instead");
+                tracing::warn!(%error, %run_dir, "cannot create the local socket for lvsctl; lvsctl now needs a client certificate, even as root on this machine");
             })
             .ok();
         Self { local, ..self }

@@ -6,12 +6,12 @@
 //! takes. Then it removes the VIP addresses, says goodbye to VRRP backups, frees the voters, removes the VIPs' services on a node with both roles, and
 //! exits. Nothing that it sends can make anybody a holder: see `docs/adr/0006-fences.md`. It never restarts the agent.
 
-mod lock;
+mod liveness_lock;
 mod process;
 mod protocol;
 mod shared_memory;
 
-pub use lock::LOCK;
+pub use liveness_lock::LOCK;
 pub use process::{GuardFault, main};
 pub use protocol::{Credentials, Goodbye, Line, Vip};
 pub use shared_memory::SharedMemory;
@@ -50,7 +50,7 @@ struct State {
     vips: BTreeSet<Vip>,
     services: BTreeSet<ServiceKey>,
     gates: BTreeSet<u32>,
-    /// Locked: see [`lock::show_life`].
+    /// Locked: see [`liveness_lock::show_life`].
     _life: File,
 }
 
@@ -64,7 +64,7 @@ impl Guard {
     /// If the shared page cannot be made, the lock that shows this process's life not be taken, or the process not be started.
     pub fn start(program: PathBuf, run_dir: PathBuf) -> io::Result<Self> {
         let page = SharedMemory::create(&run_dir)?;
-        let life = lock::show_life(&run_dir)?;
+        let life = liveness_lock::show_life(&run_dir)?;
         let mut state = State {
             _life: life,
             run_dir,
@@ -302,7 +302,7 @@ fn widen(pipe: &ChildStdin) {
 ///
 /// If the lock file cannot be opened, or the old guard still has it after `patience` (kind `TimedOut`).
 pub fn wait_for_old(run_dir: &Path, patience: Duration) -> io::Result<()> {
-    lock::take_lock(run_dir, patience).map(drop)
+    liveness_lock::take_lock(run_dir, patience).map(drop)
 }
 
 // Names of earlier releases.

@@ -147,7 +147,7 @@ const MEASURES: &[Measure] = &[
     Measure {
         name: "lease.promise",
         unit: "s",
-        help: "Promise duration that this holder requests from the voters; an unresponsive holder is replaced after it",
+        help: "How long this holder asks the voters not to elect another leader; an unresponsive holder is replaced after this time",
         kind: Kind::Gauge,
         read: |s| {
             vec![Sample {
@@ -165,7 +165,7 @@ const MEASURES: &[Measure] = &[
     },
     counter("vrrp.adverts", "VRRP adverts sent", |s| one(s.lease.counters.adverts_sent.get())),
     counter("vrrp.foreign_adverts", "VRRP adverts received from routers outside the fleet", |s| one(s.lease.counters.foreign_adverts.get())),
-    counter("vrrp.odd_adverts", "VRRP adverts received that were malformed, routed, or did not match the group", odd_adverts),
+    counter("vrrp.odd_adverts", "VRRP adverts received that were malformed, had a TTL other than 255, or did not match the VIP group", odd_adverts),
     counter("arp.answers", "ARP requests and neighbour solicitations for VIPs that the agent answered", |s| one(s.lease.counters.answers_sent.get())),
     counter("arp.gratuitous", "Gratuitous ARP frames and unsolicited neighbour advertisements sent", |s| one(s.lease.counters.garps_sent.get())),
     counter("arp.sightings", "ARP and neighbour advertisements in which another machine claimed a VIP", |s| one(s.lease.counters.sightings.get())),
@@ -176,8 +176,8 @@ const MEASURES: &[Measure] = &[
     counter("lease.claims", "Times that this node became holder", |s| one(s.lease.counters.claims.get())),
     counter("lease.releases", "Times that this node stopped being the holder", |s| one(s.lease.counters.releases.get())),
     counter("lease.lapses", "Times that the lease expired briefly and was renewed without a failover", |s| one(s.lease.counters.lapses.get())),
-    counter("lease.promises_voided", "Promises to holders that ended early because the holder or its guard had stopped", |s| one(s.lease.counters.promises_voided.get())),
-    counter("lease.promises_voided_by_guards", "Promises released early by the guard process of a crashed agent", |s| one(s.lease.counters.promises_voided_by_guards.get())),
+    counter("lease.promises_voided", "Times that this node stopped waiting for a lease to expire because the holder or its guard process reported that it had stopped", |s| one(s.lease.counters.promises_voided.get())),
+    counter("lease.promises_voided_by_guards", "Times that this node stopped waiting for a lease to expire because the holder's guard process reported an agent crash", |s| one(s.lease.counters.promises_voided_by_guards.get())),
     counter("lease.stopped", "VIP announcements that the eBPF filter dropped because the lease had expired", |s| one(s.lease.counters.stopped.get())),
     counter("lease.demotions", "Times that the lease thread lost real-time priority for exceeding its CPU limit", |s| one(s.lease.counters.demotions.get())),
     counter("lease.withheld", "VIP announcements not sent because the lease had just expired", |s| one(s.lease.counters.withheld.get())),

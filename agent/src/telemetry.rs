@@ -142,7 +142,10 @@ impl Telemetry {
         let lines = lines.with_filter(filter);
         tracing_subscriber::registry().with(lines).with(traces).try_init()?;
         for error in unusable {
-            tracing::warn!(error = chain(&error), "an OpenTelemetry signal is not exported");
+            tracing::warn!(
+                error = chain(&error),
+                "cannot set up an OpenTelemetry exporter; continuing without it"
+            );
         }
         Ok(telemetry)
     }

@@ -9,10 +9,13 @@ mod observation;
 
 use std::fmt;
 
-pub use crate::notify::batching::{Batcher, Patience, Turn};
 pub use integration_failures::Partners;
 pub use node_monitor::{Leads, Look, NodeMonitor};
 pub use observation::{Fact, Partner};
+
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use crate::notify::batching::{Batcher, Patience, Turn};
 
 /// One thing that happened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -20,7 +20,7 @@ mod promise_requests;
 mod state;
 mod state_machine;
 pub mod timing;
-mod vote_gate;
+mod vote_withholding;
 mod voters;
 pub mod wire;
 

@@ -1,5 +1,5 @@
 //! What notifications say, and when they are sent.
 
-pub(crate) mod batching;
+pub mod batching;
 pub mod hooks;
 pub mod mail_text;

@@ -6,11 +6,11 @@
 //! The files here are the nouns; `diff/` compares them.
 
 pub mod action;
-mod desired;
+mod addresses_and_sysctls;
+mod desired_kernel_state;
 mod diff;
 pub mod forwarding;
 pub mod hash_schedulers;
-mod host;
 pub mod ipvs_settings;
 pub mod marks;
 mod observed;
@@ -18,12 +18,12 @@ pub mod restore;
 mod table;
 
 pub use action::{Action, GlobalsAction, HostAction, MarksAction, Op, PathAction, TableAction};
-pub use desired::{DirectorSide, NodePlan, RealServerSide};
+pub(crate) use addresses_and_sysctls::arp_sysctls;
+pub use addresses_and_sysctls::{Address, LOOPBACK, Raised, Sysctl, Want};
+pub use desired_kernel_state::{DirectorSide, NodePlan, RealServerSide};
 pub use diff::{
     Failed, Plan, batches, blocks, diff, diff_within, director_fault, real_server_fault, teardown,
 };
-pub(crate) use host::arp_sysctls;
-pub use host::{Address, LOOPBACK, Raised, Sysctl, Want};
 pub use ipvs_settings::{Globals, SyncDaemon, SyncRole, Timeout};
 pub use observed::{Observed, Owned};
 pub use table::{

@@ -41,7 +41,7 @@ impl fmt::Display for Entry {
 
 /// A text that is no entry's mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no mark of a fleet")]
+#[error("not an entry published by lvsmesh")]
 pub struct Foreign;
 
 impl FromStr for Entry {

@@ -165,11 +165,11 @@ impl fmt::Display for Reason {
             Self::NoHolder => f.write_str("no director holds the VIP"),
             Self::HolderUnknown => f.write_str("no reachable director holds the VIP"),
             Self::Unclaimed(why) => write!(f, "the holder cannot claim the VIP: {why}"),
-            Self::Silent => f.write_str("the holder does not answer for the VIP"),
+            Self::Silent => f.write_str("the holder is not answering ARP or NDP for the VIP"),
             Self::Disconnected => {
                 f.write_str("the holder reaches neither the gateway nor an arbiter")
             }
-            Self::Unleased => f.write_str("the VIP is held without a lease"),
+            Self::Unleased => f.write_str("the VIP is held without a lease from the Raft majority"),
             Self::NotInKernel => f.write_str("the holder's kernel refuses the service"),
             Self::NoRealServer => f.write_str("no real server gets traffic"),
             Self::Sorry { pool, because } => write!(f, "on sorry pool {pool}: {because}"),

@@ -125,8 +125,12 @@ impl Feature {
             }
             Self::FailureEvents => "events for failing discovery, publishing and notifications",
             Self::RenewalAtRotation => "lvsctl ca rotate renews the login of its caller",
-            Self::LinkProbes => "status tests the lease port between voters",
-            Self::ItemReadiness => "readiness per service, and joining without losing traffic",
+            Self::LinkProbes => {
+                "`lvsctl status` checks that voters can reach each other's lease port"
+            }
+            Self::ItemReadiness => {
+                "per-service readiness, and real servers keep their traffic while joining the fleet"
+            }
         })
     }
 }

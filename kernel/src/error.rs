@@ -42,7 +42,7 @@ pub enum KernelError {
         after: Duration,
     },
     /// The answer changed under every attempt to read it whole.
-    #[error("cannot {operation} {object}: it changed during each of {attempts} reads")]
+    #[error("cannot {operation} {object}: it kept changing while being read ({attempts} attempts)")]
     Unsteady {
         /// What was tried.
         operation: &'static str,

@@ -55,7 +55,7 @@ pub(crate) async fn add(port: GuePort) -> Result<(), KernelError> {
         return outcome;
     }
     if let Err(error) = load_module("fou") {
-        tracing::warn!(%error, "GUE needs the kernel's Foo-over-UDP");
+        tracing::warn!(%error, "cannot load the `fou` kernel module, which GUE tunnels need");
     }
     perform(&action, FOU_CMD_ADD, attributes).await
 }

@@ -189,7 +189,7 @@ impl Ipvs {
                     table.insert(key, VirtualService { spec, destinations, resting: [].into() });
                 }
                 None => {
-                    let detail = Failure::Malformed("it names no service".into());
+                    let detail = Failure::Malformed("the response contains no service".into());
                     return Err(error("read", &object, detail));
                 }
             }

@@ -23,10 +23,10 @@ mod genl;
 pub mod icmp_echo;
 pub mod interface;
 pub mod ipvs;
-mod linux;
 pub mod macvlan;
 pub mod modules;
 mod neighbour;
+mod netlink_backend;
 mod nft;
 pub mod poll;
 pub mod raw;
@@ -43,12 +43,12 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 pub use error::{Errno, KernelError, chain, ipvs_missing, load_ipvs};
-pub use linux::Linux;
 use lvsmesh_core::plan::forwarding::{link_sysctls, redirect_sysctls};
 use lvsmesh_core::plan::ipvs_settings::WantedGlobals;
 use lvsmesh_core::plan::{
     Action, Address, NodePlan, Observed, Owned, ServiceKey, ServiceSpec, Sysctl, Table,
 };
+pub use netlink_backend::Linux;
 
 // Paths of earlier releases.
 #[doc(hidden)]

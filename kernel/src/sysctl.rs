@@ -29,7 +29,7 @@ pub fn interface(interface: &str, key: &str) -> Result<Sysctl, KernelError> {
         || interface.contains(|c: char| c == '/' || c == ':' || c.is_ascii_whitespace());
     if refused {
         return Err(KernelError::refused(
-            "name a sysctl of interface",
+            "build a sysctl name for interface",
             format!("`{interface}`"),
             Errno::EINVAL,
         ));

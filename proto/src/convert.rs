@@ -3,14 +3,14 @@
 //! *In*: messages from the network or the disk. *Out*: core's values, or an error that names the field. Rules of the desired state are
 //! core's alone ([`lvsmesh_core::document`]): its wire form is turned into the same tree as a YAML document, and read by the same code.
 
-mod desired;
 mod director_health;
+mod document;
 mod finding;
 mod ipvs;
 mod log;
 mod status;
 
-pub use desired::Refused;
+pub use document::Refused;
 pub use ipvs::Impossible;
 pub(crate) use log::encode_excerpt;
 pub use log::{

@@ -104,7 +104,9 @@ pub(super) async fn bring_back(
         if let TableAction::AddDestination(key, ..) = &action
             && refused.contains(key)
         {
-            answer.failed.push(format!("{action}: its service does not exist"));
+            answer
+                .failed
+                .push(format!("{action}: skipped because its virtual service could not be added"));
             continue;
         }
         if !request.dry_run

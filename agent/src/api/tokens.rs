@@ -153,7 +153,7 @@ fn wish(message: &v1::CreateTokenRequest) -> Result<Token, CallError> {
         return wrong("roles", "at least one role is required".to_owned());
     }
     if message.uses == 0 {
-        return wrong("uses", "expected at least 1 use".to_owned());
+        return wrong("uses", "the token must allow at least 1 use".to_owned());
     }
     if message.lifetime_ms == 0 || u128::from(message.lifetime_ms) > LONGEST.as_millis() {
         return wrong("lifetime_ms", "a token is valid for at most 366 days".to_owned());

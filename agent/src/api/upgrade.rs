@@ -16,10 +16,9 @@ pub(super) async fn status(fleet: &FleetHandle) -> v1::GetUpgradeResponse {
     let state = fleet.applied();
     let node = |member: &Member| {
         let name = member.name.clone();
-        match answers
-            .remove(&member.id)
-            .unwrap_or_else(|| Err(NodeError::Failed("it has just joined".to_owned())))
-        {
+        match answers.remove(&member.id).unwrap_or_else(|| {
+            Err(NodeError::Failed("it joined during this request and was not queried".to_owned()))
+        }) {
             Ok(answer) => v1::NodeVersion {
                 name,
                 version: answer.status.unwrap_or_default().version,

@@ -86,7 +86,7 @@ impl Reloader {
             let keys = waiting.join(", ");
             tracing::warn!(
                 keys,
-                "these changes need an agent restart, which does not affect the kernel state"
+                "restart the agent to apply these changes; on the VIP holder, a restart causes one planned failover"
             );
         }
         self.config.telemetry.log = fresh.telemetry.log;

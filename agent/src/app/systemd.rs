@@ -60,7 +60,7 @@ pub(super) async fn watchdog(turns: impl Fn() -> u64, shutdown: CancellationToke
             _ = interval.tick() => if progress.since_last(turns()) {
                 notify(&[NotifyState::Watchdog]);
             } else {
-                tracing::error!("the lease thread is stalled; not notifying the systemd watchdog");
+                tracing::error!("the thread that renews the VIP lease is stalled; skipping the watchdog notification so that systemd restarts the agent");
             },
         }
     }

@@ -51,7 +51,7 @@ async fn keep<P: Proposer>(
             let revision = applied.revision();
             tracing::info!(revision, ?fate, "a change is awaiting confirmation");
             if let Err(error) = proposer.propose(Command::Trial { revision, fate }).await {
-                tracing::debug!(%error, "cannot commit the progress of an unconfirmed change, retrying");
+                tracing::debug!(%error, "cannot record the status of an unconfirmed change in the Raft log, retrying");
             }
         }
         if let Some(trial) = applied.trial() {

@@ -196,7 +196,7 @@ impl Seen {
     fn behind(&self, fleet: &FleetHandle, state: &State, commit: u64) -> Option<String> {
         let matched = fleet.raft.status.borrow().matched.get(&self.member.id).copied();
         if matched.is_none_or(|matched| matched < commit) {
-            return Some(format!("its log lags behind entry {commit}"));
+            return Some(format!("its Raft log has not caught up to entry {commit}"));
         }
         let revision = state.revision();
         let said = self.answer.as_ref().ok().and_then(|answer| answer.status.as_ref());
@@ -216,7 +216,10 @@ async fn knows(fleet: &FleetHandle, with: &Member) -> Result<(), String> {
     let answer = match timeout(COMPARISON, peer.compare(CompareRequest { digests })).await {
         Ok(Ok(answer)) => answer.into_inner(),
         Ok(Err(status)) => {
-            return Err(format!("cannot compare its connections: {}", one_line(&status)));
+            return Err(format!(
+                "cannot check whether IPVS connections are synced to it: {}",
+                one_line(&status)
+            ));
         }
         Err(_) => return Err("cannot compare its connections: request timed out".to_owned()),
     };

@@ -257,7 +257,7 @@ async fn announce(handover: &Handover, target: &Member, wish: Trigger<'_>) {
     tracing::warn!(
         to = target.name,
         reason,
-        "cannot tell the target that an operator requested this failover"
+        "cannot tell the target director that this failover is manual; it may hand the VIPs back automatically"
     );
 }
 
@@ -373,7 +373,7 @@ async fn catch_up(fleet: &FleetHandle, target: &Member, until: Instant) -> Resul
         Ok(Err(_)) => Err(CallError::Stopping),
         Err(_) => Err(CallError::Unfit {
             name: target.name.clone(),
-            reason: format!("its log lags behind entry {goal}"),
+            reason: format!("its Raft log has not caught up to entry {goal}"),
         }),
     }
 }

@@ -49,7 +49,10 @@ async fn commit(fleet: &FleetHandle) {
         match offer(fleet, pending).await {
             Ok(()) => serving.amend(|journal| journal.committed(number)),
             Err(reason) => {
-                tracing::trace!(reason, "a local change is not committed yet");
+                tracing::trace!(
+                    reason,
+                    "a change applied only on this node is not yet committed to the Raft log, retrying"
+                );
                 sleep(RETRY).await;
             }
         }

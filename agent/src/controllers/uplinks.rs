@@ -90,7 +90,9 @@ impl Uplinks {
             }
             match before.remove(&target).map_or_else(|| Probe::open(&target), Ok) {
                 Ok(probe) => drop(self.probes.insert(target, probe)),
-                Err(error) => tracing::debug!(?target, %error, "cannot probe the arbiters"),
+                Err(error) => {
+                    tracing::debug!(?target, %error, "cannot probe the gateways or arbiters that test this director's connectivity");
+                }
             }
         }
     }

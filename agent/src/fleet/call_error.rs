@@ -41,7 +41,7 @@ pub enum CallError {
         peer: Peer,
     },
     /// The caller's role is not enough.
-    #[error("{peer} may not call {path}: only nodes may")]
+    #[error("{peer} may not call {path}: this method requires a node certificate")]
     Denied { path: String, peer: Peer },
     /// The caller's node is not in the fleet.
     #[error("{peer} is not a fleet member")]

@@ -74,7 +74,7 @@ impl FleetHandle {
         match found {
             Some(found) if found == incarnation => Claimant::Original,
             Some(_) => {
-                tracing::warn!(node = member.name, original = %member.grpc, "refusing a cloned machine that uses a node's identity");
+                tracing::warn!(node = member.name, original = %member.grpc, "rejected a machine that uses the identity of a running node; it is probably a clone");
                 Claimant::Copy(member.grpc)
             }
             None => Claimant::Unknown,

@@ -214,7 +214,7 @@ pub(crate) fn uncommitted(commands: &[Command]) -> String {
         } else if let Command::Asked { act, .. } = command {
             changes.push(act.what.clone());
         } else {
-            changes.push("weights from health checks".to_owned());
+            changes.push("weight changes from health checks".to_owned());
         }
     }
     let line = "its Raft log cannot commit, so health checks, drains and overrides apply only on this node";

@@ -36,7 +36,9 @@ impl FleetHandle {
             async |channels, address| channels.peer(address).resign(context.request(request)).await,
         );
         match call.await {
-            Ok(_) => tracing::info!("this node gave up its vote until it restarts"),
+            Ok(_) => tracing::info!(
+                "this node gave up its Raft vote until it restarts, so that the other voter keeps quorum"
+            ),
             Err(error) => {
                 tracing::warn!(%error, "cannot give up this node's vote before stopping; the other voter will have no quorum");
             }

@@ -24,7 +24,7 @@ use lvsmesh_kernel::route_socket::{PreparedAddress, RouteSocket};
 use lvsmesh_kernel::{Errno, Kernel, KernelError, Linux, chain};
 use nix::sys::signal::{SigSet, Signal};
 
-use super::lock::{LOCK, outlive, take_lock};
+use super::liveness_lock::{LOCK, outlive, take_lock};
 use super::protocol::{Credentials, Goodbye};
 use super::shared_memory::{LOOKS, SharedMemory, Standstill};
 use super::{Line, Vip};
@@ -58,7 +58,7 @@ pub enum GuardFault {
     #[error("cannot wait for the agent")]
     Wait(#[source] Errno),
     /// Something is still in the kernel.
-    #[error("cannot remove {0} kernel objects of the crashed agent")]
+    #[error("cannot remove {0} kernel objects (such as VIPs or routes) left by the crashed agent")]
     Left(usize),
 }
 
@@ -349,7 +349,7 @@ fn has_more(pipe: &impl AsFd) -> Result<bool, GuardFault> {
 /// Starts a thread that waits for the end of the agent's life; the stream ends with it. Without one, there is still the end of the process.
 fn follow(run_dir: PathBuf, realtime: bool) -> Option<UnixStream> {
     let (seen, said) = UnixStream::pair()
-        .map_err(|error| tracing::warn!(%error, "the guard process monitors only its own agent"))
+        .map_err(|error| tracing::warn!(%error, "the guard process cannot watch the agent's lock file; it detects a crash only once the agent process has fully exited"))
         .ok()?;
     let wait = move || {
         if realtime {
@@ -359,7 +359,7 @@ fn follow(run_dir: PathBuf, realtime: bool) -> Option<UnixStream> {
             // The lock stays this process's.
             Ok(life) => std::mem::forget(life),
             Err(error) => {
-                tracing::warn!(%error, "the guard process monitors only its own agent");
+                tracing::warn!(%error, "the guard process cannot watch the agent's lock file; it detects a crash only once the agent process has fully exited");
                 // Nobody is to take this for the agent's end.
                 std::mem::forget(said);
                 return;
@@ -370,7 +370,7 @@ fn follow(run_dir: PathBuf, realtime: bool) -> Option<UnixStream> {
     match std::thread::Builder::new().name("life".to_owned()).spawn(wait) {
         Ok(_) => Some(seen),
         Err(error) => {
-            tracing::warn!(%error, "the guard process monitors only its own agent");
+            tracing::warn!(%error, "the guard process cannot watch the agent's lock file; it detects a crash only once the agent process has fully exited");
             None
         }
     }

@@ -194,7 +194,8 @@ async fn timely(patience: Duration, probing: impl Future<Output = ProbeResult>) 
     let found = probing.await;
     if matches!(found, ProbeResult::Failed(_)) && started.elapsed() > patience * 2 {
         return ProbeResult::Unasked(
-            "this machine had no CPU time for its health checks".to_owned(),
+            "probe result ignored: this machine was too overloaded to run the health check on time"
+                .to_owned(),
         );
     }
     found

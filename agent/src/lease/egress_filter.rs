@@ -132,7 +132,7 @@ impl Gates {
                 if self.attached.insert(ifindex) {
                     tracing::info!(
                         ifindex,
-                        "the eBPF egress filter now enforces lease expiry on this interface"
+                        "attached the eBPF egress filter: it blocks VIP announcements on this interface once the lease expires"
                     );
                 }
             }

@@ -1,14 +1,15 @@
 //! Tells people and programs what happens, as `fleet.notifications` says, on the leader, or on a holder without one.
 //!
 //! *In*: the events of the replicated state, and how far each target was told. *Out*: mail, posts, and [`Command::Seen`] with what has arrived.
-//! [`lvsmesh_core::events::Rhythm`] says when. Each target has a task of its own, and nobody waits for any of them.
+//! [`lvsmesh_core::events::Batcher`] says when. Each target has a task of its own, and nobody waits for any of them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lvsmesh_core::command::Command;
-use lvsmesh_core::events::{Fact, Patience, Rhythm, Turn};
+use lvsmesh_core::events::Fact;
 use lvsmesh_core::model::{Mail, Notifications, Webhook, redacted};
+use lvsmesh_core::notify::batching::{Batcher, Patience, Turn};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::raw_now;
 use tokio::sync::watch;
@@ -128,7 +129,7 @@ struct Teller<P> {
 impl<P: Proposer> Teller<P> {
     /// Returns when the state will never change again.
     async fn run(&self, mut state: watch::Receiver<Applied>) {
-        let mut rhythm = Rhythm::new(self.target.patience());
+        let mut rhythm = Batcher::new(self.target.patience());
         loop {
             let now = state.borrow_and_update().state.clone();
             let turn = self.turn(&mut rhythm, &now);
@@ -147,7 +148,7 @@ impl<P: Proposer> Teller<P> {
         }
     }
 
-    fn turn(&self, rhythm: &mut Rhythm, state: &State) -> Turn {
+    fn turn(&self, rhythm: &mut Batcher, state: &State) -> Turn {
         let events = state.events();
         let Some(told) = events.known().told.get(&self.name) else { return Turn::Wait };
         // What is not kept any more cannot be repeated.
@@ -156,7 +157,7 @@ impl<P: Proposer> Teller<P> {
         rhythm.turn(raw_now(), events.known().last, told.done, begun)
     }
 
-    async fn send(&self, rhythm: &mut Rhythm, state: &State, upto: u64) {
+    async fn send(&self, rhythm: &mut Batcher, state: &State, upto: u64) {
         let Some(told) = state.events().known().told.get(&self.name) else { return };
         let Some(message) = Message::of(state, &self.observer.facts(state), told.done, upto) else {
             return;
@@ -201,7 +202,7 @@ impl<P: Proposer> Teller<P> {
     async fn note(&self, fact: Fact) -> bool {
         let noted = self.proposer.propose(Command::Seen(vec![fact])).await;
         if let Err(error) = &noted {
-            tracing::debug!(%error, "cannot commit the delivery progress of a notification target, retrying");
+            tracing::debug!(%error, "cannot record in the Raft log which notifications were delivered, retrying");
             sleep(AGAIN).await;
         }
         noted.is_ok()

@@ -92,7 +92,7 @@ async fn fetch(pki: &Pki, wanted: KeyName) -> Result<(), String> {
                 let key = LeaseKey { id: wanted.id, secret };
                 return pki.lease_keyring.add(key).map_err(|error| chain(&error));
             }
-            None => failure = format!("{}: its key does not match", member.name),
+            None => failure = format!("{}: it did not return the expected lease key", member.name),
         }
     }
     Err(failure)

@@ -93,7 +93,7 @@ fn owner(id: Option<NodeId>) -> String {
 /// Keeps this log from voting again: another leader could not tell what it has lost.
 pub(super) fn mark_regressed(store: &impl LogStore) {
     if let Err(error) = std::fs::write(marker(store.path()), owner(store.id())) {
-        tracing::error!(%error, "cannot record that the Raft log lost entries");
+        tracing::error!(%error, "cannot mark the Raft log as having lost entries; after a restart, this node could vote with an incomplete log");
     }
 }
 

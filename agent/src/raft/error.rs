@@ -94,7 +94,9 @@ pub enum BadBatch {
     #[error("messages: invalid Raft encoding")]
     Encoding(#[from] prost::DecodeError),
     /// A message in it names another sender.
-    #[error("messages: one is from node {found}, but the batch is from node {from}")]
+    #[error(
+        "messages: a Raft message names node {found} as its sender, but node {from} sent the batch"
+    )]
     Sender {
         /// Who sent the batch.
         from: NodeId,

@@ -17,14 +17,14 @@
 mod candidacy;
 mod election_backoff;
 mod force_remove_voter;
-mod interface;
+mod inputs_and_effects;
 mod logging;
 mod message_kind;
 mod pending_proposals;
 mod replay;
 #[cfg(test)]
 mod tests;
-mod vote_gate;
+mod vote_withholding;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,13 +37,13 @@ use raft::eraftpb::{
 };
 use raft::{RawNode, SnapshotStatus, StateRole};
 
-pub use self::interface::{Committed, NodeEffect, NodeInput, Refusal, TICK_MS};
 pub(crate) use self::replay::unreadable;
 use super::status::RaftStatus;
 use super::storage::{Batch, LogStore, StoreError};
+pub use inputs_and_effects::{Committed, NodeEffect, NodeInput, Refusal, TICK_MS};
 use message_kind::{is_for_peers, is_from_leader, is_vote_request};
 use pending_proposals::{Kind, Pending};
-use vote_gate::{Gate, Step};
+use vote_withholding::{Gate, Step};
 
 /// A leader tells followers this often how far the log is committed. Not a sign of life: the lease has its own.
 const HEARTBEAT_TICKS: usize = 10;
@@ -295,7 +295,7 @@ impl<S: LogStore> Node<S> {
         if message.to != self.id.0 || !is_for_peers(message.msg_type()) {
             return;
         }
-        match vote_gate::asks_for(&self.raw, &message) {
+        match vote_withholding::asks_for(&self.raw, &message) {
             Some((candidate, term, binding)) => {
                 let request =
                     self.gate.park(Step::Message(Box::new(message)), candidate, term, binding);

@@ -58,7 +58,7 @@ impl AppliedIndex {
     /// One line of one length, in one call, into memory.
     fn keep(&self, index: u64) {
         if let Err(error) = self.file.write_all_at(line(&self.of, index).as_bytes(), 0) {
-            tracing::warn!(%error, "cannot write the applied index file");
+            tracing::warn!(%error, "cannot write the applied index file; after a crash, the agent may briefly apply an older configuration");
         }
     }
 }

@@ -158,7 +158,7 @@ async fn devices(
         let Err(error) = outcome else { continue };
         let fault = format!("vips/{}: {}", vip.name, chain(&error));
         if error.errno() == Some(Errno::EADDRINUSE) {
-            faults.warnings.push(format!("{fault}; stop the keepalived that has this virtual MAC"));
+            faults.warnings.push(format!("{fault}; this virtual MAC is already in use: stop the keepalived instance that owns it"));
         } else {
             faults.unclaimable.insert(vip.name.clone(), fault);
         }

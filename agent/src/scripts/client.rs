@@ -23,7 +23,9 @@ pub enum ScriptError {
     #[error("{0}")]
     Refused(String),
     /// The runner reported neither a result nor an error.
-    #[error("the script runner started no script")]
+    #[error(
+        "the script runner returned neither a result nor an error; see `journalctl -u lvs-scripts`"
+    )]
     NotStarted,
 }
 

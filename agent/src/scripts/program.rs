@@ -98,7 +98,7 @@ fn discard(pipe: Option<impl TryInto<Stdio>>) {
     let Some(pipe) = pipe.and_then(|pipe| pipe.try_into().ok()) else { return };
     if let Err(error) = prepare(&["cat".to_owned()], &[]).stdin(pipe).stdout(Stdio::null()).spawn()
     {
-        tracing::warn!(%error, "cannot start `cat` for the output of a script's background process");
+        tracing::warn!(%error, "cannot start `cat` to discard the output of a script's background process; that process may be killed by SIGPIPE");
     }
 }
 

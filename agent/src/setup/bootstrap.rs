@@ -182,7 +182,7 @@ pub(super) fn room_for_log(data_dir: &Path) -> Result<PathBuf, BootstrapError> {
         Err(error) => return Err(error.into()),
     };
     if leftover {
-        tracing::info!(path = %path.display(), "removing the Raft log of an interrupted attempt");
+        tracing::info!(path = %path.display(), "removing the Raft log left by an interrupted init or join");
         remove(path.clone())?;
     }
     Ok(path)
@@ -280,7 +280,7 @@ pub(super) async fn answer<Q, A>(
     // In TLS 1.3 a certificate is refused after its owner's handshake has ended, and the alert may come too late to be read.
     let refused = ["UnknownCA", "connection closed", "broken pipe", "connection reset"];
     let unknown = refused.iter().any(|words| reason.contains(words)).then(|| {
-        "agents close the connection if the certificate is not signed by their fleet's CA; check the log there".to_owned()
+        "this node's certificate may not be signed by the fleet's CA; check the log of the remote agent".to_owned()
     });
     Err(BootstrapError::Refused { address, reason, hint: hint.or(unknown) })
 }

@@ -140,7 +140,7 @@ impl BootstrapError {
             Self::Address { .. } => Some(format!("expected HOST or HOST:PORT; the default port is {PORT}")),
             Self::Rejoin { .. } => Some("the agent retries at each start; to rejoin manually, run `lvs-agent join ADDRESS --replace`".to_owned()),
             Self::Running { .. } => Some("stop it first: `systemctl stop lvs-agent`".to_owned()),
-            Self::Gate(_) => Some("`tc filter show dev IFACE egress` shows it as lvsmesh_gate; it blocks VIP announcements from this machine".to_owned()),
+            Self::Gate(_) => Some("the leftover filter blocks VIP announcements from this machine; look for lvsmesh_gate in `tc filter show dev IFACE egress`".to_owned()),
             Self::Left(_) => Some("run the command again to remove the rest".to_owned()),
             Self::Own { .. } => Some(
                 "restore the files, or run `lvs-agent leave` here and join again with a token from `lvsctl token create`".to_owned(),

@@ -94,7 +94,7 @@ impl RecoverError {
             Self::Empty | Self::Removed { .. } => {
                 Some("choose another surviving node; `lvs-agent recover inspect` shows the state of each".to_owned())
             }
-            Self::Mistaken { .. } => Some("`lvs-agent recover inspect` shows both names".to_owned()),
+            Self::Mistaken { .. } => Some("run `lvs-agent recover inspect` to see the fleet name and the node name".to_owned()),
             Self::Alive(_) => Some(
                 "if they form a majority, no recovery is needed; otherwise stop them (`systemctl stop lvs-agent`), then wipe and rejoin them afterwards".to_owned(),
             ),
@@ -136,7 +136,7 @@ impl fmt::Display for Findings {
         writeln!(f, "node       {node} (id {id})")?;
         writeln!(
             f,
-            "log        ends at term {} entry {}; recover from the node with the highest values",
+            "log        ends at term {} entry {}; recover from the node with the highest term, then the highest entry",
             last.0, last.1
         )?;
         writeln!(

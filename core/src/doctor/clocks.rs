@@ -41,7 +41,7 @@ pub(super) fn judge_clock(clocks: &[Offset]) -> Option<Finding> {
         format!("{} s {way} {member}'s", ahead.unsigned_abs() / 1000)
     });
     let what = format!("this machine's clock is {}", told.collect::<Vec<_>>().join(", "));
-    let remedy = "synchronize it with chrony or systemd-timesyncd: with a wrong clock, certificates and tokens are valid at the wrong times";
+    let remedy = "synchronize it with chrony or systemd-timesyncd: with a wrong clock, valid certificates and tokens may be rejected, or expired ones accepted";
     Some(Finding::warning(Check::Clock, what, remedy))
 }
 

@@ -67,7 +67,7 @@ impl Program {
             None => ("keepalived", "another program".to_owned()),
         };
         let what = format!(
-            "{who} runs VRRP on this machine, where it and the agent cannot receive each other's adverts"
+            "{who} runs VRRP on this machine; it and lvs-agent cannot receive each other's adverts, so both may claim the same VIP"
         );
         let remedy = format!(
             "disable it with `systemctl disable --now {name}`; to take over its VIPs first, see docs/migrate.md"

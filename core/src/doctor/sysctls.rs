@@ -71,7 +71,7 @@ pub(super) fn judge(settings: &[Setting], purpose: &Purpose) -> Vec<Finding> {
         let setting = deciding(settings, &sysctl)?;
         let value = setting.value.filter(|value| !want.accepts(*value))?;
         let what = format!("{} sets {sysctl} to {value}, and lvsmesh needs {want}", setting.place);
-        let remedy = "remove that line: it overrides the agent's setting at each boot and `sysctl --system`, until the agent restores it";
+        let remedy = "remove that line: each boot or `sysctl --system` applies the wrong value until the agent corrects it";
         Some(Finding::warning(Check::Sysctl, what, remedy))
     };
     purpose.sysctls().into_iter().filter_map(finding).collect()

@@ -23,7 +23,7 @@ pub(crate) const CHECK: Object = Object { name: "Check", planned: &[], keys: &[
     Key::new("kind", Kind::Word(&CHECK_KIND), "Type of health check").required(),
     Key::new("port", Kind::Number(&PORT), "Port to probe; not for `ping` and `file`").default("the real server's"),
     Key::new("only", Kind::List(&Kind::Text("`ADDRESS:PORT`")), "The real servers that this check applies to").default("all"),
-    Key::new("through", Kind::Word(&THROUGH), "`vip` sends the probe the way client traffic goes. For connection-based checks; not with `forwarding: nat`").default("`address`"),
+    Key::new("through", Kind::Word(&THROUGH), "`vip` sends the probe to the VIP on the real server, like client traffic. Only for connection-based checks; not with `forwarding: nat`").default("`address`"),
     Key::new("by", Kind::Word(&BY), "Where the check runs; not for `ping`").default("`director`"),
     Key::new("source", Kind::Text("network or address"), "Probe from the director's address in this network, one of `addresses` in `agent.toml`; not for `command`, `file` and `ping`").default("as routed"),
     Key::new("fwmark", Kind::Number(&MARK), "Firewall mark of the probes; not for `command`, `file` and `ping`"),
@@ -43,7 +43,7 @@ pub(crate) const CHECK: Object = Object { name: "Check", planned: &[], keys: &[
     Key::new("body", Kind::Text("regular expression"), "`http`, `https`: must match in the first 1 MiB of the body"),
     Key::new("digest", Kind::Text("32 hexadecimal digits"), "`http`, `https`: MD5 sum of the body, as from keepalived's `genhash`"),
     Key::new("command", Kind::Text("name"), "Name of a script in each director's `agent.toml`").default("required with `command`"),
-    Key::new("dynamic", Kind::Boolean, "`command`: the exit status sets the weight. For one check of a pool; not with `by: both`").default("`false`"),
+    Key::new("dynamic", Kind::Boolean, "`command`: the exit status sets the weight. At most one such check per pool; not with `by: both`").default("`false`"),
     Key::new("file", Kind::Text("absolute path"), "Healthy if the file is missing or contains 0").default("required with `file`"),
     Key::new("name", Kind::Text("DNS name"), "`dns`: name to query. An authoritative server refuses `.`; use one of its zones").default("`.`"),
     Key::new("record", Kind::Word(&dns::RECORD), "`dns`: record type").default("`soa`"),
@@ -289,7 +289,7 @@ pub(super) fn rules(path: &str, check: &Check, found: &mut Findings) {
     }
     if check.dynamic && check.by == By::Both {
         found
-            .add(format!("{path}.dynamic"), "the director and the agent cannot both set the weight")
+            .add(format!("{path}.dynamic"), "cannot be combined with `by: both`: only one side, the director or the real server's agent, can set the weight")
             .hint("use `by: director` or `by: agent`");
     }
     if let Some(file) = &check.file {

@@ -31,7 +31,7 @@ pub(crate) const DISCOVERY: Object = Object { name: "Discovery", planned: &[], k
     Key::new("http", Kind::Map(&HTTP_SOURCE), "An endpoint in Prometheus' `http_sd` format"),
     Key::new("consul", Kind::Map(&consul::CONSUL_SOURCE), "Instances of a Consul service"),
     Key::new("etcd", Kind::Map(&etcd::ETCD_SOURCE), "Keys in etcd"),
-    Key::new("push", Kind::Map(&PUSH_SOURCE), "`{}`: a gRPC client fills the pool with `SyncPool`"),
+    Key::new("push", Kind::Map(&PUSH_SOURCE), "Set to `{}` to let a gRPC client supply the real servers through `SyncPool`"),
     Key::new("kubernetes", Kind::Map(&kubernetes::KUBERNETES_SOURCE), "EndpointSlices of a Kubernetes service"),
     Key::new("nacos", Kind::Map(&nacos::NACOS_SOURCE), "Enabled instances of a Nacos service"),
     Key::new("hold_back", Kind::Duration(&HOLD_BACK), "Delay before accepting a result that shrinks the pool by more than half").default("`30s`"),
@@ -42,7 +42,7 @@ pub(crate) const DISCOVERY: Object = Object { name: "Discovery", planned: &[], k
 #[rustfmt::skip]
 pub(crate) const FILE_SOURCE: Object = Object { name: "FileSource", planned: &[], keys: &[
     Key::new("path", Kind::Text("absolute path"), "File on the directors. The leader watches it").required(),
-    Key::new("interval", Kind::Duration(&INTERVAL), "It is read again at least this often").default("`5s`"),
+    Key::new("interval", Kind::Duration(&INTERVAL), "Maximum time between reads of the file").default("`5s`"),
 ] };
 
 /// `discovery.http`.

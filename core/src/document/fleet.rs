@@ -17,7 +17,7 @@ pub(crate) const FLEET: Object = Object { name: "Fleet", planned: &[], keys: &[
     Key::new("no_quorum", Kind::Word(&NO_QUORUM), "What happens to the VIPs when quorum is lost").default("`strict`"),
     Key::new("failback", Kind::Word(&FAILBACK), "Whether the VIPs move back to a preferred director").default("`never`"),
     Key::new("ipvs", Kind::Map(&ipvs::IPVS), "IPVS settings for all directors"),
-    Key::new("failback_delay", Kind::Duration(&FAILBACK_DELAY), "With `delayed`: how long the preferred director must be eligible").default("`60s`"),
+    Key::new("failback_delay", Kind::Duration(&FAILBACK_DELAY), "With `failback: delayed`: how long the preferred director must stay eligible before the VIPs move back").default("`60s`"),
     Key::new("notifications", Kind::Map(&notifications::NOTIFICATIONS), "Where events are sent"),
     Key::new("publish", Kind::List(&Kind::Map(&publishing::PUBLICATION)), "Up to 16 registries in which services are published"),
 ] };

@@ -33,7 +33,7 @@ pub(crate) const TIMEOUTS: Object = Object { name: "IpvsTimeouts", planned: &[],
 #[rustfmt::skip]
 pub(crate) const SYNC: Object = Object { name: "IpvsSync", planned: &[], keys: &[
     Key::new("interface", Kind::Text("1 to 15 bytes"), "Interface of the sync daemon").required(),
-    Key::new("id", Kind::Number(&SYNC_ID), "Separates fleets on one segment. A receiver with 0 accepts every sender").default("`0`"),
+    Key::new("id", Kind::Number(&SYNC_ID), "Sync ID, which separates fleets on the same network segment. A receiver with ID 0 accepts any sender").default("`0`"),
     Key::new("group", Kind::Text("multicast address"), "Destination address").default("`224.0.0.81`"),
     Key::new("port", Kind::Number(&PORT), "UDP port").default("`8848`"),
     Key::new("ttl", Kind::Number(&SYNC_TTL), "Multicast TTL").default("`1`"),
@@ -219,7 +219,7 @@ pub(super) fn rules(ipvs: &Ipvs, found: &mut Findings) {
                 "fleet.ipvs.sysctls.values".to_owned(),
                 format!("sync_threshold {threshold} is not below sync_period, {period}"),
             )
-            .hint("the kernel requires that; with sync_period 0, each connection is sent once");
+            .hint("lower sync_threshold, or set sync_period to 0 to synchronize each connection only once");
     }
     for (name, value) in &ipvs.sysctls.values {
         let path = "fleet.ipvs.sysctls.values".to_owned();

@@ -28,7 +28,7 @@ settings! {
     Key::new("min_healthy", Kind::Number(&MIN_HEALTHY), "Health checks never reduce the pool below this many real servers").default("`0`") => min_healthy since 2;
     Key::new("sorry", Kind::Name, "Fallback pool, used while this pool is below `quorum`");
     Key::new("quorum", Kind::Number(&sorry_pool::QUORUM), "Total weight that must be up").default("`1`");
-    Key::new("hysteresis", Kind::Integer, "The pool goes down this far below `quorum`, and recovers this far above it. Less than `quorum`").default("`0`");
+    Key::new("hysteresis", Kind::Integer, "Margin around `quorum`: the pool goes down below `quorum` minus this, and recovers at `quorum` plus this. Must be less than `quorum`").default("`0`");
     Key::new("on_failure", Kind::Word(&ON_FAILURE), "`remove` ends a failed server's connections. `drain` keeps them, with weight 0").default("`remove`") => on_failure since 3;
     Key::new("new_servers", Kind::Word(&NEW_SERVERS), "State of a new real server until its first check result. One that is up in another pool starts as up").default("`up`") => new_servers since 3;
     Key::new("slow_start", Kind::Duration(&SLOW_START), "A recovered or undrained server reaches its weight in ten steps over this time") => slow_start since 3;

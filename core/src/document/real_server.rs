@@ -16,7 +16,7 @@ use crate::model::RealServer;
 #[rustfmt::skip]
 pub(crate) const REAL_SERVER: Object = Object { name: "RealServer", planned: &[], keys: &[
     Key::new("address", Kind::Text("address"), "If a node has this address, it gets traffic once its agent has configured the VIP").required(),
-    Key::new("port", Kind::Number(&PORT_OR_ALL), "The service's port, except with `nat`. 0 for a service on all ports").required(),
+    Key::new("port", Kind::Number(&PORT_OR_ALL), "Must equal the service's port, except with `nat`. Use 0 for a service on all ports").required(),
     Key::new("weight", Kind::Number(&WEIGHT), "0 gets no new connections").default("`1`"),
     Key::new("upper_threshold", Kind::Number(&THRESHOLD), "Maximum number of connections. 0 is unlimited").default("`0`"),
     Key::new("lower_threshold", Kind::Number(&THRESHOLD), "New connections resume below this number. 0 is three quarters of `upper_threshold`").default("`0`"),

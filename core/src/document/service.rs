@@ -27,8 +27,8 @@ pub(crate) const SERVICE: Object = Object { name: "Service", planned: &[], keys:
     Key::new("port", Kind::Number(&PORT_OR_ALL), "0 matches all ports and requires `persistence`").default("required, or `fwmark`"),
     Key::new("protocol", Kind::Word(&listen::PROTOCOL), "Protocol").default("`tcp`"),
     Key::new("fwmark", Kind::Number(&MARK), "Match packets with this firewall mark instead of a port"),
-    Key::new("ports", Kind::List(&Kind::Range), "With `fwmark`: up to 64 ports or ranges that the directors mark. Without it, your own firewall rules set the mark"),
-    Key::new("scheduler", Kind::Word(&SCHEDULER), "IPVS scheduler. The default is `mh` under `connections: keep` without `sync`").default("`wlc`"),
+    Key::new("ports", Kind::List(&Kind::Range), "With `fwmark`: up to 64 ports or ranges that the directors mark. If omitted, your own firewall rules must set the mark"),
+    Key::new("scheduler", Kind::Word(&SCHEDULER), "IPVS scheduler. Defaults to `mh` if `connections: keep` is set and `sync` is not").default("`wlc`"),
     Key::new("flags", Kind::List(&Kind::Word(&FLAG)), "Scheduler flags"),
     Key::new("one_packet", Kind::Boolean, "One-packet scheduling, for UDP and `fwmark`").default("`false`"),
     Key::new("forwarding", Kind::Word(&forwarding::FORWARDING), "Direct routing, NAT or tunnelling").default("`dr`"),
@@ -244,7 +244,7 @@ fn through_vip(service: &Service, pool: &Pool, index: usize, path: &str, found: 
                         service.name
                     ),
                 )
-                .hint("remove it, or give that service its own pool")
+                .hint("remove `through`, or give that service its own pool")
                 .about([format!("{path}.forwarding")]);
         }
     }
@@ -321,14 +321,14 @@ fn gateway(path: &str, service: &Service, document: &Document, found: &mut Findi
                 "lvsmesh cannot identify replies to packets that your own firewall rules mark",
             )
             .hint(
-                "list the `ports` for lvsmesh to mark, or remove it and route the replies yourself",
+                "set `ports` so that lvsmesh marks the packets, or remove `gateway` and route the replies yourself",
             )
             .about([format!("{path}.ports"), format!("{path}.fwmark")]);
     }
     if let Listen::Port { port: 0, .. } = &service.listen {
         found
             .add(at.clone(), "a service on all ports would route all traffic of its real servers through the director")
-            .hint("remove it and route the replies yourself, or set a port")
+            .hint("set a port, or remove `gateway` and route the replies yourself")
             .about([format!("{path}.port")]);
     }
     let (Some(inside), Some(outside)) = (document.vip(gateway), document.vip(&service.vip)) else {

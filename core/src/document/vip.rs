@@ -20,7 +20,7 @@ use crate::model::{Attach, Document, Garp, Vip, Vrrp, text};
 pub(crate) const VIP: Object = Object { name: "Vip", planned: &[], keys: &[
     Key::new("name", Kind::Name, "Name of the VIP group").required(),
     Key::new("addresses", Kind::List(&Kind::Text("address")), "1 to 20 IPv4 and IPv6 addresses; keepalived reads at most 20 from an advert. A prefix length gives the holder a route to that network. If all are IPv6, the first may be link-local, and is only advertised").required(),
-    Key::new("excluded", Kind::List(&Kind::Text("address")), "Up to 200 more addresses, which adverts do not list"),
+    Key::new("excluded", Kind::List(&Kind::Text("address")), "Up to 200 more addresses that are left out of VRRP adverts, like `virtual_ipaddress_excluded`"),
     Key::new("interface", Kind::Text("1 to 15 bytes"), "The interface on each director").required(),
     Key::new("attach", Kind::Word(&ATTACH), "Whether the agent answers ARP and NDP for the addresses, or adds them to the interface").default("`responder`"),
     Key::new("preference", Kind::List(&Kind::Name), "Preferred directors, best first. Others follow by node ID"),

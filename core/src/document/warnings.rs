@@ -25,7 +25,7 @@ fn brief(mut lines: impl Iterator<Item = String>) -> Vec<String> {
     let mut shown: Vec<_> = lines.by_ref().take(SHOWN).collect();
     match lines.count() {
         0 => {}
-        more => shown.push(format!("and {more} more like the last one")),
+        more => shown.push(format!("and {more} more similar warnings")),
     }
     shown
 }

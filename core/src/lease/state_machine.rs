@@ -3,7 +3,7 @@
 use super::adaptive_timing::Adapting;
 use super::holder::Ack;
 use super::state::Pace;
-use super::vote_gate::Hold;
+use super::vote_withholding::Hold;
 use super::voters::Voter;
 use super::{Effects, Input, Lease, Loss, Message, Phase, RaftView, Span, Standing};
 use crate::model::NodeId;

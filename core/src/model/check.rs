@@ -6,7 +6,7 @@
 //!    [`CheckKind::has_port`] and [`CheckKind::connects`] exclude it.
 //! 2. `core/src/document/check.rs`: read, write, validate and compare its keys. Search for `helo` to find each place. Give it a level in
 //!    `core/src/document/level/pool.rs`.
-//! 3. `proto/lvsmesh/v1/desired.proto` and `proto/src/convert/desired/check.rs`: store and send it.
+//! 3. `proto/lvsmesh/v1/desired.proto` and `proto/src/convert/document/check.rs`: store and send it.
 //! 4. `agent/src/health/probe.rs` and a new file in `probe/`: make the probe. It must fail if the server answers with noise.
 //! 5. `interop/src/export/keepalived/check.rs`: say what keepalived has for it.
 //! 6. `docs/guides/health-checks.md`: describe it. `tests/run` then names the tests that list kinds or keys.

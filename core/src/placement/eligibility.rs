@@ -252,7 +252,7 @@ fn impossible(
         && node.is_director()
     {
         return Some(format!(
-            "{name} is also a director: its replies must pass through the holder, which needs `gateway` in service `{}`",
+            "{name} is also a director, so its NAT replies would bypass the VIP holder: set `gateway` in service `{}`",
             service.name
         ));
     }
@@ -265,7 +265,7 @@ fn impossible(
         (have.checksum != want.checksum).then(|| {
             let with = |checksum| if checksum { "with" } else { "without" };
             format!(
-                "{name}: another service sends it GRE {} checksums and this one {}, but the kernel accepts only one kind for {}",
+                "{name}: another service sends it GRE {} checksums and this service {} them, but the kernel allows only one checksum setting for {}",
                 with(have.checksum),
                 with(want.checksum),
                 want.local

@@ -98,7 +98,9 @@ impl<'a> Tier<'a> {
         let name = &pool.name;
         match up {
             0 => format!("no real server of pool {name} accepts new connections"),
-            _ => format!("pool {name} has weight {up} up, but needs {needed}"),
+            _ => {
+                format!("pool {name} has weight {up} up, but needs {needed}")
+            }
         }
     }
 

@@ -256,7 +256,7 @@ fn weight(state: &State, pool: &Pool, weight: u32, at: SocketAddr) -> Link {
         (None, _) => String::new(),
         (Some(_), None) => format!("; multiplied by {WHOLE} in IPVS for slow start"),
         (Some(_), Some(tenths)) => {
-            format!("; slow start: {tenths}/{WHOLE} of it so far")
+            format!("; slow start: currently at {tenths}/{WHOLE} of this weight")
         }
     };
     match weight {

@@ -2,8 +2,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use super::addresses_and_sysctls::Sysctl;
 use super::forwarding::{GuePort, Route, Rule, Tunnel};
-use super::host::Sysctl;
 use super::ipvs_settings::{SyncDaemon, SyncRole, Timeout};
 use super::marks::{Marks, TABLE};
 use super::table::{Destination, ServiceKey, ServiceSpec};

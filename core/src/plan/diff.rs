@@ -1,20 +1,20 @@
 //! Compares what a kernel has with what it should have: the operations that make the one into the other.
 
+mod addresses_and_sysctls;
 mod forwarding;
-mod host;
 mod ipvs_settings;
 mod marks;
-mod order;
+mod operation_order;
 mod return_routes;
 mod table;
 #[cfg(test)]
 mod tests;
 mod tunnels;
 
-pub use host::{director_fault, real_server_fault};
-pub use order::{Failed, Plan, batches, blocks};
+pub use addresses_and_sysctls::{director_fault, real_server_fault};
+pub use operation_order::{Failed, Plan, batches, blocks};
 
-use super::desired::NodePlan;
+use super::desired_kernel_state::NodePlan;
 use super::forwarding::{Ours, Paths};
 use super::ipvs_settings::WantedGlobals;
 use super::marks::Marks;
@@ -36,9 +36,9 @@ pub fn diff(observed: &Observed, plan: &NodePlan, owned: &Owned) -> Plan {
 pub fn diff_within(extent: &Extent, observed: &Observed, plan: &NodePlan, owned: &Owned) -> Plan {
     let source = format!("revision {}", plan.revision);
     let (table, services) = (observed.table.as_ref(), &owned.services);
-    order::assemble(
+    operation_order::assemble(
         table::diff(extent, table, &plan.table, services, &source),
-        host::diff(observed, &plan.real_server, &plan.director, owned, &source),
+        addresses_and_sysctls::diff(observed, &plan.real_server, &plan.director, owned, &source),
         ipvs_settings::diff(observed.globals.as_ref(), &plan.director.globals, owned, &source),
         paths(observed, &plan.real_server.paths, &owned.paths, &source),
         marks::diff(&observed.marks, &plan.director.marks, owned.marks, &source),
@@ -53,9 +53,9 @@ pub fn diff_within(extent: &Extent, observed: &Observed, plan: &NodePlan, owned:
 pub fn teardown(observed: &Observed, owned: &Owned) -> Plan {
     let source = "a removed node";
     let (table, services) = (observed.table.as_ref(), &owned.services);
-    order::assemble(
+    operation_order::assemble(
         table::diff(&Extent::All, table, &Table::new(), services, source),
-        host::teardown(observed, owned, source),
+        addresses_and_sysctls::teardown(observed, owned, source),
         ipvs_settings::diff(observed.globals.as_ref(), &WantedGlobals::default(), owned, source),
         paths(observed, &Paths::default(), &owned.paths, source),
         marks::diff(&observed.marks, &Marks::new(), owned.marks, source),

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use super::desired::Fnv1a;
+use super::desired_kernel_state::Fnv1a;
 use super::table::VirtualService;
 use super::{Destination, ServiceKey, TableAction};
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::host::{Address, Raised, Sysctl};
+use super::addresses_and_sysctls::{Address, Raised, Sysctl};
 use super::ipvs_settings::{Globals, SyncDaemon, Timeout};
 use super::table::{ServiceKey, Table};
 use super::{forwarding, marks};

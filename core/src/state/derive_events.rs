@@ -215,7 +215,7 @@ impl Events {
             (Some(true), false) => {
                 let shortage = match up {
                     0 => "no real server accepts new connections".to_owned(),
-                    _ => format!("weight {up} is up, but {needed} is needed"),
+                    _ => format!("the available weight is {up}, below the required {needed}"),
                 };
                 let stands_in =
                     pool.sorry.as_ref().and_then(|sorry| document.pool(sorry.pool.as_deref()?));

@@ -77,7 +77,7 @@ pub(super) fn table(answer: &v1::ApplyResponse, dry_run: bool, read: &[String]) 
         let confirmed = match (answer.confirms, dry_run) {
             (0, _) => "",
             (_, true) => {
-                "warning: it is awaiting confirmation, and applying it without --confirm-within would confirm it\n"
+                "warning: this revision is awaiting confirmation; applying the same document without --confirm-within would confirm it\n"
             }
             (_, false) => {
                 "warning: it was awaiting confirmation and is now confirmed: it will not be rolled back\n"

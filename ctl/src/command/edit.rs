@@ -41,7 +41,7 @@ impl Edit {
                 .hint("`lvsctl status` shows which nodes are reachable"));
         }
         let text = format!(
-            "# Revision {revision} of fleet {}. Save it unchanged to change nothing.\n{}",
+            "# Revision {revision} of fleet {}. To cancel, exit without making changes.\n{}",
             document.fleet.name,
             yaml(&Tree(&document::encode(&document)))?
         );

@@ -51,7 +51,7 @@ impl Login {
         let name = self.name.unwrap_or_else(|| file.fleet.clone());
         if !is_name(&name) || name == DEFAULT {
             return Err(Failure::usage(format!("invalid context name `{name}`"))
-                .hint("set one with --as: 1 to 63 characters of a-z, 0-9 and `-`"));
+                .hint("choose a name with --as: 1 to 63 characters of a-z, 0-9 and `-`"));
         }
         let contexts = context::own()?;
         let before = File::read(&contexts.file(&name))?;

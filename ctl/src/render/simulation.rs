@@ -9,7 +9,9 @@ use super::columns;
 
 pub(crate) fn table(made: &Simulation) -> String {
     let Simulation { holder, voters, living, services, unnoticed } = made;
-    let holder = holder.as_deref().unwrap_or("none, unless `fleet.no_quorum` allows it");
+    let holder = holder
+        .as_deref()
+        .unwrap_or("none, unless `fleet.no_quorum` allows a holder without a quorum");
     let mut text = format!("holder  {holder}\nvoters  {living} of {voters} alive\n");
     let mut rows: Vec<[String; 3]> = Vec::new();
     for service in services {

@@ -32,7 +32,7 @@ pub(crate) fn table(name: &str, backup: &Backup) -> String {
     let document = state.document();
     let oldest = state.history().summaries().next().map_or(0, |oldest| oldest.revision);
     let revision = match state.revision() {
-        0 => "none was ever applied".to_owned(),
+        0 => "none (no configuration had been applied)".to_owned(),
         revision if oldest == revision => revision.to_string(),
         revision => format!("{revision} (contains {oldest} to {revision})"),
     };

@@ -313,7 +313,7 @@ impl Writer {
             }
         };
         if service.gateway.is_some() {
-            self.note(format!("service {}: return routes are not exported", service.name));
+            self.note(format!("service {}: `gateway` is not exported; route the real servers' replies through the director yourself", service.name));
         }
         // As `notify.script` names it.
         let key = match (head.split(' ').collect::<Vec<_>>().as_slice(), protocol) {

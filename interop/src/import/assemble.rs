@@ -1,7 +1,7 @@
 //! A draft gets names and becomes a document; what the document's own rules refuse is left out, and said.
 
-mod builder;
-mod prune;
+mod document_builder;
+mod drop_invalid_objects;
 mod split_groups;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,8 +14,8 @@ use super::intermediate_model::{Draft, Entry, Group};
 use super::object_names;
 use super::report::Report;
 use super::statement_results::Outcomes;
-use builder::{Made, Used, VipOrigin};
-use prune::prune;
+use document_builder::{Made, Used, VipOrigin};
+use drop_invalid_objects::prune;
 use split_groups::{Part, parts};
 
 /// What an import cannot find in what it reads.

@@ -3,8 +3,8 @@
 pub mod config;
 mod connections;
 mod number;
-mod order;
 mod save;
+mod sort_order;
 
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -13,11 +13,11 @@ use lvsmesh_core::plan::ServiceSpec;
 use lvsmesh_proto::v1::{IpvsDestination, IpvsService, IpvsStatistics, ListIpvsResponse};
 
 pub use connections::connections;
-pub use order::in_order;
 pub use save::{Saved, save};
+pub use sort_order::in_order;
 
 use number::counter;
-use order::{compare_destinations, compare_services, sorted};
+use sort_order::{compare_destinations, compare_services, sorted};
 
 /// `IP_VS_SVC_F_SCHED1` to `3` of `<linux/ip_vs.h>`: what they mean depends on the scheduler.
 const SCHEDULER_FLAGS: [u32; 3] = [0x8, 0x10, 0x20];

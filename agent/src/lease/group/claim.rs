@@ -47,7 +47,7 @@ impl Group {
         let Some(responder) = responder else { return self.clear(tools) };
         // An error does no harm, because a released group answers no question.
         if let Err(error) = responder.ignore() {
-            tracing::debug!(vip = %self.vip.name, %error, "ARP or NDP requests for the VIPs are still queued");
+            tracing::debug!(vip = %self.vip.name, %error, "cannot stop receiving ARP or NDP requests for the released VIPs; they will not be answered");
         }
         let vips = &self.vip.addresses;
         tools.outlook.send_if_modified(|outlook| {

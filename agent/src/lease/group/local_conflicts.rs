@@ -33,9 +33,9 @@ impl Group {
     pub(super) fn describe_lodger(&self) -> Option<String> {
         let (vip, group, interface) = (self.lodged?, &self.vip.name, &self.vip.interface);
         let then = if self.is_attached() {
-            "stop it: it cannot receive this node's VRRP adverts"
+            "stop that program: on the same machine, it cannot receive the agent's VRRP adverts"
         } else {
-            "this node will not claim the group until that address is removed"
+            "this node will not take over this group's VIPs until that address is removed"
         };
         Some(format!("vips/{group}: {}; {then}", lodged(vip, interface)))
     }

@@ -78,16 +78,15 @@ impl Group {
         }
         if self.coexist.state() == State::Contesting {
             lines.push(format!(
-                "vips/{group}: contesting: sending only adverts until the external VRRP master steps down"
+                "vips/{group}: taking over from an external VRRP master: sending adverts, but not claiming the VIPs until it steps down"
             ));
         }
         if let Some(source) = self.coexist.unimpressed()
             && self.coexist.foreign(now).is_some_and(|foreign| foreign.source == source)
         {
-            let why = self
-                .oddities
-                .of(source)
-                .unwrap_or("its configuration seems to match this group's; check its log");
+            let why = self.oddities.of(source).unwrap_or(
+                "its VRRP settings seem to match this group's; check the log on that machine",
+            );
             lines
                 .push(format!("vips/{group}: {source} ignores our higher-priority adverts: {why}"));
         }

@@ -75,7 +75,7 @@ impl Thread {
             changed.into_iter().map(group).collect()
         };
         if let Err(error) = self.opening.begin(vips.clone(), open) {
-            tracing::warn!(%error, "cannot start a helper thread; the lease thread opens the VIP sockets itself");
+            tracing::warn!(%error, "cannot start a thread to open the VIP sockets; lease heartbeats may be delayed briefly");
             self.replace(vips, Vec::new());
         }
     }
@@ -194,7 +194,7 @@ fn dispose(group: Group) {
     let closer = std::thread::Builder::new().name("closer".to_owned()).stack_size(64 * 1024);
     if let Err(error) = closer.spawn(move || drop(group)) {
         // The group went with the closure.
-        tracing::debug!(%error, "sockets were closed by the lease thread");
+        tracing::debug!(%error, "cannot start a thread to close the VIP sockets; lease heartbeats may be delayed briefly");
     }
 }
 

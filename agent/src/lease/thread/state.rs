@@ -162,7 +162,7 @@ impl Thread {
             let silence = silent_until.remaining(clock.now());
             tracing::info!(
                 ?silence,
-                "lease promises of a previous run may still be valid; not voting until they expire"
+                "a VIP lease granted before the restart may still be valid; not voting in Raft elections until it expires"
             );
         }
         // Only for people who read packets.
@@ -303,7 +303,7 @@ impl Thread {
         match self.record.keep(Bound { until: bound, holding: holding || self.hold.leftovers }) {
             Ok(()) => true,
             Err(error) => {
-                tracing::error!(%error, "cannot write the lease promise file; not promising or voting");
+                tracing::error!(%error, "cannot write the lease promise file; this node cannot grant VIP leases or vote in Raft elections");
                 false
             }
         }

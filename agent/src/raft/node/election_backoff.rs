@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use raft::{Raft, Storage};
 
-use super::interface::TICK_MS;
+use super::inputs_and_effects::TICK_MS;
 
 /// Writes between a campaign and the winner's lease: its own vote, the others' votes, its first entry, and the replication of that.
 const WRITES_TO_WIN: u64 = 4;

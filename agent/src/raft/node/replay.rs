@@ -4,7 +4,7 @@ use lvsmesh_core::model::NodeId;
 use raft::eraftpb::EntryType;
 use raft::{GetEntriesContext, StorageError};
 
-use super::interface::{Committed, NodeEffect};
+use super::inputs_and_effects::{Committed, NodeEffect};
 use crate::raft::storage::{LogStore, StoreError};
 
 /// Bytes of entries read at once.

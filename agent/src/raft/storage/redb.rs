@@ -210,7 +210,7 @@ impl LogStore for RedbStore {
             .map_err(|error| io("open", &self.path, error))?;
         let again = Self::open(&self.path)?;
         if again.durable != self.durable && again.durable != position(&self.outline) {
-            let fault = "it has lost a write that had succeeded".to_owned();
+            let fault = "data that was already written to disk is missing".to_owned();
             return Err(StoreError::Damaged { path: self.path.clone(), fault });
         }
         *self = again;

@@ -20,8 +20,8 @@ pub(crate) const DNS_SOURCE: Object = Object { name: "DnsSource", planned: &[], 
     Key::new("name", Kind::Text("DNS name"), "Name to look up").required(),
     Key::new("record", Kind::Word(&DNS_RECORD), "Record type").required(),
     Key::new("port", Kind::Number(&PORT), "Port of the real servers").default("required, except with `srv`"),
-    Key::new("weight", Kind::Number(&FOUND_WEIGHT), "Their weight, except with `srv`").default("`1`"),
-    Key::new("servers", Kind::List(&Kind::Text("`ADDRESS` or `ADDRESS:PORT`")), "Queried over TCP to avoid truncation, and over UDP if TCP fails").default("from `/etc/resolv.conf`"),
+    Key::new("weight", Kind::Number(&FOUND_WEIGHT), "Weight of the real servers; not used with `srv`").default("`1`"),
+    Key::new("servers", Kind::List(&Kind::Text("`ADDRESS` or `ADDRESS:PORT`")), "DNS servers. Queried over TCP to avoid truncation, and over UDP if TCP fails").default("from `/etc/resolv.conf`"),
     keys::POLL,
 ] };
 

@@ -64,7 +64,7 @@ pub(super) fn rules(pool_path: &str, pool: &Pool, found: &mut Findings) {
             })
         {
             found
-                .add(format!("{path}.dynamic"), format!("check[{other}] already sets the weight"))
+                .add(format!("{path}.dynamic"), format!("check[{other}] is also dynamic: only one check can set a real server's weight"))
                 .hint("remove it");
         }
         let portless = |server: &RealServer| server.port == 0 && check.is_for(server.socket_addr());

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::plan::action::{GlobalsAction, Op};
-use crate::plan::host::Raised;
+use crate::plan::addresses_and_sysctls::Raised;
 use crate::plan::ipvs_settings::{Globals, SyncDaemon, Timeout, Timeouts, WantedGlobals};
 use crate::plan::observed::Owned;
 
@@ -91,7 +91,7 @@ fn timeouts(
             out.record_timeouts.insert(which, raised);
             out.timeouts.push(Op {
                 action: GlobalsAction::SetTimeout { which, seconds: back }.into(),
-                reason: format!("was {back} s before, and {source} does not set it"),
+                reason: format!("restoring the previous value of {back} s, because {source} does not set this timeout"),
             });
         }
     }

@@ -33,7 +33,7 @@ pub(super) fn diff(seen: &Seen, wanted: &Marks, ours: bool, source: &str) -> Mar
             MarksDiff { withheld: vec![format!("packets are not marked: {why}")], ..kept }
         }
         Seen::Absent if wanted.is_empty() => MarksDiff::default(),
-        Seen::Absent => set(format!("in the table of {source}")),
+        Seen::Absent => set(format!("missing, but required by {source}")),
         Seen::Present { .. } if wanted.is_empty() => {
             if !ours {
                 return kept;

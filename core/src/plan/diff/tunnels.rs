@@ -2,8 +2,8 @@
 
 use super::forwarding::{PathDiff, because, unneeded};
 use crate::plan::action::{HostAction, Op, PathAction};
+use crate::plan::addresses_and_sysctls::Address;
 use crate::plan::forwarding::{DUMMY, Ours, Paths, Seen, link_sysctls};
-use crate::plan::host::Address;
 use crate::plan::observed::Observed;
 
 pub(super) fn ports(out: &mut PathDiff, seen: &Seen, wanted: &Paths, ours: &Ours, source: &str) {
@@ -122,7 +122,7 @@ pub(super) fn fault(observed: &Observed, wanted: &Paths) -> Option<String> {
             return Some(format!("tunnel {tunnel} is missing"));
         };
         if device.tunnel != Some((tunnel.kind, tunnel.local, tunnel.checksum)) {
-            return Some(format!("{name} is not the tunnel that is needed, {tunnel}"));
+            return Some(format!("device {name} does not match the required tunnel {tunnel}"));
         }
         if !device.up {
             return Some(format!("tunnel {name} is down"));

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use ipnet::IpNet;
 
 use crate::model::Protocol;
-use crate::plan::host::{Address, LOOPBACK, Sysctl};
+use crate::plan::addresses_and_sysctls::{Address, LOOPBACK, Sysctl};
 
 /// Routing tables of our own: one for each VIP group that is a gateway.
 pub const TABLES: RangeInclusive<u32> = 7400..=8399;

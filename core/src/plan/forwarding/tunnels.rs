@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::plan::host::Sysctl;
+use crate::plan::addresses_and_sysctls::Sysctl;
 
 /// One end of a tunnel, on a real server.
 ///

@@ -66,7 +66,7 @@ impl Renewal {
                     .hint("create another with `lvsctl operator create`, as root on a director")
             })?;
             tell(&format!(
-                "your certificate will stop working with the old CA; switch to the new one with `lvsctl login {}`",
+                "your certificate will stop working when the old CA is retired; switch to the new certificate with `lvsctl login {}`",
                 file.display()
             ));
         }

@@ -38,11 +38,11 @@ pub(super) fn fences(attach: Attach, seen: &VipStatus) -> Vec<String> {
         ],
         (Attach::Address, true) => &[
             "the guard process removes the address for a dead agent, and kills one that hangs for a second or one lease, whichever is longer",
-            "the address has a lifetime of 2 s, renewed twice a second",
+            "the kernel removes the address after 2 s unless the agent renews it, which it does twice a second",
         ],
         (Attach::Address, false) => &[
             "the guard process removes the address for a dead agent, and kills one that hangs for one lease",
-            "the address has a lifetime of 2 s, renewed twice a second",
+            "the kernel removes the address after 2 s unless the agent renews it, which it does twice a second",
         ],
     };
     gate.into_iter().chain([first].iter().chain(others).map(ToString::to_string)).collect()
@@ -123,7 +123,8 @@ pub(super) fn failback(policy: Failback, waiting: Option<&FailbackStatus>) -> St
             text::duration(delay)
         ),
         Failback::Immediate => {
-            "immediate: to a preferred director as soon as it is eligible".to_owned()
+            "immediate: the VIPs move back to a preferred director as soon as it is eligible"
+                .to_owned()
         }
     };
     match waiting {

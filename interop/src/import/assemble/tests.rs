@@ -1,7 +1,7 @@
 use lvsmesh_core::document::faults;
 use lvsmesh_core::model::{Pool, RealServer, Service};
 
-use super::prune::{Target, target};
+use super::drop_invalid_objects::{Target, target};
 use super::*;
 
 fn entry(address: &str, port: u16, origin: usize, real_server: &str) -> Entry {

@@ -94,13 +94,13 @@ pub(super) fn track_own_servers(directors: &mut [Director], outcomes: &mut Outco
                     if settings.kind != CheckKind::Tcp {
                         outcomes.differs(
                             check.origin,
-                            "a director's own server is tracked only with a TCP connection",
+                            "a real server on the director itself is checked only with a TCP connection",
                         );
                     }
                 } else {
                     outcomes.unsupported(
                         check.origin,
-                        "a director's own server is tracked by TCP or by a script",
+                        "a real server on the director itself can be checked only by TCP or by a script",
                     );
                 }
             }

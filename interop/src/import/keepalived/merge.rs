@@ -172,7 +172,7 @@ fn gather(
     let mut note = |what: &str, here: String, there: String| {
         if here != there {
             differences
-                .push(format!("{what} is {here} here but {there} at {first}, which is used"));
+                .push(format!("{what} is {here} here but {there} at {first}; using the latter"));
         }
     };
     let number = |instance: &Instance| instance.vrrp.version.number().to_string();
@@ -180,7 +180,7 @@ fn gather(
     let interval = |instance: &Instance| text::duration(instance.vrrp.advert_interval);
     note("advert_int", interval(instance), interval(known));
     let peers = |instance: &Instance| instance.vrrp.peers.name().to_owned();
-    note("the kind of peers", peers(instance), peers(known));
+    note("the peer mode (multicast or unicast)", peers(instance), peers(known));
     let garp = |instance: &Instance| {
         let Garp { repeat, refresh, interval } = instance.garp;
         let [refresh, interval] = [refresh, interval].map(text::duration);
@@ -212,15 +212,22 @@ fn gather(
     for address in &instance.addresses {
         let at = known.addresses.iter().any(|other| other.address == address.address);
         if !at {
-            outcomes
-                .changed(address.origin, format!("not in the instance at {first}: added to it"));
+            outcomes.changed(
+                address.origin,
+                format!(
+                    "missing from the same vrrp_instance at {first}: added to the merged VIP group"
+                ),
+            );
             known.addresses.push(address.clone());
         }
     }
     for address in &known.addresses {
         let at = instance.addresses.iter().any(|other| other.address == address.address);
         if !at {
-            differences.push(format!("{} is in the instance at {first} only", address.address));
+            differences.push(format!(
+                "{} is missing here, but listed in the same vrrp_instance at {first}",
+                address.address
+            ));
         }
     }
     if !differences.is_empty() {

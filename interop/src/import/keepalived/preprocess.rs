@@ -257,7 +257,7 @@ impl<'a> Reader<'a> {
     fn line(&mut self, file: &File<'_>, place: Place, mut line: String, depth: usize) {
         self.lines += 1;
         if depth > DEEPEST_INCLUDE {
-            self.stop(&place, &line, "definitions expand without end");
+            self.stop(&place, &line, "parameter definitions are recursive or nested too deeply");
         }
         for _ in 0..MOST_SUBSTITUTIONS {
             if self.is_exhausted(&place, &line) {

@@ -199,10 +199,10 @@ fn persistence(server: &Virtual, port: Option<u16>, outcomes: &mut Outcomes) -> 
     if found.timeout.is_zero() {
         // Nothing rests on persistence that is off.
         if let Some((_, origin)) = server.netmask {
-            outcomes.changed(origin, "persistence is off: skipped");
+            outcomes.changed(origin, "skipped: it has no effect while persistence is off");
         }
         if let Some((_, origin)) = &server.engine {
-            outcomes.changed(*origin, "persistence is off: skipped");
+            outcomes.changed(*origin, "skipped: it has no effect while persistence is off");
         }
         return Persistence::default();
     }
@@ -369,7 +369,10 @@ pub(super) fn fleet(directors: &[Director], places: &Places, outcomes: &mut Outc
         for other in timeouts {
             if (other.tcp, other.tcp_fin, other.udp) != (first.tcp, first.tcp_fin, first.udp) {
                 let first = places.name(first.origin);
-                outcomes.changed(other.origin, format!("differs from {first}, which is used"));
+                outcomes.changed(
+                    other.origin,
+                    format!("these timeouts differ from those at {first}; using the latter"),
+                );
             }
         }
     }
@@ -421,7 +424,10 @@ pub(super) fn fleet(directors: &[Director], places: &Places, outcomes: &mut Outc
         for (other, _) in syncs {
             if (&other.interface, other.id) != (&first.interface, first.id) {
                 let first = places.name(first.origin);
-                outcomes.changed(other.origin, format!("differs from {first}, which is used"));
+                outcomes.changed(
+                    other.origin,
+                    format!("these timeouts differ from those at {first}; using the latter"),
+                );
             }
         }
     }

@@ -6,7 +6,7 @@
 use lvsmesh_core::plan::ServiceSpec;
 use lvsmesh_proto::v1::{IpvsDestination, IpvsService, ListIpvsResponse};
 
-use super::order::{compare_destinations, compare_services, sorted};
+use super::sort_order::{compare_destinations, compare_services, sorted};
 use super::{endpoint, mask, scheduler_flags};
 
 /// Most that `ipvsadm -R` takes: weight, threshold, seconds of persistence.

@@ -4,7 +4,7 @@ use lvsmesh_core::command::Amend;
 use lvsmesh_core::model::{Amendment, Filled, Run};
 
 use super::error::DecodeError;
-use crate::convert::desired;
+use crate::convert::document;
 use crate::internal::v1 as internal;
 
 impl From<&Amendment> for internal::Amendment {
@@ -42,7 +42,7 @@ pub(super) fn read(wire: internal::Amendment) -> Result<Amendment, DecodeError> 
         })
     };
     Ok(Amendment {
-        new: desired::committed(&new)?,
+        new: document::committed(&new)?,
         vips: runs(wire.vips)?,
         pools: runs(wire.pools)?,
         services: runs(wire.services)?,

@@ -6,7 +6,7 @@ use prost::Message as _;
 
 use super::error::{DecodeError, readable, said};
 use super::{confirmation, delta, drain, operators, overrides};
-use crate::convert::desired;
+use crate::convert::document;
 use crate::internal::v1 as internal;
 
 /// One entry of the log.
@@ -212,7 +212,7 @@ impl From<&Apply> for internal::Apply {
 fn apply(wire: internal::Apply) -> Result<Apply, DecodeError> {
     let document = wire.document.ok_or(DecodeError::Missing { field: "apply.document" })?;
     Ok(Apply {
-        document: desired::committed(&document)?,
+        document: document::committed(&document)?,
         expected_revision: wire.expected_revision,
         author: wire.author,
         message: wire.message,

@@ -3,7 +3,7 @@
 use lvsmesh_core::state::Inconsistent;
 use lvsmesh_core::version::{LEVEL, OLDEST};
 
-use crate::convert::desired::Refused;
+use crate::convert::document::Refused;
 
 /// Bytes that are no entry, snapshot or message of this version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -14,7 +14,7 @@ use prost::Message as _;
 use super::common_types::{ADDRESS, collect, parse};
 use super::error::{DecodeError, readable, said};
 use super::{confirmation, delta, drain, events, key_rotation, operators, overrides, tokens};
-use crate::convert::desired;
+use crate::convert::document;
 use crate::{internal::v1 as internal, v1};
 
 /// What the remembered revisions of a snapshot may take, in bytes: it travels to a new node in one message of 64 MiB at most.
@@ -206,7 +206,7 @@ fn history(mut stored: Vec<internal::StoredRevision>) -> Result<History, DecodeE
 
 fn revision(stored: internal::StoredRevision) -> Result<Revision, DecodeError> {
     let document = stored.document.ok_or(DecodeError::Missing { field: "revision.document" })?;
-    let document = Arc::new(desired::committed(&document)?);
+    let document = Arc::new(document::committed(&document)?);
     Ok(Revision { summary: summary(stored.summary)?, document })
 }
 

@@ -134,7 +134,12 @@ pub(super) fn instance(
         if fits != span {
             let [had, fits] = [span, fits].map(lvsmesh_core::model::text::duration);
             let version = version.number();
-            outcomes.changed(id, format!("{had} is not valid in version {version}: using {fits}"));
+            outcomes.changed(
+                id,
+                format!(
+                    "{had} is not a valid advert interval in VRRP version {version}: using {fits}"
+                ),
+            );
         }
         fits
     });
@@ -165,7 +170,7 @@ pub(super) fn instance(
     if let Some(node) =
         block.child("use_vmac").filter(|node| node.words.iter().any(|word| word.contains(':')))
     {
-        outcomes.differs(node.id, "the virtual MAC is always that of RFC 9568");
+        outcomes.differs(node.id, "a custom MAC address is not supported: the standard VRRP virtual MAC (RFC 9568) is used");
     }
     // Peers of the other family are none that adverts could reach.
     if let Peers::Unicast(listed) = &mut vrrp.peers {

@@ -6,8 +6,7 @@ const OWN: &str = "belongs to a health check that lvsmesh does not have";
 const TLS: &str = "a connection that closes early counts as a failure";
 const PROGRAM: &str = "`checks.script` in `agent.toml`; the document has only its name";
 const SOURCE: &str = "probes follow the system's routing";
-const ADDRESS: &str =
-    "each director has a different address: set their network in `pools[].check.source`";
+const ADDRESS: &str = "a fixed source address cannot apply to every director: set the directors' network in `pools[].check.source`";
 
 /// Where a check connects to.
 pub(super) const CONNECTION: &[Word] = &[
@@ -62,7 +61,10 @@ pub(super) const HTTP: &[Word] = &[
     taken("url", "`pools[].check`").holding(Context::Url),
     taken("nb_get_retry", "`pools[].check.retries`"),
     changed("http_protocol", "probes use HTTP/1.1"),
-    idle("fast_recovery", "`pools[].check.rise` is 1"),
+    idle(
+        "fast_recovery",
+        "a real server already recovers after one successful check (`pools[].check.rise` is 1)",
+    ),
     taken("virtualhost", "`pools[].check.host`"),
     idle("enable_sni", "SNI is always sent"),
     taken("sni_name", "`pools[].check.host`").newer(),
@@ -103,7 +105,10 @@ pub(super) const BFD: &[Word] = &[not("name", OWN), not("alpha", OWN)];
 pub(super) const UDP: &[Word] = &[
     taken("payload", "`pools[].check.payload`"),
     taken("require_reply", "`pools[].check.reply`"),
-    taken("min_reply_length", "`pools[].check.reply`, with `X` for each digit"),
+    taken(
+        "min_reply_length",
+        "`pools[].check.reply`, padded to this length with `X` (any hex digit)",
+    ),
     changed("max_reply_length", "replies of any length are accepted"),
 ];
 

@@ -4,7 +4,8 @@ use super::keyword::{Context, Word, changed, idle, not, taken};
 
 const SCRIPTS: &str = "`notify.script` in `agent.toml`";
 const ALERTS: &str = "all recipients get all events, once for the whole fleet";
-const TRACKING: &str = "only the lease decides the holder; a failed node loses it";
+const TRACKING: &str =
+    "failover depends only on the Raft-backed VIP lease, which a failed node loses";
 const PROCESS: &str = "`track.process` in `agent.toml`";
 const GARP: &str = "the holder sends gratuitous ARP on its own schedule";
 const PACE: &str = "set `vips[].garp.interval` for each VIP group of the interface";
@@ -44,7 +45,7 @@ pub(super) const INSTANCE: &[Word] = &[
     idle("track_src_ip", SOURCE),
     taken(
         "unicast_peer",
-        "`vips[].vrrp.peers: unicast`; directors are known, others go to `vips[].vrrp.unicast_peers`",
+        "`vips[].vrrp.peers: unicast`; directors are included automatically, other peers go in `vips[].vrrp.unicast_peers`",
     )
     .listing(),
     idle("unicast_ttl", "adverts are sent with TTL 255"),
@@ -55,7 +56,7 @@ pub(super) const INSTANCE: &[Word] = &[
     idle("vmac_xmit_base", "adverts always leave by the parent interface"),
     idle("netlink_notify_msg", MAC).newer(),
     not("use_ipvlan", "no ipvlan device: the VIP is on the interface itself"),
-    not("vrf", "no VRF setting: name the interface"),
+    not("vrf", "there is no VRF setting: set `vips[].interface` to an interface in that VRF"),
     idle("native_ipv6", "the address family follows from the addresses"),
     idle("accept", "the holder always accepts packets for the VIP"),
     not("no_accept", "the holder always accepts packets for the VIP; virtual services need that"),
@@ -75,7 +76,7 @@ pub(super) const INSTANCE: &[Word] = &[
     idle("strict_mode", ADVERTS),
     idle("owner_ignore_adverts", ADVERTS).newer(),
     changed("garp_master_delay", "gratuitous ARP is always spread over five seconds; a delay of 0 halves `garp.repeat`"),
-    changed("garp_master_repeat", "`vips[].garp.repeat`: twice as many, as keepalived repeats them after garp_master_delay"),
+    changed("garp_master_repeat", "`vips[].garp.repeat`, doubled because keepalived sends a second burst after garp_master_delay"),
     idle("garp_lower_prio_delay", GARP),
     idle("garp_lower_prio_repeat", GARP),
     taken("garp_master_refresh", "`vips[].garp.refresh`"),
@@ -107,7 +108,7 @@ pub(super) const NOTIFY: &[Word] = &[
     taken("notify", SCRIPTS),
     not(
         "notify_master_rx_lower_pri",
-        "no script is run for adverts; `lvsctl events` shows a foreign master",
+        "no script is run on received adverts; `lvsctl events` reports a VRRP master outside the fleet",
     ),
     idle(
         "notify_priority_changes",

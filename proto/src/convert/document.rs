@@ -2,7 +2,7 @@
 
 mod check;
 mod discovery;
-mod fields;
+mod field_values;
 mod fleet;
 mod forwarding;
 mod notifications;
@@ -13,7 +13,7 @@ mod service;
 mod tests;
 mod vip;
 
-use fields::{map, values};
+use field_values::{map, values};
 use lvsmesh_core::document::{self, Fault, Value};
 use lvsmesh_core::model::Document;
 

@@ -8,7 +8,7 @@ use lvsmesh_core::model::{
     Timeouts,
 };
 
-use super::fields::{filled, map, millis, number, span, values, word};
+use super::field_values::{filled, map, millis, number, span, values, word};
 use super::{notifications, publishing};
 use crate::v1;
 

@@ -7,7 +7,7 @@ use lvsmesh_core::model::{
     Attach, Auth, Checksum, Coexist, Garp, Peers, Vip, VipRoute, VipRule, Vrrp, text,
 };
 
-use super::fields::{filled, map, millis, number, span, texts, values, word};
+use super::field_values::{filled, map, millis, number, span, texts, values, word};
 use crate::v1;
 
 pub(super) fn tree(wire: &v1::Vip) -> Value {

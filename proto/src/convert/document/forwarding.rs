@@ -3,7 +3,7 @@
 use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{Encapsulation, Forwarding, TunnelChecksum};
 
-use super::fields::{map, number, word};
+use super::field_values::{map, number, word};
 use crate::v1;
 
 pub(super) fn tunnel(wire: &v1::Tunnel) -> Value {

@@ -8,7 +8,7 @@ use lvsmesh_core::model::{
     KubernetesSource, NacosSource, text,
 };
 
-use super::fields::{filled, map, millis, number, span, texts, word};
+use super::field_values::{filled, map, millis, number, span, texts, word};
 use crate::v1;
 
 pub(super) fn tree(wire: &v1::Discovery) -> Value {

@@ -5,7 +5,7 @@ use lvsmesh_core::model::{
     Engine, Listen, Marking, Persistence, Protocol, Scheduler, SchedulerFlag, Service,
 };
 
-use super::fields::{filled, map, millis, number, span, texts, values, word};
+use super::field_values::{filled, map, millis, number, span, texts, values, word};
 use super::forwarding;
 use crate::v1;
 

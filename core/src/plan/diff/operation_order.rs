@@ -12,13 +12,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::addresses_and_sysctls::HostDiff;
 use super::forwarding::PathDiff;
-use super::host::HostDiff;
 use super::ipvs_settings::GlobalsDiff;
 use super::marks::MarksDiff;
 use super::table::TableDiff;
 use crate::plan::action::{Action, GlobalsAction, HostAction, Op, PathAction, TableAction};
-use crate::plan::host::{LOOPBACK, guards_arp};
+use crate::plan::addresses_and_sysctls::{LOOPBACK, guards_arp};
 use crate::plan::observed::Owned;
 use crate::plan::table::{Destination, ServiceKey};
 

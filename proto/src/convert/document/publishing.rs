@@ -4,7 +4,7 @@ use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{Publication, Registry};
 
 use super::discovery::etcd_source;
-use super::fields::{filled, map, millis, span, texts};
+use super::field_values::{filled, map, millis, span, texts};
 use crate::v1;
 
 pub(super) fn tree(wire: &v1::Publication) -> Value {

@@ -5,7 +5,7 @@ use lvsmesh_core::model::{
     By, Check, CheckKind, Header, HeaderValue, Method, RecordType, Statuses, Through,
 };
 
-use super::fields::{filled, map, millis, number, span, texts, values, word};
+use super::field_values::{filled, map, millis, number, span, texts, values, word};
 use crate::v1;
 
 pub(super) fn tree(wire: &v1::Check) -> Value {

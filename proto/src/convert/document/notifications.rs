@@ -3,7 +3,7 @@
 use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{Mail, MailTls, Notifications, Webhook, WebhookFormat, WebhookUrl};
 
-use super::fields::{filled, map, millis, span, texts, values, word};
+use super::field_values::{filled, map, millis, span, texts, values, word};
 use crate::v1;
 
 pub(super) fn tree(wire: &v1::Notifications) -> Value {

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use super::addresses_and_sysctls::{Sysctl, Want};
 use super::forwarding::{GuePort, Paths, Route, Rule, Tunnel};
-use super::host::{Sysctl, Want};
 use super::ipvs_settings::WantedGlobals;
 use super::marks::Marks;
 use super::table::Table;

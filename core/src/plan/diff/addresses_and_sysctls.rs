@@ -5,9 +5,9 @@ use std::net::IpAddr;
 
 use super::{return_routes, tunnels};
 use crate::plan::action::{Action, HostAction, Op};
-use crate::plan::desired::{DirectorSide, RealServerSide};
+use crate::plan::addresses_and_sysctls::{Address, LOOPBACK, Raised, Sysctl, Want, guards_arp};
+use crate::plan::desired_kernel_state::{DirectorSide, RealServerSide};
 use crate::plan::forwarding::redirect_sysctls;
-use crate::plan::host::{Address, LOOPBACK, Raised, Sysctl, Want, guards_arp};
 use crate::plan::observed::{Observed, Owned};
 
 /// What has to be done to addresses and sysctls.

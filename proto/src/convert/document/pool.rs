@@ -3,7 +3,7 @@
 use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{NewServers, OnFailure, Pool, PoolSource, RealServer};
 
-use super::fields::{filled, map, millis, number, span, values, word};
+use super::field_values::{filled, map, millis, number, span, values, word};
 use super::{check, discovery, forwarding};
 use crate::v1;
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use lvsmesh_core::document::{Fault, faults};
 use lvsmesh_core::model::{Document, Pool, PoolSource, Service};
 
-use super::builder::Made;
+use super::document_builder::Made;
 use crate::import::report::{Outcome, Report};
 use crate::import::statement_results::Outcomes;
 
