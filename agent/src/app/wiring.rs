@@ -362,7 +362,7 @@ impl Wiring {
             survival: self.local.survival.clone(),
             doctor: handles.doctor.clone(),
         };
-        spawn.part("failover readiness", self.once_needed(failover_readiness::run(prober, stop())));
+        spawn.part("failover readiness", failover_readiness::run(prober, stop()));
         if self.is_director() {
             // Listing routes and addresses blocks.
             spawn.apart(
