@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::process::Command;
 use std::time::Duration;
 
-use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, RS_2};
+use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, RS_2, Software};
 use lvsmesh_tests::ctl::Status;
 use lvsmesh_tests::disk::Small;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
@@ -246,7 +246,9 @@ fn a_node_restored_from_an_older_image_stops_voting_and_rejoins_under_a_new_id()
 
 #[test]
 fn so_does_one_of_two_voters() {
-    let mut cluster = Cluster::fleet("auto", false);
+    // Only the leader of the same term notices an older image, so the node has to be back before that leader's lease expires.
+    let mut cluster = Cluster::new(Software::Lvsmesh("auto"), "wan", false);
+    cluster.boot(false);
     let old = id(&cluster, LVS_2.0);
     restore_an_older_image(&mut cluster);
     refuses_to_run(&cluster, "to rejoin under a new ID");
