@@ -7,27 +7,31 @@ use protox::prost::Message as _;
 
 /// The messages that `lvsctl` prints as JSON and YAML. Those with passwords or private keys are not among them.
 const SERIALIZED: &str = "\
-    Act ApplyResponse Authority Awaited Concern CreateTokenResponse DirectorTraffic DrainStatus Event ExamineResponse ExplainResponse \
+    Act ApplyResponse Authority Awaited BgpSession Concern CreateTokenResponse DirectorRoute DirectorTraffic DrainStatus Event ExamineResponse ExplainResponse \
     ExplainedLink ExplainedPool ExplainedRealServer FailbackStatus FailoverResponse FinalizeUpgradeResponse Finding GetUpgradeResponse \
     IpvsConnection IpvsConnectionTimeouts IpvsDaemon IpvsDestination IpvsService IpvsStatistics KernelWeight ListCertificatesResponse \
     ListIpvsConnectionsResponse ListIpvsResponse NodeCertificate NodeStatus NodeVersion OpenPageResponse Operator OverrideStatus \
     PlanResponse PlannedNode PlannedOperation PoolStatus RealServerStatus RealServerTraffic Reason RemoveNodeResponse \
-    RestoreIpvsResponse Revision RotateAuthorityResponse Rotation ServiceStatus ServiceTraffic SetOverrideResponse SorryStatus \
+    RestoreIpvsResponse Revision RotateAuthorityResponse Rotation RoutedStatus ServiceStatus ServiceTraffic SetOverrideResponse SorryStatus \
     StatusResponse Token TraceResponse TraceStep TracedNode Traffic Trial VipStatus WhoAmIResponse";
 
 /// Where that output differs from the message.
-const FIELDS: [(&str, &str); 4] = [
+const FIELDS: [(&str, &str); 5] = [
     (
         "skip",
         "\
-        ApplyResponse.confirms RotateAuthorityResponse.renewed SetOverrideResponse.warnings \
+        ApplyResponse.confirms FailoverResponse.only_leadership PlannedNode.routed_connections_cut RotateAuthorityResponse.renewed SetOverrideResponse.warnings \
         StatusResponse.revisions WhoAmIResponse.permissions",
     ),
     (
         r#"skip_serializing_if = "String::is_empty""#,
         "Event.node Event.from Event.pool Event.real_server Event.service Event.reason Event.author Event.message Event.target Revision.from",
     ),
-    (r#"skip_serializing_if = "Option::is_none""#, "StatusResponse.trial"),
+    (
+        r#"skip_serializing_if = "Option::is_none""#,
+        "StatusResponse.trial VipStatus.routed ExplainResponse.routed PlanResponse.connections_cut",
+    ),
+    (r#"skip_serializing_if = "Vec::is_empty""#, "RemoveNodeResponse.still_announced"),
     (
         r#"serialize_with = "crate::or_default""#,
         "NodeStatus.stop_outage DirectorTraffic.traffic RealServerTraffic.traffic ServiceTraffic.traffic",

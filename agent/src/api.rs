@@ -9,6 +9,7 @@ pub mod control;
 mod dependencies;
 mod diagnostics;
 mod drain;
+mod drain_director;
 mod dry_run;
 mod enrolment;
 mod events;

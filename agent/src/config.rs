@@ -8,6 +8,7 @@ mod lease_timing;
 mod log;
 mod notify;
 mod parsers;
+mod routing;
 mod script;
 mod telemetry;
 mod toml_reader;
@@ -27,6 +28,7 @@ pub use checks::Checks;
 pub use lease_timing::Beat;
 pub use notify::NotifyScript;
 use parsers::{absolute, command, list, name};
+pub use routing::RoutingDaemon;
 pub use script::Script;
 pub use telemetry::{LogFormat, Telemetry};
 pub use toml_reader::Fault;
@@ -100,6 +102,8 @@ pub struct Config {
     pub checks: Checks,
     /// Programs that say whether this director should hold the VIPs.
     pub track: Track,
+    /// The daemon whose BGP sessions `status` and `doctor` show.
+    pub routing: Option<RoutingDaemon>,
     /// Logs, traces, metrics.
     pub telemetry: Telemetry,
 }
@@ -309,6 +313,8 @@ impl Config {
             root.fault(key, message.to_owned());
         }
 
+        let director = roles.as_ref().is_none_or(|roles| roles.contains(&Role::Director));
+        let routing = routing::read(root.section("routing"), director);
         let telemetry = telemetry::read(root.section("telemetry"));
         root.finish();
 
@@ -341,6 +347,7 @@ impl Config {
                 notify_instances,
                 checks,
                 track,
+                routing,
                 telemetry: telemetry?,
             })
         };

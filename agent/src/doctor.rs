@@ -7,6 +7,7 @@ mod capabilities;
 pub mod disk;
 pub mod listen;
 pub(crate) mod replicas;
+mod routes;
 mod running_agent;
 mod sysctl_files;
 

@@ -53,6 +53,7 @@ pub(crate) fn vip() -> Vip {
             coexist: Coexist::Yield,
             peers: lvsmesh_core::model::Peers::Multicast,
         },
+        routed: Default::default(),
     }
 }
 

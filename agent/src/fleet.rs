@@ -16,6 +16,7 @@ mod node_call;
 pub mod node_status;
 pub mod peer_check;
 pub mod resignations;
+pub(crate) mod route_status;
 pub mod served_state;
 pub mod status_report_store;
 pub mod status_reports;

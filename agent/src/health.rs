@@ -52,7 +52,7 @@ const SHOW: Duration = Duration::from_millis(250);
 /// After a proposal that was not accepted.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// Probes the pools that ask for it while this node leads or holds, and proposes what changed, until `shutdown` is cancelled. `progress` says
+/// Probes the pools that ask for it while this node leads, holds or is detached from the log, and proposes what changed, until `shutdown` is cancelled. `progress` says
 /// which checks have no result.
 pub async fn run(
     serving: ServedState,
@@ -60,7 +60,7 @@ pub async fn run(
     progress: watch::Sender<CheckProgress>,
     shutdown: CancellationToken,
 ) {
-    leader_task::serve(serving, shutdown, |proposer, state| {
+    leader_task::serve_while(ServedState::runs_checks, serving, shutdown, |proposer, state| {
         let rounds = ProbeScheduler::with_room(means.most());
         let mut checks = Checks::new(means.clone(), rounds);
         checks.progress = Progress::shown_in(progress.clone());

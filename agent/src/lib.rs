@@ -25,6 +25,7 @@
 //! | [`api`] | the gRPC server: authorization, and one file for each request |
 //! | [`ui`] | the web UI |
 //! | [`status`] | the status of this node and of the fleet |
+//! | `routed` | announces routed VIP groups |
 //! | [`controllers`] | background tasks: failover, failback, membership, rollback |
 //! | [`doctor`] | diagnoses this machine |
 //! | [`notify`] | mail, webhooks and notify scripts |
@@ -67,6 +68,7 @@ pub mod publishing;
 pub mod raft;
 pub mod reconcile;
 mod released_paths;
+mod routed;
 pub mod scripts;
 pub mod setup;
 pub mod status;

@@ -4,6 +4,7 @@
 
 pub mod endpoint;
 mod fleet_state;
+mod routed;
 mod sample;
 pub mod targets;
 mod traffic;
@@ -136,6 +137,11 @@ const MEASURES: &[Measure] = &[
     gauge("holding", "1 if this node holds the VIPs", |s| {
         flag(matches!(*s.lease.tenure.borrow(), Tenure::Holding { .. }))
     }),
+    gauge("vip.groups", "VIP groups in the document, by `attach`", |s| routed::groups(&s.served.borrow().state)),
+    gauge("route.state", "1 for this director's announcement of a routed VIP group: ready, spare or withdrawn", |s| routed::states(&s.observer.routes.borrow())),
+    gauge("route.wanted", "1 if this director is to announce the routed VIP group: it is one of its directors and is not drained", |s| routed::wanted(&s.served.borrow().state, &s.node)),
+    gauge("route.exported", "1 if a BGP session exports this director's announcement, 0 if none does or the routing daemon cannot be queried; absent without `[routing]`", |s| routed::exported(&s.observer.routes.borrow())),
+    gauge("bgp.session_up", "1 if the routing daemon's BGP session is established", |s| routed::sessions(&s.observer.routes.borrow())),
     gauge("vip.authority", "1 for the basis on which this node holds the VIPs: `lease`, or without a quorum `sticky` or `vrrp-fallback`", authority),
     Measure {
         name: "lease.remaining",

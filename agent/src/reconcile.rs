@@ -25,7 +25,7 @@ use lvsmesh_core::placement::Interfaces;
 use lvsmesh_kernel::Kernel;
 use lvsmesh_kernel::address::Event;
 pub use monitor::{Links, monitor};
-pub use report::NodeReport;
+pub use report::{NodeReport, RoutedRound};
 use table_cache::Look;
 pub use teardown::{TeardownError, teardown};
 use tokio::sync::{mpsc, watch};
@@ -63,7 +63,7 @@ pub struct Reconciler<K> {
     pub links: watch::Receiver<Links>,
     /// Changes that the kernel reported, from [`monitor()`]. Depth [`NEWS`]: when it is full a round is due anyway, and a round reads all addresses.
     pub news: mpsc::Receiver<Event>,
-    /// What is out of the holder's order. The sender waits for room.
+    /// What is out of another director's order. The sender waits for room.
     pub out_of_order: mpsc::Receiver<PutBack>,
     /// Whether this node holds, and the way to say that the table stands.
     pub lease: LeaseHandle,
@@ -73,6 +73,8 @@ pub struct Reconciler<K> {
     pub guard: Option<Guard>,
     /// Where the report goes.
     pub report: watch::Sender<NodeReport>,
+    /// Where the state of routed VIP groups goes.
+    pub routed: watch::Sender<Option<RoutedRound>>,
 }
 
 /// Reconciles until `shutdown` is cancelled. The lease thread must have ended by then: what a dual-role node programmed for a VIP that it held is
@@ -98,6 +100,7 @@ pub async fn run<K: Kernel>(
         mut routing,
         guard,
         report,
+        routed,
     } = reconciler;
     let mut rounds = Rounds::new(own, kernel, record, guard)?.with_interfaces(interfaces);
     // So that the first round has the state that was there at the start.
@@ -134,7 +137,7 @@ pub async fn run<K: Kernel>(
         if let Some(servers) = put_back {
             // A holder's own order is the right one, and its real servers are in use.
             let holds = *lease.tenure.borrow() != Tenure::None;
-            if !holds {
+            if !holds || rounds.is_routed(&servers.service) {
                 rounds.put_back(&servers).await;
             }
             continue;
@@ -171,9 +174,17 @@ pub async fn run<K: Kernel>(
             // Even if some operations failed: the other services work.
             lease.inputs.send(Input::TableReady { epoch });
         }
+        let idle = rounds.routed().is_empty()
+            && routed.borrow().as_ref().is_some_and(|last| last.tables.is_empty());
+        if observed && !idle {
+            routed.send_replace(Some(RoutedRound {
+                state: state.state.clone(),
+                tables: rounds.routed().clone(),
+            }));
+        }
         let mut latest = rounds.report().clone();
         latest.warnings.extend(outlook(&mut lease));
-        let groups = &state.state.document().vips;
+        let groups: Vec<_> = state.state.document().held().collect();
         let mut unclaimable = lease.outlook.borrow().unclaimable.clone();
         let faults = routing.borrow_and_update().clone();
         unclaimable.extend(faults.unclaimable);

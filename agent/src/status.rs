@@ -8,6 +8,7 @@ mod directors;
 pub mod ipvs_table;
 pub(crate) mod local_node;
 mod point_in_time;
+pub(crate) mod routed;
 mod services;
 pub(crate) mod traffic;
 mod warnings;
@@ -151,6 +152,9 @@ fn vips(state: &State, answers: &Answers) -> Vec<v1::VipStatus> {
     let holder = holder(answers);
     let name = |id: NodeId| state.member(id).map(|member| member.name.clone());
     let status = |vip: &lvsmesh_core::model::Vip| {
+        if vip.is_routed() {
+            return routed::status(state, vip, answers);
+        }
         let addresses = vip.addresses.iter().map(ToString::to_string).collect::<Vec<_>>();
         let has =
             |answer: &SelfResponse| answer.vips_attached.iter().any(|on| addresses.contains(on));
@@ -172,6 +176,7 @@ fn vips(state: &State, answers: &Answers) -> Vec<v1::VipStatus> {
                 .map_or(0, |(_, answer)| answer.promise_ms),
             also_on,
             silent,
+            routed: None,
             authority: holder.map(|(_, answer)| authority(answer)).unwrap_or_default(),
             failback: holder.and_then(|(_, answer)| answer.failback.clone()),
             gated: holder.is_some_and(|(_, answer)| answer.gated.contains(&vip.name)),
@@ -278,7 +283,7 @@ fn all_warnings(
             "{what}: {answering} of {voters} voters are reachable; the document cannot be changed until a leader is elected"
         ));
     }
-    for vip in &status.vips {
+    for vip in status.vips.iter().filter(|vip| vip.routed.is_none()) {
         let dark = vip.holder.is_empty();
         let weight = if dark { Weight::Outage } else { Weight::Trouble };
         lines.follow(weight, "lvsctl vip status");
@@ -298,6 +303,7 @@ fn all_warnings(
         }
     }
     directors::of_groups(&mut lines, state, answers, &status.vips);
+    routed::warn(&mut lines, state, facts, &status.vips);
     for member in state.members() {
         let (name, address) = (&member.name, member.grpc);
         // A silent one is asked on the spot.

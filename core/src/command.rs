@@ -5,6 +5,7 @@ mod confirmation;
 mod drain;
 mod dynamic_weight;
 mod overrides;
+mod route;
 mod slow_start;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +16,7 @@ pub use confirmation::Fate;
 pub use drain::{Drain, Place};
 pub use dynamic_weight::Rating;
 pub use overrides::{Override, Verdict};
+pub use route::{Announcement, Export, Route, RouteReport};
 pub use slow_start::{Share, WHOLE};
 
 use crate::document::level::level;
@@ -127,6 +129,20 @@ pub enum Command {
         /// `None`: it is not done by the log, as a failover.
         command: Option<Box<Self>>,
     },
+    /// A director reports how it announces routed VIP groups.
+    Routes {
+        /// The director.
+        node: NodeId,
+        /// Those that have changed.
+        reports: Vec<RouteReport>,
+    },
+    /// A director hands the traffic of routed VIP groups to the others, or takes it again.
+    DrainDirector {
+        /// Its name.
+        name: NodeName,
+        /// `None`: it is undrained.
+        drain: Option<Drain>,
+    },
     /// Raise the cluster version, unless it is that high already.
     Finalize {
         /// A feature level that every member reads.
@@ -178,6 +194,7 @@ impl Command {
             Self::Asked { command, .. } => {
                 command.as_deref().map_or(OLDEST, Self::level).max(Feature::Audit.level())
             }
+            Self::Routes { .. } | Self::DrainDirector { .. } => Feature::RoutedVips.level(),
             Self::Finalize { level } => *level,
         }
     }

@@ -20,6 +20,7 @@ mod notifications;
 mod pool;
 mod publishing;
 mod real_server;
+mod routed;
 mod routing;
 mod service;
 mod sorry_pool;
@@ -31,9 +32,11 @@ mod warnings;
 pub use discovery::is_url;
 use grammar::{At, Difference, Faults, Findings, Map, object, values};
 pub use grammar::{Change, Detail, Effect, Enumeration, Fault, Key, Kind, Object, Value};
+pub(crate) use routed::routing_loop;
+pub use routed::routing_loops;
 pub use warnings::{STRICT_PAIR, advice, advice_on_voters, refused_by_dh};
 
-use crate::model::{Connections, Document};
+use crate::model::Document;
 
 /// What documents are read with, for other files that people write.
 pub mod reading {
@@ -151,14 +154,10 @@ fn read(value: &Value) -> (Document, Vec<Fault>) {
     let mut faults = Faults::default();
     let mut map = Map::open(At { path: String::new(), value }, &DOCUMENT, &mut faults);
     let fleet = map.required("fleet", fleet::read).unwrap_or_default();
-    // What keeps connections by itself is then the default of every service.
-    let hash_by_default = fleet.ipvs.connections == Connections::Keep && fleet.ipvs.sync.is_none();
-    let document = Document {
-        fleet,
-        vips: map.list("vips", vip::read),
-        pools: map.list("pools", pool::read),
-        services: map.list("services", |at, faults| service::read(at, hash_by_default, faults)),
-    };
+    let vips = map.list("vips", vip::read);
+    let pools = map.list("pools", pool::read);
+    let mut document = Document { fleet, vips, pools, services: Vec::new() };
+    document.services = map.list("services", |at, faults| service::read(at, &document, faults));
     (document, faults.0)
 }
 
@@ -172,6 +171,7 @@ fn findings(document: &Document) -> Findings {
     publishing::rules(document, &mut found);
     pool::rules(document, &mut found);
     service::rules(document, &mut found);
+    routed::rules(document, &mut found);
     found
 }
 

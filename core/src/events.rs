@@ -42,7 +42,7 @@ pub struct Event {
     pub author: String,
     /// Of a drain: its author's reason.
     pub message: String,
-    /// The registry or the notification target that it is about.
+    /// The registry, the notification target or the routed VIP groups that it is about.
     pub target: String,
 }
 
@@ -98,11 +98,17 @@ pub enum Kind {
     NotificationFailed,
     /// It can again.
     NotificationBack,
+    /// A director announces routed VIP groups with the best metric.
+    RouteReady,
+    /// It announces them as a last resort.
+    RouteSpare,
+    /// It does not announce them, or no BGP session exports them.
+    RouteWithdrawn,
 }
 
 impl Kind {
     /// All of them.
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 27] = [
         Self::VipsMoved,
         Self::VipsLost,
         Self::RealServerDown,
@@ -127,6 +133,9 @@ impl Kind {
         Self::PublishingBack,
         Self::NotificationFailed,
         Self::NotificationBack,
+        Self::RouteReady,
+        Self::RouteSpare,
+        Self::RouteWithdrawn,
     ];
 
     /// The word for it, which stays.
@@ -157,6 +166,9 @@ impl Kind {
             Self::PublishingBack => "publishing-back",
             Self::NotificationFailed => "notification-failed",
             Self::NotificationBack => "notification-back",
+            Self::RouteReady => "route-ready",
+            Self::RouteSpare => "route-spare",
+            Self::RouteWithdrawn => "route-withdrawn",
         }
     }
 
@@ -213,6 +225,11 @@ impl fmt::Display for Event {
             Kind::PublishingBack => format!("publishing to {target} has recovered"),
             Kind::NotificationFailed => format!("notifications to {target} are failing{because}"),
             Kind::NotificationBack => format!("notifications to {target} have recovered"),
+            Kind::RouteReady => format!("director {node} is ready for VIP group {target}"),
+            Kind::RouteSpare => format!("director {node} is spare for VIP group {target}{because}"),
+            Kind::RouteWithdrawn => {
+                format!("director {node} does not announce VIP group {target}{because}")
+            }
             Kind::DirectorsDisagree => format!("director {node} {reason}"),
             Kind::DirectorsAgree => {
                 format!("director {node} reaches the same real servers as the leader again")

@@ -33,6 +33,7 @@ pub mod preview;
 pub mod probing;
 pub mod publishing;
 pub mod ranking;
+pub mod routed;
 pub mod state;
 pub mod time;
 pub mod trace;

@@ -10,6 +10,7 @@ mod node;
 mod notifications;
 mod pool;
 mod publishing;
+mod routed;
 mod routing;
 mod secret;
 mod service;
@@ -28,6 +29,7 @@ pub use node::*;
 pub use notifications::*;
 pub use pool::*;
 pub use publishing::*;
+pub use routed::{Routed, Unserved};
 pub use routing::{MAIN_TABLE, VipRoute, VipRule};
 pub use secret::Secret;
 pub use service::*;
@@ -52,6 +54,28 @@ impl Document {
     #[must_use]
     pub fn vip(&self, name: &str) -> Option<&Vip> {
         self.vips.iter().find(|vip| vip.name == name)
+    }
+
+    /// The VIP groups that one director holds at a time.
+    pub fn held(&self) -> impl Iterator<Item = &Vip> {
+        self.vips.iter().filter(|vip| !vip.is_routed())
+    }
+
+    /// The VIP groups that all directors announce.
+    pub fn routed(&self) -> impl Iterator<Item = &Vip> {
+        self.vips.iter().filter(|vip| vip.is_routed())
+    }
+
+    /// Whether there are VIP groups, and none of them needs a holder.
+    #[must_use]
+    pub fn is_all_routed(&self) -> bool {
+        !self.vips.is_empty() && self.held().next().is_none()
+    }
+
+    /// The VIP group of a service, if it is routed.
+    #[must_use]
+    pub fn routed_group(&self, service: &Service) -> Option<&Vip> {
+        self.routed().find(|vip| vip.name == service.vip)
     }
 
     /// The pool of that name.

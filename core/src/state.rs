@@ -7,6 +7,7 @@ mod audit_log;
 mod below_quorum;
 mod confirmation;
 mod derive_events;
+mod detached_view;
 mod document_diff;
 mod drains_and_overrides;
 mod dynamic_weights;
@@ -21,6 +22,7 @@ mod point_in_time;
 mod queries;
 mod registry_health;
 mod removed_nodes;
+mod routes;
 mod slow_start;
 mod snapshot;
 mod snapshot_error;
@@ -43,6 +45,7 @@ pub use local_journal::{Journal, Pending, is_operators};
 pub use pending_change::Trial;
 pub use point_in_time::Past;
 use removed_nodes::Left;
+pub use routes::{RecordedRoute, Routes};
 use slow_start::Shares;
 pub use snapshot_error::Inconsistent;
 pub use snapshot_parts::Parts;
@@ -111,6 +114,10 @@ pub struct State {
     events: Events,
     /// The document in force is taken back unless somebody confirms it.
     trial: Option<Trial>,
+    /// Of routed VIP groups.
+    routes: Routes,
+    /// Only in the view of a director that has lost the log: the real servers that were down in the log.
+    detached: Option<Arc<BTreeSet<(String, SocketAddr)>>>,
     /// How the document in force differs from the one before it, if this state has seen both.
     step: Step,
 }
@@ -142,6 +149,8 @@ impl Default for State {
             answered: IdempotencyCache::default(),
             events: Events::default(),
             trial: None,
+            routes: Routes::default(),
+            detached: None,
             step: Step::default(),
         }
     }
@@ -363,6 +372,7 @@ impl State {
             return Err(Rejection::LastVoter { name });
         }
         self.depart(member.id);
+        self.routes.drains.remove(&name);
         if vacates {
             let places: Vec<_> = member.addresses.iter().copied().map(Place::whole).collect();
             self.said.forget(&places);
@@ -378,6 +388,7 @@ impl State {
         self.doors.forget(id);
         self.events.forget_node(id);
         if let Some(member) = self.members.remove(&id) {
+            self.routes.forget(&member.name);
             if self.departed.len() == DEPARTED {
                 self.departed.pop_front();
             }

@@ -8,7 +8,10 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use crate::command::{Announcement, Export, Route};
+use crate::model::Vip;
 use crate::placement::{RealServerView, ServiceView};
+use crate::routed::directors;
 use crate::state::State;
 
 /// How a service's clients fare; the worst last.
@@ -55,7 +58,18 @@ pub enum Reason {
     Disconnected,
     /// The holder has no lease.
     Unleased,
-    /// The holder's kernel refuses the service.
+    /// No director announces the routed VIP group.
+    NotAnnounced,
+    /// None is known to, but one whose agent or routing daemon does not answer may.
+    AnnouncementUnknown,
+    /// Some directors of the routed VIP group are not ready.
+    DirectorsNotReady {
+        /// How many are ready.
+        ready: usize,
+        /// Of how many that are not drained.
+        total: usize,
+    },
+    /// The kernel refuses the service on the holder, or on every director of a routed group.
     NotInKernel,
     /// No real server gets new connections.
     NoRealServer,
@@ -97,6 +111,9 @@ impl Reason {
             Self::Silent => "vip-silent",
             Self::Disconnected => "disconnected",
             Self::Unleased => "no-lease",
+            Self::NotAnnounced => "not-announced",
+            Self::AnnouncementUnknown => "announcement-unknown",
+            Self::DirectorsNotReady { .. } => "directors-not-ready",
             Self::NotInKernel => "not-in-kernel",
             Self::NoRealServer => "no-real-server",
             Self::Sorry { .. } => "sorry-pool",
@@ -113,15 +130,18 @@ impl Reason {
         match self {
             Self::NoHolder
             | Self::Unclaimed(_)
+            | Self::NotAnnounced
             | Self::NotInKernel
             | Self::NoRealServer
             | Self::Sorry { .. } => Level::Down,
             Self::HolderUnknown
             | Self::Silent
             | Self::Disconnected
+            | Self::AnnouncementUnknown
             | Self::AllFailing
             | Self::Unchecked { all: true, .. } => Level::Unknown,
             Self::Unleased
+            | Self::DirectorsNotReady { .. }
             | Self::BelowQuorum(_)
             | Self::RealServersDown { .. }
             | Self::Unchecked { all: false, .. } => Level::Degraded,
@@ -139,6 +159,9 @@ impl Reason {
                 | Self::Silent
                 | Self::Disconnected
                 | Self::Unleased
+                | Self::NotAnnounced
+                | Self::AnnouncementUnknown
+                | Self::DirectorsNotReady { .. }
         )
     }
 
@@ -170,7 +193,17 @@ impl fmt::Display for Reason {
                 f.write_str("the holder reaches neither the gateway nor an arbiter")
             }
             Self::Unleased => f.write_str("the VIP is held without a lease from the Raft majority"),
-            Self::NotInKernel => f.write_str("the holder's kernel refuses the service"),
+            Self::NotAnnounced => f.write_str("no director announces the VIP to a router"),
+            Self::AnnouncementUnknown => {
+                f.write_str("no director is known to announce the VIP to a router")
+            }
+            Self::DirectorsNotReady { ready: 0, .. } => {
+                f.write_str("no director is ready, so spare directors carry the traffic")
+            }
+            Self::DirectorsNotReady { ready, total } => {
+                write!(f, "{ready} of {total} directors are ready")
+            }
+            Self::NotInKernel => f.write_str("the director's kernel refuses the service"),
             Self::NoRealServer => f.write_str("no real server gets traffic"),
             Self::Sorry { pool, because } => write!(f, "on sorry pool {pool}: {because}"),
             Self::AllFailing => f.write_str("every real server fails its health check"),
@@ -220,6 +253,40 @@ pub struct Facts {
     pub holding: Holding,
     /// By pool: how many real servers' checks cannot run, and why one cannot.
     pub unchecked: BTreeMap<String, (usize, String)>,
+    /// By routed VIP group. [`Self::holding`] says nothing about these.
+    pub routed: BTreeMap<String, Announced>,
+}
+
+/// What is wrong with a routed VIP group. The default: nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Announced {
+    /// With its routes.
+    pub reason: Option<Reason>,
+    /// IPVS services that a director with traffic lacks, as they are displayed.
+    pub refused: BTreeSet<String>,
+}
+
+impl Announced {
+    /// From each director's route, if it is known, and whether it is drained.
+    #[must_use]
+    pub fn by(directors: impl Iterator<Item = (Option<Route>, bool)>) -> Self {
+        let (mut known, mut possible, mut ready, mut total) = (false, false, 0, 0);
+        for (route, drained) in directors {
+            let announces = route.is_none_or(|it| it.effective() != Announcement::Withdrawn);
+            possible |= announces;
+            known |= announces && route.is_some_and(|it| it.export != Export::Unknown);
+            total += usize::from(!drained);
+            ready += usize::from(!drained && route.is_some_and(Route::is_dependable));
+        }
+        let reason = match (possible, known) {
+            (false, _) => Some(Reason::NotAnnounced),
+            (true, false) => Some(Reason::AnnouncementUnknown),
+            (true, true) => {
+                (ready < total.max(1)).then_some(Reason::DirectorsNotReady { ready, total })
+            }
+        };
+        Self { reason, refused: BTreeSet::new() }
+    }
 }
 
 /// Who holds the VIPs.
@@ -254,19 +321,29 @@ impl Facts {
     #[must_use]
     pub fn held(held: bool) -> Self {
         let holding = if held { Holding::By(Holder::default()) } else { Holding::Nobody };
-        Self { holding, unchecked: BTreeMap::new() }
+        Self { holding, ..Self::default() }
     }
 
     /// As far as the state's events tell.
     #[must_use]
     pub fn recorded(state: &State) -> Self {
         let known = state.events().known();
-        Self::held(!known.unheld && !known.holder.is_empty())
+        let announced = |vip: &Vip| {
+            (
+                vip.name.clone(),
+                Announced::by(directors(state, vip).map(|it| (it.route, it.drained))),
+            )
+        };
+        let routed = state.document().routed().map(announced).collect();
+        Self { routed, ..Self::held(!known.unheld && !known.holder.is_empty()) }
     }
 
     /// What is wrong with a VIP group.
     #[must_use]
     pub fn of_group(&self, group: &str) -> Option<Reason> {
+        if let Some(announced) = self.routed.get(group) {
+            return announced.reason.clone();
+        }
         let holder = match &self.holding {
             Holding::Nobody => return Some(Reason::NoHolder),
             Holding::Unknown => return Some(Reason::HolderUnknown),
@@ -283,7 +360,13 @@ impl Facts {
     #[must_use]
     pub fn verdict(&self, view: &ServiceView) -> Verdict {
         let mut reasons: Vec<Reason> = self.of_group(&view.vip).into_iter().collect();
-        if let Holding::By(Holder { refused, .. }) = &self.holding
+        let refused = match (self.routed.get(&view.vip), &self.holding) {
+            (Some(Announced { refused, .. }), _) | (None, Holding::By(Holder { refused, .. })) => {
+                Some(refused)
+            }
+            (None, Holding::Nobody | Holding::Unknown) => None,
+        };
+        if let Some(refused) = refused
             && !refused.is_empty()
             && view.listens.iter().any(|key| refused.contains(&key.to_string()))
         {

@@ -55,11 +55,13 @@ pub enum Feature {
     LinkProbes,
     /// Whoever rotates the CA gets a certificate from the new one.
     RenewalAtRotation,
+    /// VIP groups that all directors announce, and drained directors.
+    RoutedVips,
 }
 
 impl Feature {
     /// All of them, oldest first.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::Level3Keys,
         Self::Drains,
         Self::Overrides,
@@ -76,6 +78,7 @@ impl Feature {
         Self::FailureEvents,
         Self::LinkProbes,
         Self::RenewalAtRotation,
+        Self::RoutedVips,
     ];
 
     /// The cluster version that it needs.
@@ -97,7 +100,8 @@ impl Feature {
             | Self::UnhealthyInstances
             | Self::FailureEvents
             | Self::LinkProbes
-            | Self::RenewalAtRotation => 4,
+            | Self::RenewalAtRotation
+            | Self::RoutedVips => 4,
         }
     }
 
@@ -124,6 +128,7 @@ impl Feature {
                 "instances that a registry reports as unhealthy count as down"
             }
             Self::FailureEvents => "events for failing discovery, publishing and notifications",
+            Self::RoutedVips => "attach: routed, and lvsctl drain --director",
             Self::RenewalAtRotation => "lvsctl ca rotate renews the login of its caller",
             Self::LinkProbes => {
                 "`lvsctl status` checks that voters can reach each other's lease port"

@@ -13,6 +13,7 @@ pub(crate) mod node;
 pub(crate) mod operator;
 pub(crate) mod pending_change;
 pub(crate) mod plan;
+pub(crate) mod routed;
 pub(crate) mod simulation;
 pub(crate) mod snapshot;
 pub(crate) mod status;

@@ -4,12 +4,38 @@ groups:
   - name: lvsmesh
     rules:
       - alert: LvsmeshVipsDark
-        expr: max by (fleet) (lvsmesh_holding) == 0
+        # Unless all VIP groups are routed, and so need no holder.
+        expr: >-
+          max by (fleet) (lvsmesh_holding) == 0 unless on (fleet)
+          (max by (fleet) (lvsmesh_vip_groups{attach="routed"}) > 0 unless on (fleet) max by (fleet) (lvsmesh_vip_groups{attach!="routed"}) > 0)
         for: 10s
         labels: { severity: critical }
         annotations:
           summary: No director holds the VIPs
           description: "`lvsctl status` shows the cause. If quorum is lost, see docs/recovery.md."
+      - alert: LvsmeshVipNotAnnounced
+        expr: >-
+          max by (fleet, vip) (lvsmesh_route_wanted) unless on (fleet, vip)
+          (lvsmesh_route_state{state!="withdrawn"} == 1 unless on (instance, vip) lvsmesh_route_exported == 0)
+        for: 10s
+        labels: { severity: critical }
+        annotations:
+          summary: "No director is known to announce the routed VIP group {{ $labels.vip }}"
+          description: "`lvsctl vip status` shows the cause for each director."
+      - alert: LvsmeshDirectorNotReady
+        expr: lvsmesh_route_wanted == 1 unless on (instance, vip) lvsmesh_route_state{state="ready"} == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is not ready for the routed VIP group {{ $labels.vip }}"
+          description: "`lvsctl vip status` shows the cause."
+      - alert: LvsmeshBgpDown
+        expr: lvsmesh_bgp_session_up == 0 or lvsmesh_route_exported == 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A BGP session of {{ $labels.instance }} is down or does not export its VIPs"
+          description: "`lvsctl doctor --all` names it."
       - alert: LvsmeshTwoHolders
         expr: sum by (fleet) (lvsmesh_holding) > 1
         for: 10s

@@ -150,7 +150,12 @@ impl Ipvs {
         Ok(services.into_iter().map(|(key, (spec, _))| (key, spec)).collect())
     }
 
-    async fn services_with_statistics(
+    /// As [`services`](Self::services), with what each has counted.
+    ///
+    /// # Errors
+    ///
+    /// As [`list`](Self::list).
+    pub async fn services_with_statistics(
         &mut self,
     ) -> Result<BTreeMap<ServiceKey, (ServiceSpec, Statistics)>, KernelError> {
         const OBJECT: &str = "IPVS services";

@@ -30,6 +30,7 @@ mod netlink_backend;
 mod nft;
 pub mod poll;
 pub mod raw;
+pub mod route_devices;
 pub mod route_socket;
 pub mod routing;
 pub mod runtime_state_file;

@@ -124,7 +124,7 @@ pub fn foreign(mac: [u8; 6]) -> Vec<String> {
         .collect()
 }
 
-fn named(name: &str) -> LinkMessage {
+pub(crate) fn named(name: &str) -> LinkMessage {
     let mut message = LinkMessage::default();
     message.attributes.push(LinkAttribute::IfName(name.to_owned()));
     message

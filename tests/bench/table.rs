@@ -176,6 +176,7 @@ fn document(options: &Options, weight: u32) -> Document {
             coexist: Coexist::Yield,
             peers: lvsmesh_core::model::Peers::Multicast,
         },
+        routed: Default::default(),
     };
     let mut document = Document {
         fleet: Fleet { name: "bench".into(), ..Fleet::default() },
@@ -428,6 +429,7 @@ fn run_lvsmesh(options: &Options, times: &mut Times) -> BTreeSet<u64> {
                 out_of_order: mpsc::channel(1).1,
                 guard: None,
                 report: report_to,
+                routed: Default::default(),
             };
             reconcile::run(reconciler, shutdown_seen).await.unwrap();
         });

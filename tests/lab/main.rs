@@ -20,6 +20,7 @@ mod ipvs_plans;
 mod ipvs_readme;
 mod ipvs_reboot;
 mod ipvs_repair;
+mod ipvs_routed;
 mod ipvs_table;
 mod ipvs_views;
 mod ipvs_walkthrough;

@@ -46,6 +46,7 @@ mod quiet;
 mod reach;
 mod readme;
 mod responder;
+mod routed;
 mod safe_changes;
 mod schema;
 mod secrets;

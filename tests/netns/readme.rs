@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use lvsmesh_tests::document::{LVS_1, RS_1};
 use lvsmesh_tests::pace::{eventually, within};
+use lvsmesh_tests::routed;
 use lvsmesh_tests::site::{ROLES, Site};
 
 use markdown::{blocks, section};
@@ -52,6 +53,31 @@ fn a_fleet_is_installed_and_run_as_the_readme_says() {
     }
     an_operator_comes_and_goes(&site);
     a_program_that_hangs_is_killed(&site);
+}
+
+#[test]
+fn the_packaged_agent_reads_bird_as_the_guide_says() {
+    let site = Site::boot(Path::new("/"));
+    let director = site.machine(LVS_1.0);
+    site.run("apt install ./lvsmesh_*.deb # on lvs-1\nlvs-agent init --fleet routed && systemctl enable --now lvs-agent # on lvs-1");
+    let guide = blocks(&page("docs/guides/routed.md"), Some("sh")).remove(0);
+    director
+        .succeed(guide.strip_prefix("apt install bird2\n").expect("the machine has BIRD already"));
+    // On a kernel without dummy devices, empty bridges do the same.
+    director.succeed("until lvsctl status; do sleep 1; done; ip link add probe type dummy || for it in quiet spare ready; do ip link add lvs-$it type bridge; done");
+    std::fs::write(director.file("/root/routed.yaml"), routed::document("", "", "", [])).unwrap();
+    director.succeed("lvsctl apply -f /root/routed.yaml");
+    let mut status = String::new();
+    let shown = within(Duration::from_secs(30), || {
+        status = String::from_utf8_lossy(
+            &director.run("lvsctl status; ip address show lvs-ready").stdout,
+        )
+        .into_owned();
+        (status.contains("BGP session router4 is down")
+            && status.contains(&format!("inet {}/32", routed::VIP)))
+        .then_some(())
+    });
+    assert!(shown.is_some(), "{status}");
 }
 
 /// It runs as another user, so the unit has to let the agent do that.

@@ -1,8 +1,9 @@
 //! `deploy/quickstart`: the reference deployment at work, shown by real requests.
 
+mod print;
+mod routed;
 mod shell;
 
-use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -11,33 +12,19 @@ use lvsmesh_tests::pages::{Client, Request};
 use lvsmesh_tests::probe::Prober;
 use lvsmesh_tests::reference::{Reference, Window, lost_outside};
 use lvsmesh_tests::{eventually, pace};
-
-/// Prints a line at once: what is shown here is read while it happens.
-fn say(line: &str) {
-    let mut out = std::io::stdout().lock();
-    // A reader that has gone away does not stop the demonstration.
-    let _closed = writeln!(out, "{line}").and_then(|()| out.flush());
-}
-
-fn heading(text: &str) {
-    say(&format!("\n== {text}"));
-}
-
-/// A command as the reader would type it; what it prints follows.
-fn typed(command: &str) {
-    say(&format!("\n$ {command}"));
-}
+use print::{heading, say, typed};
 
 fn milliseconds(span: Duration) -> String {
     format!("{:.0} ms", span.as_secs_f64() * 1000.0)
 }
 
 fn main() -> ExitCode {
-    let shell = match std::env::args().skip(1).collect::<Vec<_>>().as_slice() {
-        [] => false,
-        [argument] if argument == "--shell" => true,
+    let demonstration: fn() = match std::env::args().skip(1).collect::<Vec<_>>().as_slice() {
+        [] => || show(false),
+        [argument] if argument == "--shell" => || show(true),
+        [argument] if argument == "--routed" => routed::show,
         other => {
-            say(&format!("usage: quickstart [--shell], not {other:?}"));
+            say(&format!("usage: quickstart [--shell|--routed], not {other:?}"));
             return ExitCode::from(2);
         }
     };
@@ -46,7 +33,7 @@ fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|fault| {
         say(&format!("\nquickstart: {}", sentence(fault.payload_as_str().unwrap_or_default())));
     }));
-    let outcome = std::panic::catch_unwind(|| show(shell));
+    let outcome = std::panic::catch_unwind(demonstration);
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) => {

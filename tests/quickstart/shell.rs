@@ -9,7 +9,7 @@ use lvsmesh_tests::pki::Files;
 use lvsmesh_tests::process::program;
 use lvsmesh_tests::reference::Reference;
 
-use crate::say;
+use crate::print::say;
 
 /// Asks for a machine and starts a shell there, until there is nothing more to read.
 pub(crate) fn offer(running: &Reference) {

@@ -162,6 +162,7 @@ fn document(rng: &mut Rng) -> Document {
                 coexist: Coexist::Yield,
                 peers: lvsmesh_core::model::Peers::Multicast,
             },
+            routed: Default::default(),
         }],
         pools: vec![
             Pool {

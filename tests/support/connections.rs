@@ -57,6 +57,11 @@ impl Connections {
         Self(all.into_iter().map(open).collect())
     }
 
+    /// Asks once over each, and counts those that the same real server answers as `before`.
+    pub fn survivors(&mut self, before: &[Option<u8>]) -> usize {
+        self.ask().iter().zip(before).filter(|(now, before)| now.is_some() && now == before).count()
+    }
+
     /// Asks once over each; for each that still works, the last byte of the server's address.
     pub fn ask(&mut self) -> Vec<Option<u8>> {
         let ask = |connection: &mut TcpStream| -> io::Result<u8> {

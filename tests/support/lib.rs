@@ -4,7 +4,8 @@
 //!   Lab      namespaces, a switch between them, links that can be cut        netns, link, lab
 //!   Fleet    agents, certificates, lvsctl, on the nodes of a lab             pki, agent, ctl, fleet
 //!   Cluster  a fleet or a keepalived pair on three networks, and accidents    cluster, disk, accidents
-//!   Site     machines that boot, with the package on them                     machine, site
+//!   Routed   directors behind a BGP router                                   routed
+//!   Site      machines that boot, with the package on them                     machine, site
 //!   peers    keepalived, FRR, tshark, a name server, an OTLP receiver, a browser          process, peers, browser
 //!   load     pages and their clients, open connections, one datagram a millisecond  pages, connections, probe
 //!   truth    frames at the switch, route events and addresses in a node      capture, monitor, link, watcher, split_brain
@@ -39,6 +40,7 @@ pub mod pki;
 pub mod probe;
 pub mod process;
 pub mod reference;
+pub mod routed;
 pub mod site;
 pub mod split_brain;
 pub mod watcher;

@@ -1,6 +1,7 @@
 //! Programs that other people wrote, beside which a fleet must live.
 
 mod awkward;
+pub mod bgp;
 mod consul;
 mod dig;
 mod etcd;

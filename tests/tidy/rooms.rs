@@ -12,14 +12,14 @@ use source::{Files, Imports, imports};
 #[rustfmt::skip]
 const ROOMS: [(&str, &[&str]); 6] = [
     ("core", &[
-        "lib", "doctor", "notify", "trace", "auto_rollback", "preview", "publishing", "verdict", "fault_tolerance", "placement", "plan", "discovery",
+        "lib", "doctor", "notify", "trace", "auto_rollback", "preview", "publishing", "verdict", "fault_tolerance", "routed", "placement", "plan", "discovery",
         "ranking", "probing", "failback", "state", "membership", "command", "events", "pki", "document", "health", "lease", "vrrp", "packet", "model",
         "time", "version",
     ]),
     ("common", &["lib", "otlp", "text", "tree"]),
     ("proto", &["lib", "backup", "convert", "json", "version"]),
     ("agent", &[
-        "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status", "controllers", "doctor", "notify", "publishing", "discovery", "health", "pki",
+        "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status", "routed", "controllers", "doctor", "notify", "publishing", "discovery", "health", "pki",
         "fleet", "reconcile", "lease", "guard", "raft", "node", "clients", "transport", "tls", "scripts", "telemetry", "config",
     ]),
     ("interop", &["lib", "fuzzing", "export", "import", "agent_config", "ipvsadm"]),

@@ -5,6 +5,7 @@ use lvsmesh_core::document;
 use lvsmesh_core::document::level::{Need, beyond, keep_hidden};
 use lvsmesh_core::model::{Amendment, Document};
 use lvsmesh_core::placement::implied_sysctls;
+use lvsmesh_core::routed::directors;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::{Feature, OLDEST, UNDECLARED};
 use lvsmesh_kernel::clock::unix_ms;
@@ -86,6 +87,28 @@ pub(super) fn check_message(message: &str) -> Result<(), CallError> {
     }
 }
 
+/// One line for each routed address that the document removes and an unreachable director announces.
+fn still_announced(state: &State, document: &Document) -> Vec<String> {
+    let mut lines = Vec::new();
+    for vip in state.document().routed() {
+        let Some(gone) = vip
+            .addresses
+            .iter()
+            .find(|it| document.routed().all(|new| !new.addresses.contains(it)))
+        else {
+            continue;
+        };
+        let silent = directors(state, vip).filter(|it| it.route.is_none());
+        lines.extend(silent.map(|it| {
+            format!(
+                "{} is unreachable, and may go on announcing {gone} until its agent is back",
+                it.member.name
+            )
+        }));
+    }
+    lines
+}
+
 /// What of a change has the highest feature level.
 pub(super) fn need(document: &Document, on_trial: bool) -> Need {
     let command = match on_trial {
@@ -102,7 +125,8 @@ pub(super) fn complete(
     context: &CallContext,
 ) -> Result<Vec<String>, CallError> {
     let kept = keep_hidden(document, state.document(), context.level);
-    let faults = if kept.is_empty() { Vec::new() } else { document::faults(document) };
+    let mut faults = if kept.is_empty() { Vec::new() } else { document::faults(document) };
+    faults.extend(document::routing_loops(document, state.members()));
     if !faults.is_empty() {
         return Err(CallError::Document(v1::Faults::from(&*faults)));
     }
@@ -246,6 +270,7 @@ async fn propose(
 pub(super) async fn remarks(fleet: &FleetHandle, document: &Document) -> Vec<String> {
     let mut warnings = interface_check::missing(fleet, document).await;
     warnings.extend(document::advice(document));
+    warnings.extend(still_announced(&fleet.applied(), document));
     let before = implied_sysctls(fleet.applied().document());
     for (name, why) in implied_sysctls(document).into_iter().filter(|it| !before.contains(it)) {
         warnings.push(format!("fleet.ipvs.sysctls: {name} is set to 1 {why}. It applies to every IPVS service on the directors; write 0 under `values` to keep it off"));

@@ -59,7 +59,7 @@ pub struct Rpc {
 
 /// Every RPC there is, with the least role that may call it. One that is not here is refused.
 #[rustfmt::skip]
-pub const RPCS: [Rpc; 67] = [
+pub const RPCS: [Rpc; 69] = [
     Rpc { path: "/lvsmesh.v1.Control/Apply",                   access: Role(Editor),        span: Some("api.apply") },
     Rpc { path: "/lvsmesh.v1.Control/ApplyOnTrial",            access: Role(Editor),        span: Some("api.apply_on_trial") },
     Rpc { path: "/lvsmesh.v1.Control/Plan",                    access: Role(Viewer),        span: Some("api.plan") },
@@ -77,6 +77,7 @@ pub const RPCS: [Rpc; 67] = [
     Rpc { path: "/lvsmesh.v1.Control/Explain",                 access: Role(Viewer),        span: Some("api.explain") },
     Rpc { path: "/lvsmesh.v1.Control/SetOverride",             access: Role(Operator),      span: Some("api.set_override") },
     Rpc { path: "/lvsmesh.v1.Control/Drain",                   access: RoleOrOwn(Operator), span: Some("api.drain") },
+    Rpc { path: "/lvsmesh.v1.Control/DrainDirector",           access: Role(Operator),      span: Some("api.drain_director") },
     Rpc { path: "/lvsmesh.v1.Control/RemoveNode",              access: Role(Admin),         span: Some("api.remove_node") },
     Rpc { path: "/lvsmesh.v1.Control/ForceRemoveNode",         access: Role(Admin),         span: Some("api.remove_node") },
     Rpc { path: "/lvsmesh.v1.Control/ListIpvs",                access: Role(Viewer),        span: Some("api.list_ipvs") },
@@ -115,6 +116,7 @@ pub const RPCS: [Rpc; 67] = [
     Rpc { path: "/lvsmesh.internal.v1.Peer/Recall",            access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Merge",             access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Resign",            access: Access::Member,              span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/ReportRoutes",      access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/SyncLog",           access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Ping",              access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Rejoin",            access: Access::Member,              span: None },
@@ -465,7 +467,7 @@ mod tests {
         /// The least role for each call that operators have. A new call needs a line here, and thought.
         const LEAST: &str = "
             viewer:   Get Plan Status WatchTraffic Explain History ListEvents WatchEvents Watch Version ListIpvs ListIpvsConnections GetIpvsConfig Examine Describe ListCertificates WhoAmI OpenPage Trace GetUpgrade
-            operator: Drain SetOverride Failover ZeroIpvs
+            operator: Drain DrainDirector SetOverride Failover ZeroIpvs
             editor:   Apply ApplyOnTrial Confirm RestoreIpvs SyncPool
             admin:    RemoveNode ForceRemoveNode SaveSnapshot CreateToken ListTokens RevokeToken RotateAuthority CreateOperator ListOperators RevokeOperator FinalizeUpgrade
         ";

@@ -204,6 +204,13 @@ impl Control for ControlService {
         Ok(Response::new(drain::drain(&self.handles.fleet, request).await?))
     }
 
+    async fn drain_director(
+        &self,
+        request: Request<v1::DrainDirectorRequest>,
+    ) -> Result<Response<v1::DrainDirectorResponse>, Status> {
+        Ok(Response::new(super::drain_director::drain(&self.handles.fleet, request).await?))
+    }
+
     async fn remove_node(
         &self,
         request: Request<v1::RemoveNodeRequest>,

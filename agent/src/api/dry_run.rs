@@ -1,11 +1,13 @@
 //! What a change would have this node do to its kernel.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use lvsmesh_core::command::Command;
 use lvsmesh_core::model::Member;
+use lvsmesh_core::placement::place;
+use lvsmesh_core::plan::NodePlan;
 use lvsmesh_core::plan::{Counters, Observed, Op, ServiceKey};
 use lvsmesh_core::preview::{Ahead, cut, foresee};
 use lvsmesh_kernel::ipvs::Ipvs;
@@ -59,10 +61,17 @@ pub(super) async fn own(
     let id = kernel.fleet.identity.id;
     let holding = *kernel.fleet.lease.tenure.borrow() != Tenure::None;
     let director = state.member(id).is_some_and(Member::is_director);
-    let ahead = move || Ahead::of(&state, command).map(|ahead| ahead.plans(id, holding));
+    let ahead = move || {
+        let now = if state.document().routed().next().is_some() {
+            place(&state, id, holding)
+        } else {
+            NodePlan::default()
+        };
+        Ahead::of(&state, command).map(|ahead| (now, ahead.plans(id, holding)))
+    };
     let plans =
         tokio::task::spawn_blocking(ahead).await.map_err(|error| internal(chain(&error)))?;
-    let plans = plans?;
+    let (now, plans) = plans?;
 
     let owned = kernel.owned.load().map_err(|error| internal(chain(&error)))?;
     let scope = Scope::of(director || !owned.services.is_empty(), &plans[0], &owned);
@@ -85,12 +94,21 @@ pub(super) async fn own(
         connections_cut: cut(&op.action, &counted),
         later,
     };
+    let routed: BTreeSet<&ServiceKey> = now.director.routed_services().collect();
+    let of_routed = foreseen
+        .first
+        .ops
+        .iter()
+        .chain(&foreseen.then)
+        .filter(|op| op.action.service().is_some_and(|key| routed.contains(key)));
+    let routed_connections_cut = of_routed.map(|op| cut(&op.action, &counted)).sum();
     let first = foreseen.first.ops.iter().map(|op| operation(op, false));
     let all: Vec<_> = first.chain(foreseen.then.iter().map(|op| operation(op, true))).collect();
     Ok(v1::PlannedNode {
         node: kernel.fleet.identity.name.clone(),
         fault: String::new(),
         holding,
+        routed_connections_cut,
         count: all.len() as u64,
         connections_cut: all.iter().map(|operation| operation.connections_cut).sum(),
         operations: all.into_iter().take(SHOWN).collect(),

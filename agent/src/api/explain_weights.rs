@@ -22,6 +22,7 @@ use crate::fleet::verdict_facts::facts;
 use crate::status::ipvs_table;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::quorum;
+use crate::status::routed;
 
 /// As many names are told where none is near the one asked for.
 const NAMES: usize = 10;
@@ -64,6 +65,10 @@ pub(super) async fn explain(
     let mut answer = answer(&state, &service, holder, &pools, &directors);
     let quorum = quorum(&kernel.fleet.raft.status.borrow(), &answers).is_some();
     if let Some(view) = placement::explain(&state).iter().find(|view| view.name == service) {
+        if let Some(vip) = state.document().routed().find(|vip| vip.name == view.vip) {
+            let status = routed::status(&state, vip, &answers);
+            (answer.holder, answer.routed) = (status.holder, status.routed);
+        }
         let verdict = facts(&state, &answers, quorum).verdict(view);
         verdict.level().name().clone_into(&mut answer.verdict);
         answer.reasons = verdict.0.iter().map(Into::into).collect();

@@ -23,7 +23,13 @@ pub(super) async fn failover(
                 tracing::info!(to = message.to, author = context.author, "failover requested");
                 let wish = Trigger::Operator(&context);
                 let moved = handover::to(handover, &message.to, context.deadline, wish).await?;
-                Ok(v1::FailoverResponse { from: moved.from, to: moved.to, epoch: moved.epoch })
+                let only_leadership = handover.fleet.applied().document().is_all_routed();
+                Ok(v1::FailoverResponse {
+                    from: moved.from,
+                    to: moved.to,
+                    epoch: moved.epoch,
+                    only_leadership,
+                })
             },
             async |channels, address| {
                 channels

@@ -27,14 +27,14 @@ pub(super) async fn unclaimable(
     let known: BTreeSet<&String> =
         answers.values().flatten().flat_map(|said| &said.interfaces).collect();
     let lacking =
-        document.vips.iter().filter(|vip| !known.is_empty() && !known.contains(&vip.interface));
+        document.held().filter(|vip| !known.is_empty() && !known.contains(&vip.interface));
     lacking
         .map(|vip| (vip.name.clone(), format!("no director has an interface `{}`", vip.interface)))
         .collect()
 }
 
 fn interfaces(document: &Document) -> impl Iterator<Item = &str> {
-    document.vips.iter().map(|vip| vip.interface.as_str())
+    document.held().map(|vip| vip.interface.as_str())
 }
 
 fn lacking(state: &State, answers: &Answers, document: &Document) -> Vec<String> {
@@ -46,7 +46,7 @@ fn lacking(state: &State, answers: &Answers, document: &Document) -> Vec<String>
             (!said.interfaces.is_empty()).then_some((member.name.as_str(), &*said.interfaces))
         })
         .collect();
-    let vips = document.vips.iter().enumerate();
+    let vips = document.vips.iter().enumerate().filter(|(_, vip)| !vip.is_routed());
     vips.filter_map(|(index, vip)| {
         let without = told.iter().filter(|(_, has)| !has.contains(&vip.interface));
         let names: Vec<&str> = without.map(|(name, _)| *name).collect();

@@ -23,6 +23,7 @@ use crate::fleet::membership_check::NonMemberKind;
 use crate::fleet::peer_check::Judgement;
 use crate::fleet::status_reports;
 use crate::health::probe_server;
+use crate::routed::leader_reports;
 use crate::status::ipvs_table::failed;
 use crate::status::watch::withdrawn;
 use crate::tls::peer_identity::Caller;
@@ -282,6 +283,15 @@ impl Peer for PeerService {
             .accept_resignation(&self.handles.resignations, request.into_inner(), deadline)
             .await?;
         Ok(Response::new(wire::ResignResponse {}))
+    }
+
+    async fn report_routes(
+        &self,
+        request: Request<wire::RouteReports>,
+    ) -> Result<Response<wire::ReportRoutesResponse>, Status> {
+        let fleet = &self.handles.fleet;
+        fleet.check_sender(request.extensions().get::<Caller>(), request.get_ref().node)?;
+        Ok(Response::new(leader_reports::accept(fleet, request.into_inner()).await?))
     }
 
     type WatchSelfStream = BoxStream<'static, Result<wire::SelfResponse, Status>>;

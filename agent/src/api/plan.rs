@@ -70,7 +70,21 @@ pub(super) async fn plan(
         }
     }
     answer.nodes = ask(kernel, context, members, command, revision).await;
+    if state.document().routed().next().is_some() {
+        answer.connections_cut =
+            Some(connections_cut(&answer.nodes, state.document().fleet.ipvs.sync.is_some()));
+    }
     Ok(answer)
+}
+
+/// Held groups have their connections on the holder. Routed ones have them on all directors; with `sync`, each has a copy of all.
+fn connections_cut(nodes: &[v1::PlannedNode], sync: bool) -> u64 {
+    let held = nodes
+        .iter()
+        .filter(|it| it.holding)
+        .map(|it| it.connections_cut.saturating_sub(it.routed_connections_cut));
+    let routed = nodes.iter().map(|it| it.routed_connections_cut);
+    held.sum::<u64>() + if sync { routed.max().unwrap_or(0) } else { routed.sum() }
 }
 
 /// Asks all at once; the answers come in the nodes' order.

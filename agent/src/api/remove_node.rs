@@ -38,6 +38,7 @@ pub(super) async fn remove(
             || async {
                 before_removal(handover, &name, context.deadline).await?;
                 let pools = pools_with(&handover.fleet.applied(), &name);
+                let still_announced = still_announced(&handover.fleet, &name).await;
                 let vacates = handover.fleet.applied().allows(Feature::Vacating);
                 let command = Command::Remove { name: name.clone(), vacates };
                 let what = format!("node remove {name}");
@@ -47,7 +48,12 @@ pub(super) async fn remove(
                 };
                 tracing::info!(%name, %id, author = context.author, "node removed");
                 forgotten(&handover.fleet, id, context.deadline).await?;
-                Ok(v1::RemoveNodeResponse { id: id.0, pools, keeps_traffic: !vacates })
+                Ok(v1::RemoveNodeResponse {
+                    id: id.0,
+                    pools,
+                    keeps_traffic: !vacates,
+                    still_announced,
+                })
             },
             async |channels, address| {
                 channels
@@ -85,6 +91,19 @@ pub(super) async fn exclude(fleet: &FleetHandle, member: &Member) -> bool {
         );
     }
     excluded
+}
+
+/// The routed VIP groups of that node, if its agent cannot withdraw them.
+async fn still_announced(fleet: &FleetHandle, name: &str) -> Vec<String> {
+    let state = fleet.applied();
+    let Some(member) = state.member_by_name(name) else { return Vec::new() };
+    let groups: Vec<String> = state
+        .document()
+        .routed()
+        .filter(|vip| vip.routed.includes(member))
+        .map(|vip| vip.name.clone())
+        .collect();
+    if groups.is_empty() || fleet.ask(member).await.is_ok() { Vec::new() } else { groups }
 }
 
 /// Names of the pools that have an address of that node, if it may be a real server.

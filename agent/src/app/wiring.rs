@@ -32,7 +32,7 @@ use crate::pki::handle::Pki;
 use crate::pki::{lease_key_sync, renewal, rotation};
 use crate::raft::Applied;
 use crate::reconcile::applied_index::{self, AppliedIndex};
-use crate::reconcile::{self, NodeReport, Reconciler};
+use crate::reconcile::{self, NodeReport, Reconciler, RoutedRound};
 use crate::status::diagnostics::Diagnostics;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::local_node::LocalNode;
@@ -40,12 +40,13 @@ use crate::telemetry::Telemetry;
 use crate::transport::rate_limit::RateLimiter;
 use crate::ui::WebUi;
 use crate::ui::sessions::Sessions;
-use crate::{discovery, publishing};
+use crate::{discovery, publishing, routed};
 
 pub(super) struct Wiring {
     pub(super) handles: Handles,
     local: Arc<LocalNode>,
     metrics: Sources,
+    rounds: watch::Sender<Option<RoutedRound>>,
 }
 
 impl Wiring {
@@ -79,6 +80,7 @@ impl Wiring {
         let (shutdown, rate_limit) = (CancellationToken::new(), RateLimiter::default());
         let owned = OwnerRecord::below(&config.data_dir).or_below(&config.run_dir);
         let kernel = KernelReader { fleet: fleet.clone(), owned };
+        let rounds = watch::Sender::default();
         let handles = Handles {
             pki: Pki {
                 fleet: fleet.clone(),
@@ -97,6 +99,7 @@ impl Wiring {
             },
             hash_order: hash_order::HashOrder {
                 fleet: fleet.clone(),
+                rounds: rounds.subscribe(),
                 report: local.report.clone(),
             },
             pools: PoolSync { fleet: fleet.clone(), pushed: PushQueues::default() },
@@ -127,7 +130,7 @@ impl Wiring {
             diagnostics,
             shutdown,
         };
-        Self { handles, local, metrics }
+        Self { handles, local, metrics, rounds }
     }
 
     fn fleet(&self) -> FleetHandle {
@@ -181,6 +184,16 @@ impl Wiring {
                 faults,
             };
             spawn.part("VIP routes", routing.run(self.stop()));
+            let routed = routed::RoutedVips {
+                fleet: self.fleet(),
+                rounds: self.rounds.subscribe(),
+                tracked: self.local.tracked.clone(),
+                daemon: self.local.config.routing.clone(),
+                hash_order: self.handles.hash_order.clone(),
+                put_back: unordered.clone(),
+                routes: self.local.observer.routes.clone(),
+            };
+            spawn.part("routed VIPs", routed::run(routed, self.stop()));
         }
         let reconciler = Reconciler {
             routing: routing_faults,
@@ -195,6 +208,7 @@ impl Wiring {
             lease: fleet.lease.clone(),
             guard,
             report,
+            routed: self.rounds.clone(),
         };
         spawn.part(
             "applied index",

@@ -61,6 +61,7 @@ fn every_default_that_the_file_shows_is_the_default() {
     let mut expected = parse(LEAST).unwrap();
     // Those that have no default show an example.
     expected.notify = vec!["/etc/lvsmesh/notify".to_owned()];
+    expected.routing = Some(RoutingDaemon::Bird("/run/bird/bird.ctl".into()));
     expected.notify_fifo = Some("/run/lvsmesh/notify".into());
     let program = ["/usr/lib/nagios/plugins/check_mysql_alive", "--verbose"];
     let program = program.map(ToOwned::to_owned).to_vec();

@@ -148,7 +148,7 @@ fn view(state: &State, own: NodeId, report: &NodeReport, voters: &BTreeSet<NodeI
         without: WithoutQuorum { policy, rank, directors },
         standing,
         priority: priority(standing),
-        vips: if director { state.document().vips.clone() } else { vec![] },
+        vips: if director { state.document().held().cloned().collect() } else { vec![] },
         down: report.unclaimable.keys().cloned().collect(),
         // A removed node counts until Raft's configuration no longer has it.
         peers: state

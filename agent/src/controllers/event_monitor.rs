@@ -103,7 +103,11 @@ async fn without_quorum(fleet: &FleetHandle, ask: bool) {
 /// Puts what is news into the log. What is not committed is news the next time as well.
 async fn tell(fleet: &FleetHandle, mut facts: Vec<Fact>) {
     let state = fleet.serving.state();
-    facts.retain(|fact| state.is_news(fact));
+    // The leader has the lease even if no VIP needs it.
+    let about_holder = |fact: &Fact| matches!(fact, Fact::Holds { .. } | Fact::Unheld { .. });
+    facts.retain(|fact| {
+        state.is_news(fact) && !(about_holder(fact) && state.document().is_all_routed())
+    });
     if facts.is_empty() || !state.allows(Feature::Events) {
         return;
     }

@@ -310,7 +310,7 @@ async fn best(fleet: &FleetHandle) -> Result<Member, CallError> {
 /// Why that director is worse than this node, if this node holds.
 fn deficit(fleet: &FleetHandle, answer: &SelfResponse) -> Option<Deficit> {
     let holds = *fleet.lease.tenure.borrow() != Tenure::None;
-    let groups = fleet.applied().document().vips.len();
+    let groups = fleet.applied().document().held().count();
     Fitness::from(answer).deficit(&fleet.local.fitness(), groups).filter(|_| holds)
 }
 

@@ -3,7 +3,7 @@
 //! *In*: this kernel's order and the holder's. *Out*: what the reconciler is to put back. Runs on directors that do not hold: nobody sends packets to them.
 //! [`lvsmesh_core::plan::hash_schedulers`] says why the order matters, and works out what to put back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -20,8 +20,7 @@ use tonic::Code;
 
 use crate::fleet::handle::FleetHandle;
 use crate::lease::Tenure;
-use crate::reconcile::NodeReport;
-use crate::reconcile::PutBack;
+use crate::reconcile::{NodeReport, PutBack, RoutedRound};
 use crate::transport::channels::one_line;
 
 /// Between two looks. The order changes when real servers come and go; reading it costs the holder a request for each such service.
@@ -35,6 +34,7 @@ type Orders = BTreeMap<ServiceKey, Vec<SocketAddr>>;
 pub struct HashOrder {
     pub(crate) fleet: FleetHandle,
     pub(crate) report: watch::Receiver<NodeReport>,
+    pub(crate) rounds: watch::Receiver<Option<RoutedRound>>,
 }
 
 /// Has the reconciler put back what is out of order, until `shutdown` is cancelled.
@@ -56,29 +56,50 @@ async fn compare(task: &HashOrder, out: &mpsc::Sender<PutBack>) -> Result<(), St
         return Ok(());
     }
     let Some(leader) = leader(&task.fleet) else { return Ok(()) };
-    let own = orders(task).await.map_err(|error| chain(&error))?;
+    follow(task, &leader, None, out).await.map(drop)
+}
+
+/// Compares with `other`'s order: these `routed` services, or else all of held groups if `other` holds. Returns whether they were found equal.
+pub(crate) async fn follow(
+    task: &HashOrder,
+    other: &Member,
+    routed: Option<&BTreeSet<ServiceKey>>,
+    out: &mpsc::Sender<PutBack>,
+) -> Result<bool, String> {
+    let all = task
+        .rounds
+        .borrow()
+        .iter()
+        .flat_map(|round| round.tables.values())
+        .flat_map(|it| it.services.clone())
+        .collect::<BTreeSet<_>>();
+    let own = orders(task, |key| routed.map_or(!all.contains(key), |routed| routed.contains(key)))
+        .await
+        .map_err(|error| chain(&error))?;
     if own.is_empty() {
-        return Ok(());
+        return Ok(true);
     }
     let services = own.iter().map(|(key, order)| described(key, order, false)).collect();
-    let mut peer = task.fleet.channels.peer(leader.grpc);
-    let answer =
-        match timeout(task.fleet.timeouts.answer, peer.order(OrderRequest { services })).await {
-            Ok(Ok(answer)) => answer.into_inner(),
-            // Its version is older; that ends with the upgrade.
-            Ok(Err(status)) if status.code() == Code::Unimplemented => return Ok(()),
-            Ok(Err(status)) => return Err(format!("{}: {}", leader.name, one_line(&status))),
-            // It may be about to be replaced, and is asked again soon.
-            Err(_) => return Ok(()),
-        };
-    if !answer.holding {
-        return Ok(());
+    let (mut peer, request) =
+        (task.fleet.channels.peer(other.grpc), OrderRequest { services, routed: routed.is_some() });
+    let answer = match timeout(task.fleet.timeouts.answer, peer.order(request)).await {
+        Ok(Ok(answer)) => answer.into_inner(),
+        // Its version is older; that ends with the upgrade.
+        Ok(Err(status)) if status.code() == Code::Unimplemented => return Ok(false),
+        Ok(Err(status)) => return Err(format!("{}: {}", other.name, one_line(&status))),
+        // It may be about to be replaced, and is asked again soon.
+        Err(_) => return Ok(false),
+    };
+    if !answer.holding && routed.is_none() {
+        return Ok(false);
     }
-    for (service, real_servers) in differing(&own, &answer.services) {
+    let differing = differing(&own, &answer.services);
+    let equal = differing.is_empty();
+    for (service, real_servers) in differing {
         // The reconciler ends only with the agent.
         drop(out.send(PutBack { service, real_servers }).await);
     }
-    Ok(())
+    Ok(equal)
 }
 
 /// The node that should hold, unless it is this one.
@@ -101,16 +122,19 @@ fn differing(own: &Orders, holders: &[OrderedService]) -> Vec<(ServiceKey, Vec<S
         .collect()
 }
 
-/// What this node, as the holder, answers to a director that asks.
+/// What this node, as the holder or for routed services, answers to a director that asks.
 ///
 /// # Errors
 ///
 /// If the kernel does not say.
 pub async fn told(task: &HashOrder, request: &OrderRequest) -> Result<OrderResponse, KernelError> {
-    if !matches!(*task.fleet.lease.tenure.borrow(), Tenure::Holding { .. }) {
+    let holding = matches!(*task.fleet.lease.tenure.borrow(), Tenure::Holding { .. });
+    if !holding && !request.routed {
         return Ok(OrderResponse::default());
     }
-    Ok(OrderResponse { holding: true, services: others(&orders(task).await?, request) })
+    let asked: BTreeSet<&String> = request.services.iter().map(|it| &it.service).collect();
+    let own = orders(task, |key| asked.contains(&key.to_string())).await?;
+    Ok(OrderResponse { holding, services: others(&own, request) })
 }
 
 /// The services that the caller has in another order.
@@ -131,8 +155,12 @@ fn described(key: &ServiceKey, order: &[SocketAddr], whole: bool) -> OrderedServ
 }
 
 /// The order in this kernel, of services that this agent made and whose schedulers hash.
-async fn orders(task: &HashOrder) -> Result<Orders, KernelError> {
-    let keys: Vec<ServiceKey> = task.report.borrow().hashed.keys().copied().collect();
+async fn orders(
+    task: &HashOrder,
+    wanted: impl Fn(&ServiceKey) -> bool,
+) -> Result<Orders, KernelError> {
+    let keys: Vec<ServiceKey> =
+        task.report.borrow().hashed.keys().copied().filter(wanted).collect();
     let mut orders = Orders::new();
     if keys.is_empty() {
         return Ok(orders);
@@ -167,7 +195,7 @@ mod tests {
             (key(82), order([2, 1])),
         ]);
         let services = standby.iter().map(|(key, order)| described(key, order, false)).collect();
-        let told = others(&holder, &OrderRequest { services });
+        let told = others(&holder, &OrderRequest { services, routed: false });
         assert_eq!(told, [described(&key(80), &order([1, 2, 3]), true)]);
         assert_eq!(differing(&standby, &told), [(key(80), order([2, 1]))]);
         assert!(differing(&holder, &told).is_empty());

@@ -73,7 +73,7 @@ async fn offer(
     }
     let known = fleet.raft.status.borrow().leader;
     let leader = match fleet.raft.fault() {
-        _ if fleet.serving.holds() => None,
+        _ if fleet.serving.serves_alone() => None,
         // Raft's status stands still with the log.
         Some(_) => fleet.holder().await,
         None => known,

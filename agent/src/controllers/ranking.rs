@@ -72,7 +72,7 @@ async fn better_than(fleet: &FleetHandle, own: &Fitness) -> Option<(Member, Defi
     let voting = answers.iter().filter(|(_, answer)| Fitness::from(*answer).log.is_none());
     let majority = voting.count() > voters.len() / 2;
     let (member, deficit) =
-        successor(own, ranked, state.document().vips.len(), majority, policy(fleet))?;
+        successor(own, ranked, state.document().held().count(), majority, policy(fleet))?;
     Some((member.clone(), deficit))
 }
 

@@ -48,7 +48,8 @@ async fn keep(raft: &RaftHandle, interfaces: &Interfaces, observer: &Observer) {
             (document, resolved) = (Arc::clone(state.document()), Instant::now());
             // A lone director has nobody to be compared with.
             let compared = state.members().filter(|member| member.is_director()).count() > 1;
-            uplinks.resolve(&interfaces.vips(if compared { &document.vips } else { &[] }));
+            let groups: Vec<Vip> = document.held().filter(|_| compared).cloned().collect();
+            uplinks.resolve(&interfaces.vips(&groups));
         }
         let connected = uplinks.step();
         observer.connected.send_if_modified(|known| {

@@ -1,15 +1,22 @@
 //! Which real servers still have connections, so that one that leaves its pool can go.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::net::SocketAddr;
 
+use futures_util::future::join_all;
+use lvsmesh_core::command::Announcement;
 use lvsmesh_core::model::Protocol;
+use lvsmesh_core::placement::listened;
 use lvsmesh_core::plan::ServiceKey;
+use lvsmesh_core::routed::{Director, directors};
 use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::ipvs::Ipvs;
+use lvsmesh_proto::v1;
+use tokio::time::timeout;
 
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::leader::CallContext;
 use crate::lease::Tenure;
 
 /// Knows who has connections.
@@ -18,7 +25,7 @@ pub(super) trait Usage: Clone + Send + Sync + 'static {
     fn in_use(&self) -> impl Future<Output = Option<BTreeSet<SocketAddr>>> + Send;
 }
 
-/// The leader holds the VIPs, so that its own table has all connections. While it does not, nobody knows.
+/// The leader holds the VIPs, so that its own table has all connections but those of routed groups. While it does not, nobody knows.
 impl Usage for FleetHandle {
     async fn in_use(&self) -> Option<BTreeSet<SocketAddr>> {
         let holds = matches!(*self.lease.tenure.borrow(), Tenure::Holding { .. });
@@ -36,6 +43,61 @@ impl Usage for FleetHandle {
             let datagrams = matches!(service, ServiceKey::Address { protocol: Protocol::Udp, .. });
             counters.active > 0 || (datagrams && counters.inactive > 0)
         });
-        Some(used.map(|((_, real_server), _)| real_server).collect())
+        Some(
+            used.map(|((_, real_server), _)| real_server)
+                .chain(on_other_directors(self).await?)
+                .collect(),
+        )
     }
+}
+
+/// Real servers that other directors have connections to for routed groups. One that the log knows to be unreachable has no traffic.
+async fn on_other_directors(fleet: &FleetHandle) -> Option<Vec<SocketAddr>> {
+    const UDP: u32 = 17;
+    let state = fleet.applied();
+    let document = state.document();
+    let routed =
+        document.services.iter().filter_map(|it| Some(listened(it, document.routed_group(it)?)));
+    let keys: BTreeSet<ServiceKey> = routed.flatten().collect();
+    let carries = |it: &Director<'_>| {
+        it.member.id != fleet.identity.id
+            && it.route.is_some_and(|route| route.announcement != Announcement::Withdrawn)
+    };
+    let others: BTreeMap<_, _> = document
+        .routed()
+        .flat_map(|vip| directors(&state, vip))
+        .filter(carries)
+        .map(|it| (it.member.id, it.member))
+        .collect();
+    let context = CallContext::own(&fleet.identity.name);
+    let tables = others.values().map(async |member| {
+        let (mut control, request) = (
+            fleet.channels.control(member.grpc),
+            v1::ListIpvsRequest { node: member.name.clone() },
+        );
+        Some(
+            timeout(fleet.timeouts.answer, control.list_ipvs(context.request(request)))
+                .await
+                .ok()?
+                .ok()?
+                .into_inner()
+                .services,
+        )
+    });
+    let mut used = Vec::new();
+    for table in join_all(tables).await {
+        for service in table?
+            .iter()
+            .filter(|it| ServiceKey::try_from(*it).is_ok_and(|key| keys.contains(&key)))
+        {
+            let open = service
+                .destinations
+                .iter()
+                .filter(|it| it.active > 0 || (service.protocol == UDP && it.inactive > 0));
+            used.extend(open.filter_map(|it| {
+                Some(SocketAddr::new(it.address.parse().ok()?, it.port.try_into().ok()?))
+            }));
+        }
+    }
+    Some(used)
 }

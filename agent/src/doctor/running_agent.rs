@@ -19,7 +19,7 @@ use nix::sys::socket::SockaddrStorage;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::{read, replicas};
+use super::{read, replicas, routes};
 use crate::config::Config;
 use crate::fleet::failover_readiness::FailoverReadiness;
 use crate::fleet::failure_impact::Risks;
@@ -96,6 +96,7 @@ impl Doctor {
         findings.extend(self.uplinks(known));
         findings.extend(self.strict_pair(&state));
         findings.extend(self.unready());
+        findings.extend(routes::examine(&state, &self.config.name, &self.observer.routes.borrow()));
         findings.extend(self.risks(&state).await);
         findings.extend(member.map(missing_addresses).unwrap_or_default());
         findings.extend(diverged);
@@ -151,7 +152,8 @@ impl Doctor {
     /// Whether a crash of this node or the other voter would be an outage.
     fn strict_pair(&self, state: &State) -> Option<Finding> {
         let (status, document) = (self.fleet.raft.status.borrow(), state.document());
-        let strict = document.fleet.no_quorum == NoQuorum::Strict && !document.vips.is_empty();
+        let strict =
+            document.fleet.no_quorum == NoQuorum::Strict && document.held().next().is_some();
         (strict && status.voters.len() == 2 && status.votes())
             .then(|| Finding::warning(Check::Membership, STRICT_PAIR.0, STRICT_PAIR.1))
     }

@@ -63,6 +63,9 @@ pub enum CallError {
     /// A machine that asks for itself means another one.
     #[error("node `{node}` may change only its own real servers, and {what} is not one of them")]
     NotOwn { node: String, what: String },
+    /// A drain would leave a routed VIP group without a director.
+    #[error("{name} is the last director of VIP group {group} that is not drained")]
+    LastDirector { name: String, group: String },
     /// A machine that asks for itself would undo what an operator did.
     #[error("{what} was {drain}")]
     DrainedByOthers {
@@ -293,6 +296,7 @@ impl CallError {
             ) => Code::NotFound,
             Self::Unfit { .. }
             | Self::Needed { .. }
+            | Self::LastDirector { .. }
             | Self::TooNew { .. }
             | Self::Outdated { .. }
             | Self::NobodyFit { .. }
@@ -360,7 +364,8 @@ impl CallError {
                 "upgrade lvs-agent on every node first, see `lvsctl upgrade status`; `lvsctl node remove` removes a node that is permanently gone".to_owned(),
             ),
             Self::Outdated { .. } => Some("install the same version as on the fleet's nodes; `lvsctl version` shows it".to_owned()),
-            Self::Needed { .. } => Some(
+            Self::LastDirector { .. } => Some("undrain another director first; nothing was changed".to_owned()),
+Self::Needed { .. } => Some(
                 "restart those agents, remove their nodes first, or add other nodes; nothing was changed".to_owned(),
             ),
             Self::Unreachable { .. } => {
@@ -477,6 +482,7 @@ impl CallError {
             | Self::UnknownToken { .. }
             | Self::Unfit { .. }
             | Self::Needed { .. }
+            | Self::LastDirector { .. }
             | Self::TooNew { .. }
             | Self::Outdated { .. }
             | Self::NobodyFit { .. }

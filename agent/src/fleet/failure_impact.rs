@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lvsmesh_core::command::Announcement;
 use lvsmesh_core::fault_tolerance::{Fleet, Loss, Node};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::placement::ServiceView;
@@ -9,18 +10,22 @@ use lvsmesh_core::ranking::Fitness;
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::fallback::Policy;
 use lvsmesh_proto::internal::v1::{Links, SelfResponse};
+use lvsmesh_proto::v1::DirectorRoute;
 
 use super::node_status::{Answers, heard, holder};
+use super::route_status::routes;
 
 /// The fleet, for asking what a loss would do.
 pub(crate) struct Risks<'a> {
     state: &'a State,
     fleet: Fleet,
+    /// Nodes that alone announce a routed VIP group, each with one such group.
+    sole_announcers: BTreeMap<NodeId, &'a str>,
 }
 
 impl<'a> Risks<'a> {
     pub(crate) fn of(state: &'a State, voters: &BTreeSet<NodeId>, answers: &Answers) -> Self {
-        let holder = holder(answers).filter(|_| !state.document().vips.is_empty());
+        let holder = holder(answers).filter(|_| state.document().held().next().is_some());
         let directors = state.members().filter(|it| it.is_director() && voters.contains(&it.id));
         let mut fleet = Fleet {
             voters: voters.clone(),
@@ -46,7 +51,21 @@ impl<'a> Risks<'a> {
             fleet.no_calls.extend(pairs(uncalled));
             fleet.no_lease.extend(pairs(unheard));
         }
-        Self { state, fleet }
+        let sole = state.document().routed().filter_map(|vip| {
+            let routes = routes(state, vip, answers);
+            // A drained director announces again when no other is ready.
+            let able = |it: &DirectorRoute| {
+                it.route()
+                    .is_some_and(|route| it.drained || route.effective() != Announcement::Withdrawn)
+            };
+            let (drained, active): (Vec<_>, Vec<_>) =
+                routes.iter().filter(|(_, it)| able(it)).partition(|(_, it)| it.drained);
+            match (active.as_slice(), drained.as_slice()) {
+                ([(only, _)], _) | ([], [(only, _)]) => Some((only.id, vip.name.as_str())),
+                _ => None,
+            }
+        });
+        Self { state, fleet, sole_announcers: sole.collect() }
     }
 
     /// Links between voters that do not work, one line each.
@@ -69,7 +88,11 @@ impl<'a> Risks<'a> {
 
     /// Why that loss would take VIPs down.
     pub(crate) fn outage(&self, node: NodeId, loss: Loss) -> Option<String> {
-        self.fleet.outage(node, loss).map(|outage| outage.to_string())
+        let routed = self
+            .sole_announcers
+            .get(&node)
+            .map(|group| format!("no other director announces VIP group {group}"));
+        self.fleet.outage(node, loss).map(|outage| outage.to_string()).or(routed)
     }
 
     /// The nodes whose failure would take VIPs down, by the reason. None with a single director, which is no surprise.

@@ -34,13 +34,23 @@ pub(crate) async fn serve<F: Future<Output = ()>>(
     shutdown: CancellationToken,
     duty: impl Fn(ServedState, watch::Receiver<Applied>) -> F,
 ) {
+    serve_while(ServedState::is_in_charge, serving, shutdown, duty).await;
+}
+
+/// The same while `condition` is true.
+pub(crate) async fn serve_while<F: Future<Output = ()>>(
+    condition: fn(&ServedState) -> bool,
+    serving: ServedState,
+    shutdown: CancellationToken,
+    duty: impl Fn(ServedState, watch::Receiver<Applied>) -> F,
+) {
     let work = async {
         loop {
-            serving.until_in_charge(true).await;
+            serving.until(condition, true).await;
             serving.refresh();
             tokio::select! {
                 biased;
-                () = serving.until_in_charge(false) => {}
+                () = serving.until(condition, false) => {}
                 () = duty(serving.clone(), serving.subscribe()) => return,
             }
         }

@@ -180,6 +180,6 @@ pub(crate) fn ranked<'a, 'b>(
     let mut directors: Vec<_> =
         answers.map(|(member, answer)| (member, Fitness::from(answer))).collect();
     directors.sort_by_key(|(member, _)| placement::standing(state, member.id).0);
-    ranking::rank(&mut directors, state.document().vips.len());
+    ranking::rank(&mut directors, state.document().held().count());
     directors
 }

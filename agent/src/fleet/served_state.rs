@@ -31,12 +31,16 @@ pub struct ServedState {
     tenure: watch::Receiver<Tenure>,
     local: Arc<Mutex<Local>>,
     view: watch::Sender<Applied>,
+    /// This director announces routed VIP groups and has lost the log, so it goes by its own health checks.
+    detached: watch::Sender<bool>,
 }
 
 #[derive(Debug)]
 struct Local {
     journal: Journal,
     /// The replicated state that the view was made from.
+    source: Arc<State>,
+    /// The same, marked if this node is detached.
     base: Applied,
     /// When the journal was last empty, or became shorter.
     progress: Instant,
@@ -48,8 +52,19 @@ impl ServedState {
     pub fn new(raft: RaftHandle, tenure: watch::Receiver<Tenure>) -> Self {
         let base = raft.state.borrow().clone();
         let view = watch::Sender::new(base.clone());
-        let local = Local { journal: Journal::default(), base, progress: Instant::now() };
-        Self { raft, tenure, local: Arc::new(Mutex::new(local)), view }
+        let local = Local {
+            journal: Journal::default(),
+            source: Arc::clone(&base.state),
+            base,
+            progress: Instant::now(),
+        };
+        Self {
+            raft,
+            tenure,
+            local: Arc::new(Mutex::new(local)),
+            view,
+            detached: watch::Sender::default(),
+        }
     }
 
     /// The view, as it changes.
@@ -68,6 +83,28 @@ impl ServedState {
     /// Whether this node holds the VIPs, or is about to.
     pub(crate) fn holds(&self) -> bool {
         *self.tenure.borrow() != Tenure::None
+    }
+
+    /// Whether this director of routed VIP groups has lost the log.
+    pub(crate) fn is_detached(&self) -> bool {
+        *self.detached.borrow()
+    }
+
+    /// Changes [`Self::is_detached`].
+    pub(crate) fn set_detached(&self, detached: bool) {
+        if self.detached.send_if_modified(|known| std::mem::replace(known, detached) != detached) {
+            self.rebase(&mut self.lock());
+        }
+    }
+
+    /// Whether this node acts on what the log does not take.
+    pub(crate) fn serves_alone(&self) -> bool {
+        self.holds() || self.is_detached()
+    }
+
+    /// Whether this node's own health checks decide its table.
+    pub(crate) fn runs_checks(&self) -> bool {
+        self.is_in_charge() || self.is_detached()
     }
 
     /// Whether this node leads a majority and can write.
@@ -94,13 +131,15 @@ impl ServedState {
         self.holds() && (stalled || !self.commits())
     }
 
-    /// Returns when [`Self::is_in_charge`] is as wanted.
-    pub(crate) async fn until_in_charge(&self, wanted: bool) {
+    /// Returns when `condition`, such as [`Self::is_in_charge`], is as wanted.
+    pub(crate) async fn until(&self, condition: fn(&Self) -> bool, wanted: bool) {
+        let mut detached = self.detached.subscribe();
         let (mut status, mut tenure) = (self.raft.status.clone(), self.tenure.clone());
-        while self.is_in_charge() != wanted {
+        while condition(self) != wanted {
             tokio::select! {
                 Ok(()) = status.changed() => {}
                 Ok(()) = tenure.changed() => {}
+                Ok(()) = detached.changed() => {}
                 // A write that hangs is no event.
                 () = sleep(Duration::from_secs(1)), if !wanted => {}
                 else => std::future::pending().await,
@@ -115,17 +154,14 @@ impl ServedState {
     /// If the log does not take it and this node does not hold.
     pub(crate) async fn submit(&self, command: Command) -> Result<(), ProposeError> {
         // Commands keep their order, so none overtakes the journal.
-        if !self.has_pending() && (self.commits() || !self.holds()) {
+        if !self.has_pending() && (self.commits() || !self.serves_alone()) {
             let overdue = async {
                 sleep(PATIENCE).await;
-                let mut tenure = self.tenure.clone();
-                if tenure.wait_for(|tenure| *tenure != Tenure::None).await.is_err() {
-                    std::future::pending::<()>().await;
-                }
+                self.until(Self::serves_alone, true).await;
             };
             tokio::select! {
                 biased;
-                proposed = self.raft.propose(command.clone()) => if proposed.is_ok() || !self.holds() {
+                proposed = self.raft.propose(command.clone()) => if proposed.is_ok() || !self.serves_alone() {
                     self.refresh();
                     return proposed.map(drop);
                 },
@@ -139,7 +175,7 @@ impl ServedState {
     pub(crate) fn push(&self, command: Command) -> Result<(), ProposeError> {
         self.refresh();
         let mut local = self.lock();
-        let Local { journal, base, progress } = &mut *local;
+        let Local { journal, base, progress, .. } = &mut *local;
         let cluster_version = base.state.cluster_version();
         if !command.is_allowed_at(cluster_version) {
             return Err(ProposeError::NotFinalized { needed: command.level(), cluster_version });
@@ -183,13 +219,17 @@ impl ServedState {
     /// Brings the view up to the newest applied state.
     pub(crate) fn refresh(&self) {
         let mut local = self.lock();
-        if !Arc::ptr_eq(&local.base.state, &self.raft.state.borrow().state) {
+        if !Arc::ptr_eq(&local.source, &self.raft.state.borrow().state) {
             self.rebase(&mut local);
         }
     }
 
     fn rebase(&self, local: &mut Local) {
         local.base = self.raft.state.borrow().clone();
+        local.source = Arc::clone(&local.base.state);
+        if self.is_detached() {
+            Arc::make_mut(&mut local.base.state).detach();
+        }
         let mut view = local.base.clone();
         if local.journal.first().is_some() {
             view.state = Arc::new(local.journal.view(&view.state));

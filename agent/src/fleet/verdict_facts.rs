@@ -1,11 +1,13 @@
 //! What a verdict needs beside the replicated state, as the nodes' answers tell it.
 
+use lvsmesh_core::model::Vip;
 use lvsmesh_core::ranking::Fitness;
 use lvsmesh_core::state::State;
-use lvsmesh_core::verdict::{Facts, Holder, Holding};
+use lvsmesh_core::verdict::{Announced, Facts, Holder, Holding};
 use lvsmesh_proto::internal::v1::SelfResponse;
 
 use super::node_status::{Answers, heard, holder};
+use super::route_status::{carriers, routes};
 use super::verdict_inputs::{disconnected, silent};
 
 /// `quorum`: a majority follows a leader.
@@ -37,7 +39,24 @@ pub(crate) fn facts(state: &State, answers: &Answers, quorum: bool) -> Facts {
             (usize::try_from(it.real_servers).unwrap_or(usize::MAX), it.reason.clone()),
         )
     });
-    Facts { holding, unchecked: unchecked.collect() }
+    let announced = |vip: &Vip| {
+        let routes = routes(state, vip, answers);
+        let carriers =
+            carriers(&routes).into_iter().filter_map(|it| answers.get(&it.id)?.as_ref().ok());
+        let refused = carriers.flat_map(|answer| answer.refused.clone()).collect();
+        (
+            vip.name.clone(),
+            Announced {
+                refused,
+                ..Announced::by(routes.iter().map(|(_, it)| (it.route(), it.drained)))
+            },
+        )
+    };
+    Facts {
+        holding,
+        unchecked: unchecked.collect(),
+        routed: state.document().routed().map(announced).collect(),
+    }
 }
 
 /// The node whose health checks count: the holder, or else the leader.

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::state::State;
-use lvsmesh_core::verdict::{Facts, Holder, Holding};
+use lvsmesh_core::verdict::{Facts, Holder, Holding, Reason};
 use lvsmesh_proto::internal::v1 as internal;
 use tokio::sync::watch;
 
+use super::route_status::OwnRoutes;
 use crate::lease::{LeaseHandle, LeaseStatus, Tenure};
 use crate::reconcile::NodeReport;
 
@@ -58,6 +59,7 @@ pub struct Observer {
     /// By VIP group, whether the gateway or an arbiter answers on its interface.
     pub(crate) connected: watch::Sender<BTreeMap<String, bool>>,
     pub(crate) checks: watch::Sender<CheckProgress>,
+    pub(crate) routes: watch::Sender<OwnRoutes>,
 }
 
 impl Observer {
@@ -72,9 +74,18 @@ impl Observer {
 
     /// The holder and the leader know all of it. Another node knows what the events tell.
     pub(crate) fn facts(&self, state: &State) -> Facts {
-        let unchecked = self.checks.borrow().unchecked.clone();
+        let mut facts =
+            Facts { unchecked: self.checks.borrow().unchecked.clone(), ..Facts::recorded(state) };
+        // A service that this kernel refuses is served while another director is ready.
+        for group in facts
+            .routed
+            .values_mut()
+            .filter(|it| matches!(it.reason, Some(Reason::DirectorsNotReady { ready: 0, .. })))
+        {
+            group.refused = self.report.borrow().refused.iter().map(ToString::to_string).collect();
+        }
         if !matches!(*self.tenure.borrow(), Tenure::Holding { .. }) {
-            return Facts { unchecked, ..Facts::recorded(state) };
+            return facts;
         }
         let (unleased, attached) = {
             let outlook = self.outlook.borrow();
@@ -94,7 +105,7 @@ impl Observer {
             disconnected,
             refused,
         };
-        Facts { holding: Holding::By(holder), unchecked }
+        Facts { holding: Holding::By(holder), ..facts }
     }
 }
 
@@ -107,13 +118,14 @@ impl Default for Observer {
             report: watch::channel(NodeReport::default()).1,
             connected: watch::Sender::default(),
             checks: watch::Sender::default(),
+            routes: watch::Sender::default(),
         }
     }
 }
 
 pub(super) fn silent(state: &State, attached: &[String]) -> BTreeSet<String> {
     let attached: BTreeSet<&String> = attached.iter().collect();
-    let groups = state.document().vips.iter();
+    let groups = state.document().held();
     let silent =
         groups.filter(|vip| !vip.addresses.iter().any(|it| attached.contains(&it.to_string())));
     silent.map(|vip| vip.name.clone()).collect()

@@ -28,11 +28,11 @@ pub async fn run(
 ) {
     let watch = async {
         loop {
-            serving.until_in_charge(false).await;
+            serving.until(ServedState::runs_checks, false).await;
             let checks = Checks::new(means.clone(), ProbeScheduler::sparse(means.most()));
             tokio::select! {
                 biased;
-                () = serving.until_in_charge(true) => {}
+                () = serving.until(ServedState::runs_checks, true) => {}
                 () = follow(serving.subscribe(), checks, means.most(), &shown) => return,
             }
             shown.send_replace(Opinion::default());

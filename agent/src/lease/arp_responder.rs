@@ -41,7 +41,7 @@ impl Responder {
     /// Opens the sockets if the agent is to answer for this group's VIPs; else `None`.
     pub(super) fn open(vip: &Vip, interface: &Interface) -> Result<Option<Self>, KernelError> {
         match vip.attach {
-            Attach::Address => return Ok(None),
+            Attach::Address | Attach::Routed => return Ok(None),
             Attach::Responder => {}
         }
         let (mut v4, mut v6): (Vec<Ipv4Addr>, Vec<Ipv6Addr>) = (vec![], vec![]);

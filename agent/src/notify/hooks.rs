@@ -196,7 +196,7 @@ async fn follow(teller: &mut Teller, subscriber: &Subscriber, hooks: &Hooks, tol
 fn vips(fleet: &FleetHandle) -> Vec<Vip> {
     let state = fleet.serving.state();
     let director = state.member(fleet.identity.id).is_some_and(Member::is_director);
-    if director { state.document().vips.clone() } else { Vec::new() }
+    if director { state.document().held().cloned().collect() } else { Vec::new() }
 }
 
 /// The services that this machine may forward.

@@ -3,7 +3,7 @@
 //! A round reads as little of the table as it can ([`Look`]), and compares only services that may differ. So the cost of changing one weight does not grow
 //! with the table. If the table turns out to be other than it was believed to be, the same round reads all of it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -12,9 +12,10 @@ use lvsmesh_core::model::{Member, NodeId, Vip, text};
 use lvsmesh_core::placement::{Change, Interfaces, Placer, needs_table};
 use lvsmesh_core::plan::hash_schedulers::Resting;
 use lvsmesh_core::plan::{
-    Action, Destination, Extent, NodePlan, Observed, Op, Owned, Plan, ServiceKey, TableAction,
-    diff_within, director_fault, real_server_fault,
+    Action, Destination, Extent, HostAction, NodePlan, Observed, Op, Owned, Plan, ServiceKey,
+    Sysctl, TableAction, diff_within, director_fault, real_server_fault,
 };
+use lvsmesh_core::routed::{self, GroupTable};
 use lvsmesh_kernel::{Kernel, Scope, chain, ipvs_missing};
 
 use super::execute::{AGAIN, Failure, explain, perform};
@@ -47,9 +48,10 @@ pub(super) struct Rounds<K> {
     pending: Change,
     last: Option<Last>,
     report: NodeReport,
+    routed: BTreeMap<String, GroupTable>,
 }
 
-/// Real servers that stand in another order than at the holder.
+/// Real servers that stand in another order than on the director that this one follows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PutBack {
     /// Of which service.
@@ -100,6 +102,7 @@ impl<K: Kernel> Rounds<K> {
             pending: Change::none(),
             last: None,
             report,
+            routed: BTreeMap::new(),
         })
     }
 
@@ -113,7 +116,17 @@ impl<K: Kernel> Rounds<K> {
 
     /// How long to wait before the next regular look.
     pub(super) fn pause(&self) -> Duration {
-        self.memory.pause()
+        // A director that looks too seldom would count as behind the log.
+        let longest = if self.routed.is_empty() { Duration::MAX } else { routed::PATIENCE / 3 };
+        self.memory.pause().min(longest)
+    }
+
+    pub(super) const fn routed(&self) -> &BTreeMap<String, GroupTable> {
+        &self.routed
+    }
+
+    pub(super) fn is_routed(&self, service: &ServiceKey) -> bool {
+        self.routed.values().any(|table| table.services.contains(service))
     }
 
     /// Counts a change that others made to what is ours.
@@ -140,20 +153,36 @@ impl<K: Kernel> Rounds<K> {
     /// everything and adds what is missing.
     pub(super) async fn put_back(&mut self, PutBack { service, real_servers }: &PutBack) {
         let Some(known) = self.memory.service(service) else { return };
-        let settings = |at: &SocketAddr| Some((*at, *known.destinations.get(at)?));
-        let known: Vec<(SocketAddr, Destination)> =
-            real_servers.iter().filter_map(settings).collect();
-        let remove = known.iter().map(|(at, _)| TableAction::RemoveDestination(*service, *at));
-        let add = known.iter().map(|(at, it)| TableAction::AddDestination(*service, *at, *it));
-        let reason = "the holder has its real servers in another order";
-        let ops: Vec<Op> = remove
-            .chain(add)
-            .map(|action| Op { action: action.into(), reason: reason.to_owned() })
-            .collect();
-        let performed = perform(&mut self.kernel, &ops).await;
-        self.report.operations += performed.done;
-        self.resting.forget();
-        if !performed.failures.is_empty() {
+        let plan = self.placer.plan();
+        let mut actions: Vec<Action> = Vec::new();
+        for (&at, &settings) in
+            real_servers.iter().filter_map(|at| known.destinations.get_key_value(at))
+        {
+            let resting = plan
+                .table
+                .get(service)
+                .and_then(|it| it.resting.get(&at).copied())
+                .filter(|_| settings.weight == 0);
+            let first = Destination { weight: resting.unwrap_or(settings.weight), ..settings };
+            actions.push(TableAction::RemoveDestination(*service, at).into());
+            actions.push(TableAction::AddDestination(*service, at, first).into());
+            actions.extend(
+                resting.map(|_| TableAction::SetDestination(*service, at, settings).into()),
+            );
+        }
+        // With this on, the kernel ends the connections of a real server that is removed for a moment.
+        let name = Sysctl("net/ipv4/vs/expire_nodest_conn".to_owned());
+        let scope = Scope { sysctls: [name.clone()].into(), ..Scope::default() };
+        let Ok(observed) = self.kernel.observe(&scope).await else { return };
+        if let Some(&value) = observed.sysctls.get(&name).filter(|value| **value != 0) {
+            actions.insert(0, HostAction::SetSysctl { name: name.clone(), value: 0 }.into());
+            actions.push(HostAction::SetSysctl { name, value }.into());
+        }
+        tracing::info!(%service, real_servers = real_servers.len(), "reordering real servers to hash like the other directors");
+        let outcomes = self.kernel.perform_all(&actions.iter().collect::<Vec<_>>()).await;
+        self.report.operations += outcomes.iter().flatten().count() as u64;
+        if outcomes.iter().any(Result::is_err) {
+            self.resting.forget();
             self.memory.forget();
         }
     }
@@ -291,7 +320,7 @@ impl<K: Kernel> Rounds<K> {
         let borrowed = member.is_director() && member.is_real_server();
         if let Some(guard) = &self.guard {
             // Before the first operation. A pure director's table is meant to outlive its agent.
-            guard.serve(&if borrowed { work.record.services.clone() } else { BTreeSet::new() });
+            guard.serve(&if borrowed { held(&work.record, plan) } else { BTreeSet::new() });
         }
         let resting = self.resting_due(&extent, &observed, plan);
         if work.ops.is_empty() {
@@ -338,7 +367,7 @@ impl<K: Kernel> Rounds<K> {
     fn settle(&mut self, settled: &Owned, borrowed: bool) -> Result<(), String> {
         self.keep(settled)?;
         if let Some(guard) = self.guard.as_ref().filter(|_| borrowed) {
-            guard.serve(&settled.services);
+            guard.serve(&held(settled, &self.placer.plan()));
         }
         Ok(())
     }
@@ -360,6 +389,7 @@ impl<K: Kernel> Rounds<K> {
         for failure in shortened(failures.difference(&known)) {
             tracing::warn!(%failure, "a kernel operation failed; continuing with the others");
         }
+        self.routed = routed::inspect(&observed, plan, &left);
         let no_ipvs = needs_ipvs && observed.table.is_none();
         let report = &mut self.report;
         report.warnings.extend(shortened(&failures));
@@ -443,6 +473,11 @@ impl<K: Kernel> Rounds<K> {
         self.report.last_drift = format!("{last} at {now}");
         self.report.drifted = Some(Instant::now());
     }
+}
+
+/// Our services without those of routed groups, which go on forwarding when the agent dies.
+fn held(owned: &Owned, plan: &NodePlan) -> BTreeSet<ServiceKey> {
+    &owned.services - &plan.director.routed_services().copied().collect()
 }
 
 /// Why a VIP could not be claimed on its interface.

@@ -2,16 +2,27 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Instant;
 
 use lvsmesh_core::command::Readiness;
 use lvsmesh_core::doctor::Finding;
 use lvsmesh_core::plan::hash_schedulers::digest;
 use lvsmesh_core::plan::{Extent, NodePlan, Observed, ServiceKey};
+use lvsmesh_core::routed::GroupTable;
 use lvsmesh_core::state::State;
 
 /// Of more lines of one kind, only the first are listed.
 const LINES: usize = 16;
+
+/// What a round found of the routed VIP groups. Unlike the report, it is published even if nothing has changed: it shows that the reconciler runs.
+#[derive(Clone, Debug)]
+pub struct RoutedRound {
+    /// The state that the round worked for.
+    pub state: Arc<State>,
+    /// By group.
+    pub tables: BTreeMap<String, GroupTable>,
+}
 
 /// What the last round found; published after every round.
 #[derive(Clone, Debug, PartialEq, Eq)]

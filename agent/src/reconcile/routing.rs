@@ -103,7 +103,7 @@ impl Routing {
             vip.vrrp.virtual_mac
                 || !(vip.routes.is_empty() && vip.rules.is_empty() && vip.prefixes.is_empty())
         };
-        let vips: Vec<Vip> = document.vips.iter().filter(|vip| needs(vip)).cloned().collect();
+        let vips: Vec<Vip> = document.held().filter(|vip| needs(vip)).cloned().collect();
         let outlook = self.outlook.borrow();
         let has = |vip: &IpAddr| outlook.attached.contains(vip) || outlook.answering.contains(vip);
         let claimed = |vip: &Vip| vip.addresses.iter().any(has);

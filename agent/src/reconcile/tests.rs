@@ -103,8 +103,8 @@ async fn real_servers_are_put_back_one_after_the_other_and_the_table_stays_as_pl
     let performed = machine.performed();
     let [one, two, three, four] = performed.as_slice() else { panic!("{performed:?}") };
     assert!(one.starts_with("remove") && one.contains(&second.to_string()), "{one}");
-    assert!(two.starts_with("remove") && two.contains(&first.to_string()), "{two}");
-    assert!(three.starts_with("add") && three.contains(&second.to_string()), "{three}");
+    assert!(two.starts_with("add") && two.contains(&second.to_string()), "{two}");
+    assert!(three.starts_with("remove") && three.contains(&first.to_string()), "{three}");
     assert!(four.starts_with("add") && four.contains(&first.to_string()), "{four}");
     assert_eq!(machine.kernel.state().table, table);
     let report = machine.round(Tenure::None).await;
@@ -465,6 +465,7 @@ impl Loop {
             },
             guard: None,
             report,
+            routed: Default::default(),
         };
         Self {
             _directory: directory,

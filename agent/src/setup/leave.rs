@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use lvsmesh_core::command::Readiness;
-use lvsmesh_kernel::Linux;
+use lvsmesh_kernel::address::Addresses;
+use lvsmesh_kernel::{Linux, route_devices};
 use lvsmesh_proto::internal::v1::ReportRequest;
 use tokio::time::sleep;
 use tonic::Request;
@@ -69,6 +70,14 @@ async fn clear(
         }
         Err(_) => None,
     };
+    // The router has to stop sending packets before the table goes.
+    let addresses = Addresses::open()?;
+    let [local, spare, _] = route_devices::read(&addresses).await?;
+    if !spare.is_empty() {
+        route_devices::assign(&addresses, &[local, [].into(), [].into()]).await?;
+        sleep(SETTLE).await;
+    }
+    route_devices::remove(&addresses).await?;
     let mut kernel = Linux::open()?;
     let mut left = reconcile::teardown(
         &mut kernel,

@@ -37,7 +37,9 @@ pub(super) fn of_groups(
 pub(super) fn of_directors(lines: &mut Warnings, state: &State, answers: &Answers) {
     let directors = heard(answers).filter_map(|(id, answer)| Some((state.member(id)?, answer)));
     let directors: Vec<_> = directors.filter(|(member, _)| member.is_director()).collect();
-    for (member, answer) in directors.iter().filter(|(_, answer)| !answer.eligible) {
+    for (member, answer) in
+        directors.iter().filter(|(_, answer)| !answer.eligible && !state.document().is_all_routed())
+    {
         lines.follow(Weight::Trouble, format!("lvsctl doctor {}", member.name));
         lines.push(format!(
             "director {} cannot hold VIPs: {}",
@@ -55,7 +57,7 @@ pub(super) fn of_directors(lines: &mut Warnings, state: &State, answers: &Answer
     let Some(((best, its), others)) = ranked.split_first() else { return };
     for (member, fitness) in others {
         // Real servers have their own line above.
-        let deficit = fitness.deficit(its, state.document().vips.len());
+        let deficit = fitness.deficit(its, state.document().held().count());
         if let Some(deficit) = deficit.filter(|it| it.criterion != Criterion::RealServers) {
             lines.follow(Weight::Note, "lvsctl vip status");
             lines.push(format!(

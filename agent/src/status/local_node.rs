@@ -83,7 +83,10 @@ impl LocalStatus for LocalNode {
         let (checks, survival) =
             (self.observer.checks.borrow().clone(), self.survival.borrow().clone());
         let uncommitted = self.serving.net();
-        let local = self.serving.is_local().then(|| served_state::uncommitted(&uncommitted));
+        let routes = self.observer.routes.borrow().clone();
+        let local = (self.serving.is_local()
+            || (self.serving.is_detached() && !uncommitted.is_empty()))
+        .then(|| served_state::uncommitted(&uncommitted));
         let fitness = self.fitness();
         let unserved = unserved(&fitness, &report);
         let member = applied.member(self.identity.id);
@@ -100,6 +103,7 @@ impl LocalStatus for LocalNode {
                 unserved,
                 report.warnings,
                 tracked.warnings(),
+                routes.warnings(),
                 checks.warnings(),
                 survival.warnings(&checks),
                 self.copies(&applied),
@@ -173,6 +177,7 @@ impl LocalStatus for LocalNode {
                 adjustment: fitness.score.adjustment,
                 lowered: fitness.score.lowered,
             }),
+            routes: routes.written().collect(),
             doubt: tracked.doubt().unwrap_or_default(),
             interfaces: member
                 .filter(|own| own.is_director())

@@ -8,7 +8,7 @@ use lvsmesh_core::verdict::Facts;
 use lvsmesh_proto::v1;
 
 use super::warnings::{Warnings, Weight};
-use super::{of_services, service};
+use super::{of_services, routed, service};
 use crate::fleet::node_status::node_status;
 use crate::raft::RaftStatus;
 
@@ -16,13 +16,21 @@ use crate::raft::RaftStatus;
 pub(crate) fn past_status(state: &State, past: &Past, answered_by: &str) -> v1::StatusResponse {
     let views = placement::explain(&past.state);
     let holder = past.holder.clone().unwrap_or_default();
-    let facts = Facts::held(!holder.is_empty());
+    let members = past.with_members(state);
+    let facts =
+        Facts { routed: Facts::recorded(&members).routed, ..Facts::held(!holder.is_empty()) };
     let document = past.state.document();
-    let vips = document.vips.iter().map(|vip| v1::VipStatus {
-        name: vip.name.clone(),
-        addresses: vip.addresses.iter().map(ToString::to_string).collect(),
-        holder: holder.clone(),
-        ..v1::VipStatus::default()
+    let vips = document.vips.iter().map(|vip| {
+        if vip.is_routed() {
+            routed::recorded(&members, vip)
+        } else {
+            v1::VipStatus {
+                name: vip.name.clone(),
+                addresses: vip.addresses.iter().map(ToString::to_string).collect(),
+                holder: holder.clone(),
+                ..v1::VipStatus::default()
+            }
+        }
     });
     let nodes = state.members().map(|member| v1::NodeStatus {
         reachable: !past.silent.contains(&member.name),
@@ -48,7 +56,7 @@ pub(crate) fn past_status(state: &State, past: &Past, answered_by: &str) -> v1::
 
     let mut lines = Warnings::default();
     lines.follow(Weight::Outage, "");
-    if holder.is_empty() && !status.vips.is_empty() {
+    if holder.is_empty() && document.held().next().is_some() {
         lines.push("no node held the VIPs".to_owned());
     }
     lines.follow(Weight::Trouble, "");

@@ -2,7 +2,7 @@
 //!
 //! *In*: the status, and each director's table. *Out*: both side by side, added up for each service and real server.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -115,6 +115,13 @@ pub(crate) fn add_up(
     let mut services: Vec<(v1::Traffic, BTreeMap<SocketAddr, v1::Traffic>)> =
         vec![Default::default(); status.services.len()];
     let mut directors = Vec::new();
+    // Without synchronization, each director of a routed group has connections of its own.
+    let unshared = status.vips.iter().filter_map(|vip| vip.routed.as_ref()).filter(|it| !it.sync);
+    let unshared: BTreeSet<usize> = unshared
+        .flat_map(|it| &it.ipvs_services)
+        .filter_map(|on| names.get(on.as_str()))
+        .copied()
+        .collect();
     for Kernel { director, table } in kernels {
         let mut own = v1::Traffic::default();
         // A service may have several addresses. What one director knows of them adds up; what others know of the same connections does not.
@@ -144,7 +151,9 @@ pub(crate) fn add_up(
                 None => traffic,
                 Some(at) => real_servers.entry(at).or_default(),
             };
-            if known.active + known.inactive < active + inactive {
+            if unshared.contains(&place) {
+                (known.active, known.inactive) = (known.active + active, known.inactive + inactive);
+            } else if known.active + known.inactive < active + inactive {
                 (known.active, known.inactive) = (active, inactive);
             }
         }

@@ -163,6 +163,10 @@ pub(crate) fn telling(status: &StatusResponse) -> StatusResponse {
     }
     for vip in &mut telling.vips {
         vip.lease_remaining_ms = 0;
+        vip.routed
+            .iter_mut()
+            .flat_map(|it| &mut it.directors)
+            .for_each(|it| it.packets_per_second = 0);
         if let Some(failback) = &mut vip.failback {
             failback.remaining_ms = 0;
         }

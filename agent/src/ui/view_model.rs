@@ -6,7 +6,7 @@ use lvsmesh_core::command::RevisionSummary;
 use lvsmesh_core::events::Event;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1::{
-    RealServerStatus, ServiceStatus, StatusResponse, Traffic, WatchTrafficResponse,
+    DirectorRoute, RealServerStatus, ServiceStatus, StatusResponse, Traffic, WatchTrafficResponse,
 };
 use serde_json::{Value, json};
 
@@ -23,10 +23,19 @@ pub(super) fn fleet(
         .concerns
         .iter()
         .map(|it| json!({ "weight": it.weight, "what": it.what, "command": it.command }));
-    let vips = status
-        .vips
-        .iter()
-        .map(|it| json!({ "name": it.name, "addresses": it.addresses, "holder": it.holder }));
+    let vips = status.vips.iter().map(|it| {
+        let mut vip = json!({ "name": it.name, "addresses": it.addresses, "holder": it.holder });
+        if let Some(routed) = &it.routed {
+            let state =
+                |it: &DirectorRoute| it.route().map_or("unknown", |route| route.effective().name());
+            vip["routes"] = routed
+                .directors
+                .iter()
+                .map(|it| (it.director.clone(), json!([state(it), it.reason])))
+                .collect();
+        }
+        vip
+    });
     let nodes = status.nodes.iter().map(|it| {
         let director = it.roles.iter().any(|role| role == "director");
         json!({ "name": it.name, "director": director, "reachable": it.reachable })

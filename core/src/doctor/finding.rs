@@ -100,6 +100,8 @@ checks! {
     Priority "priority",
     /// The failure of one node would take the VIPs down.
     Redundancy "redundancy",
+    /// The routing daemon that announces routed VIP groups.
+    Bgp "bgp",
 }
 
 /// One thing that is wrong.

@@ -13,8 +13,9 @@ use super::model::{
     Fleet, Forwarding, Garp, Guard, Header, HeaderValue, HttpSource, Ipvs, KubernetesSource,
     Listen, Lookup, Mail, MailTls, Marking, Method, NacosSource, NewServers, NoQuorum,
     Notifications, OnFailure, Page, Peers, Persistence, Pool, PoolSource, PortRange, Protocol,
-    Publication, RealServer, RecordType, Registry, Scheduler, SchedulerFlag, Service, Sorry,
-    Statuses, Through, TlsFiles, Vip, Vrrp, VrrpVersion, Webhook, WebhookFormat, WebhookUrl,
+    Publication, RealServer, RecordType, Registry, Routed, Scheduler, SchedulerFlag, Service,
+    Sorry, Statuses, Through, TlsFiles, Unserved, Vip, Vrrp, VrrpVersion, Webhook, WebhookFormat,
+    WebhookUrl,
 };
 
 /// Any document that keeps every rule.
@@ -88,6 +89,20 @@ fn assemble(
         };
         if kept.iter().all(apart) {
             kept.push(service);
+        }
+    }
+    // Every other group is routed, if its services allow it.
+    for vip in vips.iter_mut().skip(1).step_by(2) {
+        let mut own = kept.iter().filter(|service| service.vip == vip.name);
+        if own.all(|it| {
+            it.scheduler == Scheduler::Mh
+                && it.forwarding != Forwarding::Nat
+                && it.persistence.timeout.is_zero()
+        }) {
+            let unserved = Unserved::ALL[vip.addresses.len() % 2];
+            let warm_up = (vip.excluded > 0).then_some(vip.garp.interval);
+            let routed = Routed { directors: vip.preference.clone(), unserved, warm_up };
+            *vip = Vip { routed, ..Vip::new_routed(&vip.name, vip.addresses.clone()) };
         }
     }
     let ipvs = Ipvs::default();
@@ -182,7 +197,7 @@ fn vip() -> impl Strategy<Value = Vip> {
         option::of(select(&[ANY_V4, ANY_V6][..])),
         "[a-z]{1,10}",
         preference.prop_map(|names| names.into_iter().collect()),
-        (select(&Attach::ALL[..]), vrrp(), 0usize..3, garp(), arbiters()),
+        (select(&Attach::ALL[..2]), vrrp(), 0usize..3, garp(), arbiters()),
     )
         .prop_map(
             |(
@@ -213,6 +228,7 @@ fn vip() -> impl Strategy<Value = Vip> {
                     unnumbered: false,
                     routes: Vec::new(),
                     rules: Vec::new(),
+                    routed: Routed::default(),
                     name,
                     excluded,
                     addresses,

@@ -15,8 +15,8 @@ use super::pool::check_name;
 use super::{discovery, forwarding, grammar};
 use crate::document::grammar::{Key, Kind};
 use crate::model::{
-    Document, Encapsulation, Forwarding, Listen, Persistence, Pool, PoolSource, Protocol,
-    Scheduler, SchedulerFlag, Service, Through, TunnelChecksum, tiers,
+    Connections, Document, Encapsulation, Forwarding, Listen, Persistence, Pool, PoolSource,
+    Protocol, Scheduler, SchedulerFlag, Service, Through, TunnelChecksum, tiers,
 };
 
 #[rustfmt::skip]
@@ -28,7 +28,7 @@ pub(crate) const SERVICE: Object = Object { name: "Service", planned: &[], keys:
     Key::new("protocol", Kind::Word(&listen::PROTOCOL), "Protocol").default("`tcp`"),
     Key::new("fwmark", Kind::Number(&MARK), "Match packets with this firewall mark instead of a port"),
     Key::new("ports", Kind::List(&Kind::Range), "With `fwmark`: up to 64 ports or ranges that the directors mark. If omitted, your own firewall rules must set the mark"),
-    Key::new("scheduler", Kind::Word(&SCHEDULER), "IPVS scheduler. Defaults to `mh` if `connections: keep` is set and `sync` is not").default("`wlc`"),
+    Key::new("scheduler", Kind::Word(&SCHEDULER), "IPVS scheduler. Defaults to `mh` in a routed VIP group, or if `connections: keep` is set and `sync` is not").default("`wlc`"),
     Key::new("flags", Kind::List(&Kind::Word(&FLAG)), "Scheduler flags"),
     Key::new("one_packet", Kind::Boolean, "One-packet scheduling, for UDP and `fwmark`").default("`false`"),
     Key::new("forwarding", Kind::Word(&forwarding::FORWARDING), "Direct routing, NAT or tunnelling").default("`dr`"),
@@ -51,8 +51,8 @@ pub(crate) const FLAG: Words<SchedulerFlag> = Words {
     planned: &[],
 };
 
-/// Reads a service. `hash`: without a scheduler of its own it gets the one that keeps connections over a failover.
-pub(super) fn read(at: At<'_>, hash: bool, faults: &mut Faults) -> Service {
+/// Reads a service. The fleet's settings and the VIP groups of `document` decide its default scheduler.
+pub(super) fn read(at: At<'_>, document: &Document, faults: &mut Faults) -> Service {
     let mut map = Map::open(at, &SERVICE, faults);
     let name = map.required("name", string).unwrap_or_default();
     let vip = map.required("vip", string).unwrap_or_default();
@@ -61,16 +61,16 @@ pub(super) fn read(at: At<'_>, hash: bool, faults: &mut Faults) -> Service {
     let named = map.has("scheduler");
     let scheduler = map.word("scheduler", &SCHEDULER);
     let flags = map.list("flags", |at, faults| word(at, faults, &FLAG));
-    let mut flags: BTreeSet<_> = flags.into_iter().flatten().collect();
-    if hash && !named && !map.has("flags") {
-        flags.insert(SchedulerFlag::MhPort);
-    }
+    let flags: BTreeSet<_> = flags.into_iter().flatten().collect();
+    let (ipvs, routed) = (&document.fleet.ipvs, document.routed().any(|it| it.name == vip));
+    let hash = routed || (ipvs.connections == Connections::Keep && ipvs.sync.is_none());
+    let by_port = hash && !named && !map.has("flags");
     let scheduler = match scheduler {
         Some(scheduler) => scheduler,
         None if hash && !named => Scheduler::Mh,
         None => Scheduler::default(),
     };
-    Service {
+    let mut service = Service {
         name,
         vip,
         addresses,
@@ -82,7 +82,11 @@ pub(super) fn read(at: At<'_>, hash: bool, faults: &mut Faults) -> Service {
         gateway: map.optional("gateway", string),
         persistence: persistence::read(&mut map),
         pool: map.required("pool", string).unwrap_or_default(),
+    };
+    if by_port && (!routed || service.persistence.timeout.is_zero()) {
+        service.flags.insert(SchedulerFlag::MhPort);
     }
+    service
 }
 
 pub(super) fn write(service: &Service) -> Value {

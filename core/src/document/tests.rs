@@ -50,6 +50,7 @@ mod ipv6;
 mod notifications;
 mod pool;
 mod publishing;
+mod routed;
 mod sorry;
 
 /// The smallest document that serves something.

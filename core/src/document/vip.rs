@@ -1,4 +1,4 @@
-//! One of `vips`: addresses with one holder.
+//! One of `vips`: addresses with one holder, or announced by all directors.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -12,24 +12,25 @@ use super::grammar::{
     duration, interface, is_link_local, list, names, number, object, span, string, unique_names,
     values,
 };
-use super::{routing, vrrp};
+use super::{routed, routing, vrrp};
 use crate::document::grammar::{Key, Kind};
-use crate::model::{Attach, Document, Garp, Vip, Vrrp, text};
+use crate::model::{Attach, Document, Garp, Routed, Vip, Vrrp, text};
 
 #[rustfmt::skip]
 pub(crate) const VIP: Object = Object { name: "Vip", planned: &[], keys: &[
     Key::new("name", Kind::Name, "Name of the VIP group").required(),
-    Key::new("addresses", Kind::List(&Kind::Text("address")), "1 to 20 IPv4 and IPv6 addresses; keepalived reads at most 20 from an advert. A prefix length gives the holder a route to that network. If all are IPv6, the first may be link-local, and is only advertised").required(),
+    Key::new("addresses", Kind::List(&Kind::Text("address")), "1 to 20 IPv4 and IPv6 addresses; keepalived reads at most 20 from an advert. A prefix length gives the holder a route to that network. If all are IPv6, the first may be link-local, and is only advertised. A routed group takes up to 200, without prefix lengths").required(),
     Key::new("excluded", Kind::List(&Kind::Text("address")), "Up to 200 more addresses that are left out of VRRP adverts, like `virtual_ipaddress_excluded`"),
-    Key::new("interface", Kind::Text("1 to 15 bytes"), "The interface on each director").required(),
-    Key::new("attach", Kind::Word(&ATTACH), "Whether the agent answers ARP and NDP for the addresses, or adds them to the interface").default("`responder`"),
+    Key::new("interface", Kind::Text("1 to 15 bytes"), "The interface on each director").default("required, unless routed"),
+    Key::new("attach", Kind::Word(&ATTACH), "Whether the holder answers ARP and NDP for the addresses, or adds them to the interface, or all directors announce them by BGP").default("`responder`"),
     Key::new("preference", Kind::List(&Kind::Name), "Preferred directors, best first. Others follow by node ID"),
     Key::new("garp", Kind::Map(&GARP), "Gratuitous ARP and unsolicited neighbour advertisements"),
-    Key::new("vrrp", Kind::Map(&vrrp::VRRP), "VRRP adverts").required(),
+    Key::new("vrrp", Kind::Map(&vrrp::VRRP), "VRRP adverts").default("required, unless routed"),
     Key::new("arbiters", Kind::List(&Kind::Text("address")), "Up to 8 hosts, such as routers. A director that reaches one of them counts as connected").default("default gateways"),
     Key::new("unnumbered", Kind::Boolean, "Allows an interface without an IPv4 address; adverts use another address of the machine. Use it with `attach: address` and a prefix length").default("`false`"),
     Key::new("routes", Kind::List(&Kind::Map(&routing::ROUTE)), "Up to 1000 routes that the holder adds"),
     Key::new("rules", Kind::List(&Kind::Map(&routing::RULE)), "Up to 1000 policy rules that the holder adds"),
+    Key::new("routed", Kind::Map(&routed::ROUTED), "With `attach: routed`, which refuses all other keys but `name` and `addresses`"),
 ] };
 
 /// `garp` of a VIP group.
@@ -67,24 +68,40 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
     let name = map.required("name", string).unwrap_or_default();
     let mut all =
         map.required("addresses", |at, faults| list(at, faults, prefixed)).unwrap_or_default();
-    let excluded = map.list("excluded", prefixed);
+    let attach = map.word("attach", &ATTACH).unwrap_or_default();
+    let excluded =
+        if attach == Attach::Routed { Vec::new() } else { map.list("excluded", prefixed) };
     all.extend(&excluded);
     let addresses = all.iter().map(IpNet::addr).collect();
     let prefixes = all.iter().filter(|it| it.prefix_len() < it.max_prefix_len());
+    let prefixes = prefixes.map(|it| (it.addr(), it.prefix_len())).collect();
+    if attach == Attach::Routed {
+        for (key, why) in routed::REFUSED {
+            if map.has(key) {
+                map.refuse(key, &format!("does not apply to a routed group: {why}"), "remove it");
+            }
+        }
+        let routed = map.optional("routed", routed::read).unwrap_or_default();
+        return Vip { prefixes, routed, ..Vip::new_routed(&name, addresses) };
+    }
+    if map.has("routed") {
+        map.refuse("routed", "needs `attach: routed`", "set that, or remove it");
+    }
     Vip {
         name,
         addresses,
         excluded: excluded.len(),
         interface: map.required("interface", string).unwrap_or_default(),
-        attach: map.word("attach", &ATTACH).unwrap_or_default(),
+        attach,
         preference: map.list("preference", string),
         garp: map.optional("garp", garp).unwrap_or_default(),
         vrrp: map.required("vrrp", vrrp::read).unwrap_or_else(|| Vrrp::new(0)),
         arbiters: map.list("arbiters", address),
-        prefixes: prefixes.map(|it| (it.addr(), it.prefix_len())).collect(),
+        prefixes,
         unnumbered: map.optional("unnumbered", boolean).unwrap_or_default(),
         routes: map.list("routes", routing::read_route),
         rules: map.list("rules", routing::read_rule),
+        routed: Routed::default(),
     }
 }
 
@@ -120,6 +137,7 @@ fn garp(at: At<'_>, faults: &mut Faults) -> Garp {
 
 pub(super) fn write(vip: &Vip) -> Value {
     let excluded = &vip.addresses[vip.advertised().len()..];
+    let held = !vip.is_routed();
     let written = |all: &[IpAddr]| values(all, |address| vip.written(*address).into());
     object(
         &VIP,
@@ -127,15 +145,16 @@ pub(super) fn write(vip: &Vip) -> Value {
             Some(vip.name.as_str().into()),
             Some(written(vip.advertised())),
             (!excluded.is_empty()).then(|| written(excluded)),
-            Some(vip.interface.as_str().into()),
+            held.then(|| vip.interface.as_str().into()),
             Some(vip.attach.name().into()),
-            Some(values(&vip.preference, |name| name.as_str().into())),
+            held.then(|| values(&vip.preference, |name| name.as_str().into())),
             (vip.garp != Garp::default()).then(|| write_garp(&vip.garp)),
-            Some(vrrp::write(&vip.vrrp)),
+            held.then(|| vrrp::write(&vip.vrrp)),
             (!vip.arbiters.is_empty()).then(|| addresses(&vip.arbiters)),
             vip.unnumbered.then_some(Value::Bool(true)),
             (!vip.routes.is_empty()).then(|| values(&vip.routes, routing::write_route)),
             (!vip.rules.is_empty()).then(|| values(&vip.rules, routing::write_rule)),
+            (!held).then(|| routed::write(&vip.routed)),
         ],
     )
 }
@@ -154,8 +173,13 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
     for (index, vip) in vips.iter().enumerate() {
         let path = format!("vips[{index}]");
         address_rules(&path, vip, &mut owners, found);
+        if vip.is_routed() {
+            directors(&format!("{path}.routed.directors"), &vip.routed.directors, found);
+            routed::group_rules(&path, vip, found);
+            continue;
+        }
         interface(&format!("{path}.interface"), &vip.interface, found);
-        preference(&path, &vip.preference, found);
+        directors(&format!("{path}.preference"), &vip.preference, found);
         garp_rules(&format!("{path}.garp"), &vip.garp, found);
         vrrp::rules(&format!("{path}.vrrp"), &vip.vrrp, found);
         vrrp::unicast_peers(&path, vip, vips, found);
@@ -193,7 +217,8 @@ fn address_rules(
     found: &mut Findings,
 ) {
     let named = vip.advertised().len();
-    found.count(&format!("{path}.addresses"), "addresses", named, &VIP_ADDRESSES);
+    let limit = if vip.is_routed() { &routed::ADDRESSES } else { &VIP_ADDRESSES };
+    found.count(&format!("{path}.addresses"), "addresses", named, limit);
     found.count(&format!("{path}.excluded"), "addresses", vip.excluded, &EXCLUDED);
     for (index, &address) in vip.addresses.iter().enumerate() {
         let path = match index.checked_sub(named) {
@@ -204,7 +229,7 @@ fn address_rules(
         if address.is_ipv4() && address.is_loopback() {
             found.loopback(&path, address);
         }
-        let leads = index == 0 && vip.addresses.len() > 1 && vip.is_ipv6_only();
+        let leads = index == 0 && vip.addresses.len() > 1 && vip.is_ipv6_only() && !vip.is_routed();
         if is_link_local(address) && !leads {
             found.link_local(&path, address).hint(
                 "use a global or unique local address; only an IPv6-only group may list a link-local address first, for VRRP to advertise",
@@ -219,9 +244,9 @@ fn address_rules(
     }
 }
 
-fn preference(path: &str, names: &[String], found: &mut Findings) {
+fn directors(path: &str, names: &[String], found: &mut Findings) {
     for (index, name) in names.iter().enumerate() {
-        let path = format!("{path}.preference[{index}]");
+        let path = format!("{path}[{index}]");
         found.name(&path, name);
         if names[..index].contains(name) {
             found.add(path, format!("`{name}` is listed twice"));
@@ -274,5 +299,8 @@ pub(super) fn differences(old: &Vip, new: &Vip, difference: &mut Difference) {
     ] {
         difference.field(name, text::duration(old), text::duration(new));
     }
-    vrrp::differences(&old.vrrp, &new.vrrp, difference);
+    if !old.is_routed() && !new.is_routed() {
+        vrrp::differences(&old.vrrp, &new.vrrp, difference);
+    }
+    routed::differences(&old.routed, &new.routed, difference);
 }

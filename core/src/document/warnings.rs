@@ -1,8 +1,8 @@
 //! What a sound document will not do, though its author may expect it.
 
 use crate::model::{
-    Connections, Discovery, Document, Failback, NoQuorum, PoolSource, Registry, Scheduler, Service,
-    text,
+    Connections, Discovery, Document, Failback, NoQuorum, Pool, PoolSource, Registry, Scheduler,
+    Service, text,
 };
 
 /// One line for each expectation that the document does not meet; none of them is a fault.
@@ -11,6 +11,7 @@ pub fn advice(document: &Document) -> Vec<String> {
     let mut lines = [without_quorum(document), connections(document)].concat();
     lines.extend(failback(document));
     lines.extend(brief(hashing(document)));
+    lines.extend(brief(counted_per_director(document)));
     lines.extend(brief(checks_for_nobody(document)));
     lines.extend(brief(published_and_found(document)));
     lines.extend(brief(unreachable(document)));
@@ -48,9 +49,7 @@ pub const STRICT_PAIR: (&str, &str) = (
 /// What `fleet.no_quorum` comes to with the voters that there are, so many of them directors. For a status too: voters come and go.
 #[must_use]
 pub fn advice_on_voters(document: &Document, voters: usize, directors: usize) -> Option<String> {
-    if document.vips.is_empty() {
-        return None;
-    }
+    document.held().next()?;
     match (document.fleet.no_quorum, voters, directors) {
         (NoQuorum::Strict, 2, _) => Some(format!("{}; {}", STRICT_PAIR.0, STRICT_PAIR.1)),
         // With more directors `auto` is `strict`.
@@ -64,10 +63,10 @@ pub fn advice_on_voters(document: &Document, voters: usize, directors: usize) ->
 /// What a policy that lets a node hold without a quorum gives up.
 fn without_quorum(document: &Document) -> Vec<String> {
     let policy = document.fleet.no_quorum;
-    if policy == NoQuorum::Strict || document.vips.is_empty() {
+    if policy == NoQuorum::Strict || document.held().next().is_none() {
         return vec![];
     }
-    let bare = document.vips.iter().filter(|vip| vip.arbiters.is_empty());
+    let bare = document.held().filter(|vip| vip.arbiters.is_empty());
     let bare: Vec<_> = bare.map(|vip| vip.name.as_str()).collect();
     let mut lines = vec![format!(
         "fleet.no_quorum: `{}` allows a split brain if quorum is lost and the client network is also partitioned; `strict` prevents it",
@@ -115,6 +114,23 @@ fn checks_for_nobody(document: &Document) -> impl Iterator<Item = String> {
         Some(format!(
             "pools[{index}].check: `only` names {unknown}, which is not a real server of the pool"
         ))
+    })
+}
+
+/// Services of routed groups that go by connection counts, which differ between directors.
+fn counted_per_director(document: &Document) -> impl Iterator<Item = String> {
+    let routed =
+        document.services.iter().enumerate().filter(|(_, it)| document.routed_group(it).is_some());
+    routed.filter_map(|(index, service)| {
+        let limited = |pool: &Pool| matches!(&pool.source, PoolSource::Listed(all) if all.iter().any(|it| it.upper_threshold > 0));
+        let what = if document.tiers(service).any(limited) {
+            "upper_threshold"
+        } else if [Scheduler::Lc, Scheduler::Wlc, Scheduler::Sed, Scheduler::Nq, Scheduler::Ovf].contains(&service.scheduler) {
+            service.scheduler.name()
+        } else {
+            return None;
+        };
+        Some(format!("services[{index}]: `{what}` uses connection counts, and each director of the routed VIP group `{}` has its own; directors may disagree on a connection's real server", service.vip))
     })
 }
 
@@ -199,7 +215,8 @@ fn unreachable(document: &Document) -> impl Iterator<Item = String> {
 fn connections(document: &Document) -> Vec<String> {
     let ipvs = &document.fleet.ipvs;
     let services = document.services.iter().enumerate();
-    let services = services.filter(|(_, service)| !service.one_packet);
+    let services = services
+        .filter(|(_, service)| !service.one_packet && document.routed_group(service).is_none());
     match (ipvs.connections, &ipvs.sync) {
         (_, Some(_)) if ipvs.sysctls.effective().get("sync_qlen_max") == Some(&0) => vec![
             "fleet.ipvs.sysctls.values: with `sync_qlen_max` 0 the kernel sends nothing, so `fleet.ipvs.sync` has no effect".to_owned(),

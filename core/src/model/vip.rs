@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
+use super::routed::Routed;
 use super::routing::{VipRoute, VipRule};
 
-/// Addresses with one VRID, one interface and one holder.
+/// Addresses with one VRID, one interface and one holder; or, if the group is routed, with none of these.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vip {
     /// 1 to 63 characters of `[a-z0-9-]`, unique among VIP groups.
@@ -42,6 +43,8 @@ pub struct Vip {
     pub routes: Vec<VipRoute>,
     /// Policy rules that the holder has.
     pub rules: Vec<VipRule>,
+    /// With [`Attach::Routed`].
+    pub routed: Routed,
 }
 
 impl Vip {
@@ -62,7 +65,20 @@ impl Vip {
             unnumbered: false,
             routes: Vec::new(),
             rules: Vec::new(),
+            routed: Routed::default(),
         }
+    }
+
+    /// A routed group with every default.
+    #[must_use]
+    pub fn new_routed(name: &str, addresses: Vec<IpAddr>) -> Self {
+        Self { attach: Attach::Routed, ..Self::new(name, "", 0, addresses) }
+    }
+
+    /// Whether all its directors announce it to a router.
+    #[must_use]
+    pub fn is_routed(&self) -> bool {
+        self.attach == Attach::Routed
     }
 
     /// One of its addresses as it is written, with its prefix length if it has one.
@@ -143,7 +159,7 @@ impl Default for Garp {
     }
 }
 
-/// How a holder makes its addresses answer.
+/// How packets for the addresses reach a director.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Attach {
     /// The address is added to the interface on claim and removed on release; the kernel answers ARP and neighbour solicitations for it.
@@ -152,11 +168,13 @@ pub enum Attach {
     /// agent answers them, each under the lease. A link-local address is on no `lo`: it is answered and announced, and serves as a gateway.
     #[default]
     Responder,
+    /// There is no holder: each director puts the address on a dummy device, and its routing daemon announces it.
+    Routed,
 }
 
 impl Attach {
     /// All of them.
-    pub const ALL: [Self; 2] = [Self::Responder, Self::Address];
+    pub const ALL: [Self; 3] = [Self::Responder, Self::Address, Self::Routed];
 
     /// The document's word.
     #[must_use]
@@ -164,6 +182,7 @@ impl Attach {
         match self {
             Self::Address => "address",
             Self::Responder => "responder",
+            Self::Routed => "routed",
         }
     }
 }

@@ -61,6 +61,7 @@ fn headlines(
     let mut nodes: BTreeMap<&str, bool> = BTreeMap::new();
     let (mut pools, mut rest) = (BTreeSet::new(), BTreeSet::new());
     let mut holder = None;
+    let mut routes = BTreeMap::new();
     for event in events {
         let server = [event.pool.as_str(), &event.real_server, &event.node];
         match event.kind {
@@ -91,10 +92,14 @@ fn headlines(
             Kind::PublishingBack => _ = rest.insert("publishing recovered".to_owned()),
             Kind::NotificationFailed => _ = rest.insert("notifications are failing".to_owned()),
             Kind::NotificationBack => _ = rest.insert("notifications recovered".to_owned()),
+            Kind::RouteReady => _ = routes.insert((&event.node, &event.target), "is ready"),
+            Kind::RouteSpare => _ = routes.insert((&event.node, &event.target), "is spare"),
+            Kind::RouteWithdrawn => _ = routes.insert((&event.node, &event.target), "is withdrawn"),
             Kind::DirectorsDisagree => _ = rest.insert("directors disagree on health".to_owned()),
             Kind::DirectorsAgree => _ = rest.insert("directors agree on health again".to_owned()),
         }
     }
+    rest.extend(routes.into_iter().map(|((node, _), state)| format!("director {node} {state}")));
     let services = state.document().services.iter();
     let touched: BTreeSet<&str> = services
         .filter(|service| pools.contains(service.pool.as_str()))
@@ -144,14 +149,16 @@ fn headlines(
 fn standing(state: &State, facts: &Facts, views: &[ServiceView]) -> String {
     let known = state.events().known();
     let mut lines = Vec::new();
+    let held = state.document().held().next().is_some();
     let unheld = facts.holding == Holding::Nobody;
-    if unheld && !state.document().vips.is_empty() {
-        lines.push("No director holds the VIPs: all services are unreachable.".to_owned());
-    } else if !known.holder.is_empty() && !state.document().vips.is_empty() {
+    if unheld && held {
+        let which = if facts.routed.is_empty() { "all" } else { "their" };
+        lines.push(format!("No director holds the VIPs: {which} services are unreachable."));
+    } else if !known.holder.is_empty() && held {
         lines.push(format!("{} holds the VIPs.", known.holder));
     }
     let mut services: Vec<(u8, String)> = Vec::new();
-    for view in views.iter().filter(|_| !unheld) {
+    for view in views.iter().filter(|view| !unheld || facts.routed.contains_key(&view.vip)) {
         let (name, ready, total) = (&view.name, view.ready(), view.real_servers.len());
         services.push(match facts.verdict(view).0.first() {
             Some(Reason::Sorry { pool, .. }) => {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use super::ipvs_table::key;
 use crate::model::OnFailure;
 use crate::model::ipvs::setting_named;
 use crate::model::{Attach, Connections, Document, Listen, PortRange, Vip};
@@ -11,6 +12,14 @@ use crate::plan::ipvs_settings::{SyncDaemon, SyncRole, Timeout, WantedGlobals};
 use crate::plan::marks::{MarkRule, Marks};
 use crate::plan::{DirectorSide, RealServerSide, Sysctl, Want, arp_sysctls};
 use crate::state::State;
+
+/// The router may move a connection to another director at any packet, and sends its ICMP errors to any of them.
+const ROUTED_SYSCTLS: [(&str, i64); 3] =
+    [("sloppy_tcp", 1), ("sloppy_sctp", 1), ("schedule_icmp", 1)];
+
+/// Each connection is synchronized at once, and again every 10 s while it has traffic. `backup_only` would stop a director that runs both daemons.
+const ROUTED_SYNC_SYSCTLS: [(&str, i64); 4] =
+    [("sync_threshold", 0), ("sync_period", 0), ("sync_refresh_period", 10), ("backup_only", 0)];
 
 /// Switches of IPVS that are turned on so that clients leave a dead real server, each with what else it does. A value in the document wins.
 #[must_use]
@@ -47,6 +56,17 @@ pub(super) fn director_side(
     routing: &BTreeMap<Sysctl, Want>,
 ) -> DirectorSide {
     let mut director = of_document(state.document(), holding);
+    for vip in state.document().routed() {
+        let addresses = vip.served().filter(|address| !own.addresses.contains(address));
+        let mut table: BTreeMap<_, _> =
+            addresses.map(|address| (address, BTreeSet::new())).collect();
+        for service in state.document().services.iter().filter(|it| it.vip == vip.name) {
+            for address in service.served(vip) {
+                table.entry(address).and_modify(|keys| _ = keys.insert(key(service, address)));
+            }
+        }
+        director.routed.insert(vip.name.clone(), table);
+    }
     director.sysctls.extend(routing.iter().map(|(name, want)| (name.clone(), *want)));
     if !holding {
         // A way back through an address of one's own leads nowhere: such a node has it while it holds, when it needs no way back.
@@ -94,6 +114,14 @@ fn of_document(document: &Document, holding: bool) -> DirectorSide {
     let mut sysctls = ipvs.sysctls.effective();
     // What the operator names wins.
     sysctls.extend(implied_sysctls(document).into_iter().map(|(name, _)| (name, 1)));
+    let routed = document.routed().next().is_some();
+    if routed {
+        for (name, value) in
+            ROUTED_SYSCTLS.iter().chain(ipvs.sync.iter().flat_map(|_| &ROUTED_SYNC_SYSCTLS))
+        {
+            sysctls.insert(name, *ipvs.sysctls.values.get(name).unwrap_or(value));
+        }
+    }
     let keeps = ipvs.connections == Connections::Keep;
     if keeps && ipvs.sync.is_none() {
         // A connection that began elsewhere is taken in the middle.
@@ -109,7 +137,8 @@ fn of_document(document: &Document, holding: bool) -> DirectorSide {
     let ipvs_sysctls = sysctls
         .into_iter()
         .map(|(name, value)| (Sysctl(format!("net/ipv4/vs/{name}")), Want::Exactly(value)));
-    let quiet = arp_sysctls(&addresses).map(|(name, least)| (name, Want::AtLeast(least)));
+    let local = addresses.iter().copied().chain(document.routed().flat_map(Vip::served)).collect();
+    let quiet = arp_sysctls(&local).map(|(name, least)| (name, Want::AtLeast(least)));
     DirectorSide {
         globals: WantedGlobals {
             timeouts: timeouts
@@ -117,10 +146,12 @@ fn of_document(document: &Document, holding: bool) -> DirectorSide {
                 .filter_map(|(which, span)| Some((which, seconds(span?))))
                 .collect(),
             daemon,
+            both_roles: routed,
         },
         sysctls: ipvs_sysctls.chain(quiet).collect(),
         marks: marks(document),
         addresses,
+        routed: BTreeMap::new(),
     }
 }
 

@@ -67,6 +67,11 @@ impl<'a> Names<'a> {
         Some((self.vips.near(0, &service.vip)?, self.pools.near(place, &service.pool)?))
     }
 
+    /// The VIP group of a service.
+    pub(super) fn group(&self, service: &Service) -> Option<&'a Vip> {
+        self.vips.near(0, &service.vip)
+    }
+
     /// That pool, and those that stand in for it, in their order.
     pub(super) fn tiers(&self, pool: &'a Pool) -> impl Iterator<Item = &'a Pool> {
         tiers(pool, |name| self.pools.get(name))

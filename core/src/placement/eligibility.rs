@@ -6,6 +6,7 @@ use super::forwarding_setup;
 use super::lookup_cache::{Lookup, Reported};
 use super::real_server_setup::{can_be_behind, mixed};
 use crate::command::{Drain, Override, Place, Verdict};
+use crate::document::routing_loop;
 use crate::health::Unhealthy;
 use crate::model::{Forwarding, Listen, Member, OnFailure, Pool, RealServer, Scheduler, Service};
 use crate::plan::RealServerSide;
@@ -103,6 +104,7 @@ pub(super) fn assess<'a>(
     let state = lookup.state;
     let all = state.real_servers(pool);
     let mixed = mixed(state.document(), all, vip);
+    let routed = lookup.names.group(service).filter(|group| group.is_routed());
     for listed in all {
         let listed = state.ratings().on(&pool.name, listed);
         let name = Some(service.name.as_str());
@@ -115,7 +117,16 @@ pub(super) fn assess<'a>(
         }
         let index = assessments.len();
         let node = lookup.manager(real_server.address);
-        let unfit = unfit(service, forwarding, &real_server).map(|what| Cure::Document.of(what));
+        let unroutable = routed.and_then(|group| {
+            let director =
+                lookup.director(real_server.address).filter(|it| group.routed.includes(it));
+            let nat = (forwarding == Forwarding::Nat)
+                .then(|| "`nat` cannot be used with a routed VIP group".to_owned());
+            director.map(|director| routing_loop(director, group)).or(nat)
+        });
+        let unfit = unroutable
+            .or_else(|| unfit(service, forwarding, &real_server))
+            .map(|what| Cure::Document.of(what));
         let obstacle = unfit.or_else(|| match node {
             Some(node) => unready(lookup, service, &real_server, node, vip),
             None => {
@@ -157,10 +168,14 @@ pub(super) fn assess<'a>(
     let mut missing = pool.min_healthy.saturating_sub(healthy);
     for index in failed {
         let assessment = &mut assessments[index];
+        // Removing it would change the order that the other directors hash by.
+        let keeps_place = routed.is_some()
+            && !service.is_udp()
+            && state.is_checked_locally(&pool.name, assessment.real_server.socket_addr());
         if missing > 0 && assessment.real_server.weight > 0 {
             (assessment.serving, assessment.kept) = (true, true);
             missing -= 1;
-        } else if drains(pool, service) {
+        } else if drains(pool, service) || keeps_place {
             (assessment.serving, assessment.real_server.weight) = (true, 0);
         }
     }

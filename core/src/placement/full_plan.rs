@@ -42,7 +42,7 @@ pub(super) fn place_all(lookup: &mut Lookup<'_>, node: NodeId, holding: bool) ->
     }
     let routing = forwarding_setup::routing(state, &lookup.names);
     let director = director_side(state, holding, &real_server, &routing);
-    NodePlan { revision, table, real_server, director, vips: document.vips.clone() }
+    NodePlan { revision, table, real_server, director, vips: document.held().cloned().collect() }
 }
 
 /// Whether directors need IPVS at all: there is a service with an address.

@@ -19,7 +19,9 @@ pub(super) fn virtual_services<'a>(
     own: &RealServerSide,
 ) -> Vec<(ServiceKey, VirtualService)> {
     // Forwarding for a VIP that is also on one's own `lo` sends packets round in circles, unless one holds it.
-    let keeps = lookup.state.document().fleet.ipvs.connections == Connections::Keep;
+    let holding = holding && !vip.is_routed();
+    let keeps =
+        vip.is_routed() || lookup.state.document().fleet.ipvs.connections == Connections::Keep;
     let served = service.served(vip).filter(|address| holding || !own.addresses.contains(address));
     let virtual_service = |address| {
         let (destinations, resting) = destinations(lookup, service, pool, address);

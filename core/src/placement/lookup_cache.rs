@@ -15,6 +15,7 @@ pub(super) struct Lookup<'a> {
     pub(super) state: &'a State,
     pub(super) names: Names<'a>,
     managers: BTreeMap<IpAddr, &'a Member>,
+    directors: BTreeMap<IpAddr, &'a Member>,
     /// By node, once it was asked for.
     reported: BTreeMap<NodeId, Reported>,
     /// Of all nodes, once one was asked for.
@@ -47,12 +48,21 @@ impl<'a> Lookup<'a> {
             }
         }
         let names = Names::of(state.document());
-        Self { state, names, managers, reported: BTreeMap::new(), sides, before: None }
+        let directors = state.members().filter(|member| member.is_director());
+        let directors = directors
+            .flat_map(|it| it.addresses.iter().map(move |address| (*address, it)))
+            .collect();
+        Self { state, names, managers, directors, reported: BTreeMap::new(), sides, before: None }
     }
 
     /// The node whose address that is, if it may be a real server.
     pub(super) fn manager(&self, address: IpAddr) -> Option<&'a Member> {
         self.managers.get(&address).copied()
+    }
+
+    /// The director whose address that is.
+    pub(super) fn director(&self, address: IpAddr) -> Option<&'a Member> {
+        self.directors.get(&address).copied()
     }
 
     /// What the document in force asks of that node, which may be a real server.

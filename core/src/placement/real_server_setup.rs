@@ -44,7 +44,8 @@ pub(super) fn real_server_sides<'a>(
         for pool in names.tiers(pool) {
             let all = state.real_servers(pool);
             for own in all {
-                for member in owners.get(&own.address).into_iter().flatten() {
+                let owners = owners.get(&own.address).into_iter().flatten();
+                for member in owners.filter(|it| !(vip.is_routed() && vip.routed.includes(it))) {
                     let side = sides.entry(member.id).or_default();
                     if service.forwarding_to(own).keeps_ports() {
                         side.addresses.extend(service.served(vip));

@@ -8,6 +8,7 @@ mod listeners;
 mod overrides;
 mod placer;
 mod readiness;
+mod routed;
 mod sorry;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,7 +7,7 @@ use super::addresses_and_sysctls::{Sysctl, Want};
 use super::forwarding::{GuePort, Paths, Route, Rule, Tunnel};
 use super::ipvs_settings::WantedGlobals;
 use super::marks::Marks;
-use super::table::Table;
+use super::table::{ServiceKey, Table};
 use crate::model::Vip;
 
 /// What one node's kernel should look like.
@@ -21,7 +21,7 @@ pub struct NodePlan {
     pub real_server: RealServerSide,
     /// What a director needs beside the table; nothing on a node that is none.
     pub director: DirectorSide,
-    /// The VIP groups that this node would claim as holder: all of them on a director, none elsewhere.
+    /// The VIP groups that this node would claim as holder: on a director all that are not routed, none elsewhere.
     pub vips: Vec<Vip>,
 }
 
@@ -49,6 +49,15 @@ pub struct DirectorSide {
     /// VIPs that must be on `lo`, whether this node holds or not: those that an agent answers for instead of the kernel. One through which this node's
     /// own answers go back as a real server's is among them only while it holds.
     pub addresses: BTreeSet<IpAddr>,
+    /// By routed VIP group: the addresses that this node has a table for, each with its services.
+    pub routed: BTreeMap<String, BTreeMap<IpAddr, BTreeSet<ServiceKey>>>,
+}
+
+impl DirectorSide {
+    /// The services of routed VIP groups.
+    pub fn routed_services(&self) -> impl Iterator<Item = &ServiceKey> {
+        self.routed.values().flat_map(BTreeMap::values).flatten()
+    }
 }
 
 impl RealServerSide {

@@ -61,7 +61,7 @@ impl Timeouts {
     }
 }
 
-/// `IP_VS_STATE_*`: which half of the synchronisation a daemon does. One of each may run in a network namespace; lvsmesh never runs both.
+/// `IP_VS_STATE_*`: which half of the synchronisation a daemon does. One of each may run in a network namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SyncRole {
     /// 1: tells others of this kernel's connections.
@@ -134,4 +134,17 @@ pub struct WantedGlobals {
     pub timeouts: BTreeMap<Timeout, u32>,
     /// The daemon that is to run; `None`: none of ours.
     pub daemon: Option<SyncDaemon>,
+    /// It runs in both roles, because every director has connections of its own.
+    pub both_roles: bool,
+}
+
+impl WantedGlobals {
+    /// The daemons that are to run.
+    pub(super) fn daemons(&self) -> Vec<SyncDaemon> {
+        let Some(daemon) = &self.daemon else { return Vec::new() };
+        let roles = [SyncRole::Master, SyncRole::Backup]
+            .into_iter()
+            .filter(|role| self.both_roles || *role == daemon.role);
+        roles.map(|role| SyncDaemon { role, ..daemon.clone() }).collect()
+    }
 }

@@ -2,11 +2,11 @@
 //!
 //! *In*: a document, machines, and which of them are dead. *Out*: what the fleet would make of it once everybody has noticed. Everything else is well.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::{Apply, Candidate, Command, HealthChange, Readiness};
 use crate::membership::voters;
-use crate::model::{Document, Member};
+use crate::model::{Document, Member, Unserved, Vip};
 use crate::placement::{ServiceView, explain, place, standing};
 use crate::state::State;
 
@@ -26,6 +26,10 @@ pub struct Simulation {
     pub services: Vec<ServiceView>,
     /// `192.0.2.3:80 of pool web`: dead, and nobody would notice, because the pool has no check.
     pub unnoticed: Vec<String>,
+    /// By routed VIP group: the directors that would carry its traffic. They are ready with a quorum, and spare without one.
+    pub routed: BTreeMap<String, Vec<String>>,
+    /// Whether there are VIP groups and none needs a holder.
+    pub all_routed: bool,
 }
 
 /// Works it out. The first machine has to be there; the order is that in which they joined.
@@ -75,7 +79,19 @@ pub fn simulate(
     let directors = state.members().filter(lives).filter(|member| member.is_director());
     let best = directors.min_by_key(|member| standing(&state, member.id).0);
     let holder = best.filter(|_| living > voters.len() / 2).map(|member| member.name.clone());
-    Simulation { holder, voters: voters.len(), living, services: explain(&state), unnoticed }
+    let services = explain(&state);
+    let carriers = |vip: &Vip| {
+        let serves = |view: &ServiceView| {
+            view.vip == vip.name && (view.ready() > 0 || view.stand_in().is_some())
+        };
+        let announced = vip.routed.unserved == Unserved::Announce || services.iter().any(serves);
+        let directors =
+            state.members().filter(lives).filter(|it| announced && vip.routed.includes(it));
+        (vip.name.clone(), directors.map(|it| it.name.clone()).collect())
+    };
+    let (routed, all_routed) =
+        (state.document().routed().map(carriers).collect(), state.document().is_all_routed());
+    Simulation { holder, voters: voters.len(), living, services, unnoticed, routed, all_routed }
 }
 
 #[cfg(test)]

@@ -32,7 +32,11 @@ impl State {
     /// Applies a command that is not in the log. The result is one node's view, and must never be stored or replicated.
     pub fn apply_locally(&mut self, unix_ms: u64, command: Command) -> Outcome {
         let (had_events, weighed) = (self.keeps_events(), Weighed::after(&command));
+        let revision = self.revision();
         let outcome = self.perform(command, unix_ms);
+        if self.revision() != revision {
+            self.routes.keep_only(self.history.document());
+        }
         self.short = self.weighed();
         self.conclude(if had_events { weighed } else { Weighed::All }, unix_ms);
         outcome
@@ -139,6 +143,23 @@ impl State {
             }
             Command::LeaseKey(step) => {
                 self.lease_keys.take(step, self.last_to_leave());
+                Outcome::Noted
+            }
+            Command::Routes { node, mut reports } => {
+                reports.retain(|it| self.document().routed().any(|vip| vip.name == it.group));
+                if let Some(director) = self.members.get(&node) {
+                    self.routes.note(&director.name, reports, self.applied, &mut self.events);
+                }
+                Outcome::Noted
+            }
+            Command::DrainDirector { name, .. } if self.member_by_name(&name).is_none() => {
+                Outcome::Rejected(Rejection::UnknownNode { name })
+            }
+            Command::DrainDirector { name, drain } => {
+                match drain {
+                    Some(drain) => self.routes.drains.insert(name, drain),
+                    None => self.routes.drains.remove(&name),
+                };
                 Outcome::Noted
             }
             Command::Finalize { level } => {

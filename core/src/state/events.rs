@@ -158,6 +158,8 @@ impl Weighed {
             | Command::AddOperator { .. }
             | Command::RevokeOperator { .. }
             | Command::Finalize { .. }
+            | Command::Routes { .. }
+            | Command::DrainDirector { .. }
             | Command::Seen(_) => Self::None,
         }
     }

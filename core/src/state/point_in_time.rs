@@ -22,6 +22,17 @@ pub struct Past {
     pub silent: BTreeSet<String>,
 }
 
+impl Past {
+    /// The state of then with the members of `now`, for asking who announced a routed VIP group.
+    #[must_use]
+    pub fn with_members(&self, now: &State) -> State {
+        let mut state = State { members: now.members.clone(), ..self.state.clone() };
+        state.events.known.silent =
+            now.members().filter(|it| self.silent.contains(&it.name)).map(|it| it.id).collect();
+        state
+    }
+}
+
 impl State {
     /// The earliest moment of which enough is remembered, in milliseconds since 1970; `None` before the first document.
     #[must_use]
@@ -48,6 +59,7 @@ impl State {
             fleet: self.fleet.clone(),
             version: self.version,
             discovered: self.discovered.clone(),
+            routes: self.routes.before(before, after),
             ..Self::default()
         };
         let drains = self.drains_before(before, after);

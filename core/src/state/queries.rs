@@ -21,6 +21,12 @@ use crate::pki::operators::Operators;
 use crate::version::Feature;
 
 impl State {
+    /// What directors have reported about routed VIP groups, and which of them are drained.
+    #[must_use]
+    pub const fn routes(&self) -> &super::Routes {
+        &self.routes
+    }
+
     /// One revision, if it is still remembered.
     #[must_use]
     pub fn at(&self, revision: u64) -> Option<Revision> {

@@ -42,6 +42,7 @@ impl State {
             answered: self.answered.clone(),
             events: self.events.clone(),
             trial: self.trial.clone(),
+            routes: self.routes.clone(),
         }
     }
 
@@ -61,6 +62,7 @@ impl State {
             authorities: parts.authorities,
             lease_keys: parts.lease_keys,
             trial: parts.trial,
+            routes: parts.routes,
             ..Self::default()
         };
         for member in parts.members {

@@ -7,6 +7,7 @@ use super::events::Events;
 use super::history::History;
 use super::idempotency::IdempotencyCache;
 use super::pending_change::Trial;
+use super::routes::Routes;
 use crate::command::{Discovered, Drain, HealthChange, Override, Place, Rating, Readiness, Share};
 use crate::model::Member;
 use crate::pki::ca_rotation::Authorities;
@@ -65,4 +66,6 @@ pub struct Parts {
     pub events: Events,
     /// As [`State::trial`](super::State::trial).
     pub trial: Option<Trial>,
+    /// As [`State::routes`](super::State::routes).
+    pub routes: Routes,
 }

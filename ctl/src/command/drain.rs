@@ -1,5 +1,6 @@
 //! `lvsctl drain` and `undrain`.
 
+mod director;
 pub(super) mod wait;
 
 use std::time::{Duration, Instant};
@@ -21,6 +22,7 @@ Examples:
   lvsctl drain --self --wait                    this machine, as root
   lvsctl drain 192.168.3.3:80                   one real server, in all its pools
   lvsctl drain rs-1 --service web               for one service only
+  lvsctl drain --director lvs-2 --wait          a director of routed VIP groups
   lvsctl undrain rs-1";
 
 /// How often a machine that is up again is asked whether it is ready.
@@ -29,7 +31,7 @@ const LOOK: Duration = Duration::from_secs(1);
 /// What a drain for a reboot says for itself.
 const REBOOT: &str = "the machine is shutting down";
 
-/// Which real servers.
+/// Which real servers, or which director.
 #[derive(Clone, Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 struct Which {
@@ -40,6 +42,9 @@ struct Which {
     /// This machine. Needs root, and always uses the local agent.
     #[arg(long = "self")]
     itself: bool,
+    /// A director of routed VIP groups: the router sends its traffic to the others.
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["service", "for_reboot"], add = Names::Directors)]
+    director: Option<String>,
 }
 
 /// For which services.
@@ -75,7 +80,7 @@ pub(crate) struct Drain {
     #[arg(long)]
     for_reboot: bool,
 
-    /// Wait until the holder has no connections to it.
+    /// Wait until it has no connections; a director, until it gets no packets.
     #[arg(long)]
     wait: bool,
 
@@ -84,7 +89,7 @@ pub(crate) struct Drain {
     deadline: Duration,
 }
 
-/// Return drained real servers to service.
+/// Return drained real servers, or a director, to service.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Undrain {
     #[command(flatten)]
@@ -136,6 +141,15 @@ impl Which {
 impl Drain {
     pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
         check_message(&self.message)?;
+        if let Some(name) = self.which.director {
+            return director::drain(
+                options,
+                name,
+                self.message,
+                self.wait.then_some(self.deadline),
+            )
+            .await;
+        }
         let format = options.format();
         let (client, what) = self.which.found(options).await?;
         let message = match self.for_reboot && self.message.is_empty() {
@@ -183,6 +197,9 @@ impl Drain {
 
 impl Undrain {
     pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
+        if let Some(name) = self.which.director {
+            return director::undrain(options, name).await;
+        }
         let (client, what) = self.which.found(options).await?;
         if self.for_reboot {
             ready(&client, &what, options.connection.timeout).await?;

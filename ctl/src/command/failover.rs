@@ -36,7 +36,12 @@ impl Failover {
 }
 
 fn table(answer: &v1::FailoverResponse) -> String {
-    let v1::FailoverResponse { from, to, epoch } = answer;
+    let v1::FailoverResponse { from, to, epoch, only_leadership } = answer;
+    if *only_leadership {
+        return format!(
+            "`{to}` leads; routed VIP groups do not move, see `lvsctl drain --director`\n"
+        );
+    }
     if from == to {
         return format!("`{to}` already holds the VIPs (epoch {epoch})\n");
     }
@@ -51,7 +56,12 @@ mod tests {
     #[test]
     fn a_move_says_from_where_to_where() {
         let moved = |from: &str| {
-            table(&v1::FailoverResponse { from: from.into(), to: "lvs-2".into(), epoch: 4 })
+            table(&v1::FailoverResponse {
+                from: from.into(),
+                to: "lvs-2".into(),
+                epoch: 4,
+                only_leadership: false,
+            })
         };
         assert_eq!(moved("lvs-1"), "the VIPs moved from `lvs-1` to `lvs-2` (epoch 4)\n");
         assert_eq!(moved(""), "the VIPs moved to `lvs-2` (epoch 4)\n");

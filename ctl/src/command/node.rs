@@ -75,7 +75,10 @@ async fn can_stop(client: &Client, format: Format, name: &str) -> Result<Done, F
         .hint("use an upgraded agent: --endpoint HOST")
     })?;
     let dark = status.vips.iter().find(|vip| vip.holder.is_empty());
-    let reason = dark.map_or(outage, |vip| format!("VIP group {} already has no holder", vip.name));
+    let reason = dark.map_or(outage, |vip| match vip.routed {
+        Some(_) => render::routed::dark(vip),
+        None => format!("VIP group {} already has no holder", vip.name),
+    });
     let json = CanStop { name, can_stop: reason.is_empty(), reason: &reason };
     let text = present(format, &json, || match reason.as_str() {
         "" => format!("{name} can be stopped\n"),
@@ -119,8 +122,15 @@ async fn remove(
                 format!("still listed in pool {}, where it gets no traffic\n", pools.join(", "))
             }
         };
+        let announced = match answer.still_announced.as_slice() {
+            [] => String::new(),
+            groups => format!(
+                "warning: its agent was unreachable, so it may announce VIP group {} as spare until then\n",
+                groups.join(", ")
+            ),
+        };
         format!(
-            "node `{name}` (id {}) was removed; run `lvs-agent leave` on it to clean up its kernel state\n{still}",
+            "node `{name}` (id {}) was removed; run `lvs-agent leave` on it to clean up its kernel state\n{announced}{still}",
             answer.id
         )
     })?;

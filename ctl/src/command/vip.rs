@@ -155,6 +155,10 @@ fn change(
     priority: u8,
 ) -> Result<(), Failure> {
     known(document, group)?;
+    if document.routed().any(|vip| vip.name == group) {
+        return Err(Failure::usage(format!("VIP group {group} is routed and does not use VRRP"))
+            .hint("`lvsctl drain --director` moves traffic off a director"));
+    }
     for vip in document.vips.iter_mut().filter(|vip| vip.name == group) {
         vip.vrrp.coexist = coexist;
         vip.vrrp.priority = priority;

@@ -6,16 +6,32 @@ use lvsmesh_proto::v1::{
 
 /// One line for each real server, and for those of which there is more to say, or with `whole` for all, each link of the chain.
 pub(crate) fn table(answer: &ExplainResponse, whole: bool) -> String {
-    let ExplainResponse { service, listens, scheduler, holder, pools, unread, verdict, reasons } =
-        answer;
+    let ExplainResponse {
+        service,
+        listens,
+        scheduler,
+        holder,
+        pools,
+        unread,
+        verdict,
+        reasons,
+        routed,
+    } = answer;
     let mut text = format!("service {service}  {}  {scheduler}\n", listens.join(", "));
+    let routes = routed
+        .iter()
+        .flat_map(|it| &it.directors)
+        .map(|it| format!("{} ({})", it.director, super::routed::state(it)));
     text += &match holder.as_str() {
+        _ if routed.is_some() => {
+            format!("routed through {}\n", routes.collect::<Vec<_>>().join(", "))
+        }
         "" => "no director holds the VIP, so clients get no response; see `lvsctl vip status`\n"
             .to_owned(),
         holder => format!("{holder} holds the VIP\n"),
     };
     // The line above says that nobody holds.
-    if !verdict.is_empty() && !holder.is_empty() {
+    if !verdict.is_empty() && (!holder.is_empty() || routed.is_some()) {
         let why: Vec<&str> = reasons.iter().map(|it| it.message.as_str()).collect();
         text += &format!("{verdict}{}{}\n", if why.is_empty() { "" } else { ": " }, why.join("; "));
     }

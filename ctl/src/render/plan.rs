@@ -12,7 +12,8 @@ const SHOWN: usize = 30;
 
 /// The whole answer. `apply`: the command that does what is said here.
 pub(crate) fn table(answer: &PlanResponse, apply: &str, paint: Paint) -> String {
-    let PlanResponse { revision, unchanged, changes, warnings, nodes, outages } = answer;
+    let PlanResponse { revision, unchanged, changes, warnings, nodes, outages, connections_cut } =
+        answer;
     if *unchanged {
         return format!("revision {revision} already matches; there is nothing to change\n");
     }
@@ -31,7 +32,7 @@ pub(crate) fn table(answer: &PlanResponse, apply: &str, paint: Paint) -> String 
         text += &format!("  {}\n", paint.tone(tone, &format!("{sign} {change}")));
     }
     text += &format!("\n{}", operations(nodes, "nothing to do", paint));
-    text += &match cut(nodes) {
+    text += &match connections_cut.unwrap_or_else(|| cut(nodes)) {
         0 => "\nno open connections are dropped\n".to_owned(),
         1 => format!("\n{}\n", paint.tone(Tone::Removed, "1 open connection is dropped")),
         count => {

@@ -1,5 +1,7 @@
 //! A fleet that is only thought of.
 
+use std::collections::BTreeMap;
+
 use lvsmesh_core::placement::RealServerView;
 use lvsmesh_core::preview::Simulation;
 use serde::Serialize;
@@ -8,11 +10,19 @@ use super::Align::Left;
 use super::columns;
 
 pub(crate) fn table(made: &Simulation) -> String {
-    let Simulation { holder, voters, living, services, unnoticed } = made;
+    let Simulation { holder, voters, living, services, unnoticed, routed, all_routed } = made;
     let holder = holder
         .as_deref()
         .unwrap_or("none, unless `fleet.no_quorum` allows a holder without a quorum");
-    let mut text = format!("holder  {holder}\nvoters  {living} of {voters} alive\n");
+    let mut text = if *all_routed { String::new() } else { format!("holder  {holder}\n") };
+    text += &format!("voters  {living} of {voters} alive\n");
+    for (group, directors) in routed {
+        let spare = if *living > voters / 2 { "" } else { ", as spare: there is no quorum" };
+        text += &match directors.as_slice() {
+            [] => format!("routed  {group}: no director announces it\n"),
+            directors => format!("routed  {group}: announced by {}{spare}\n", directors.join(", ")),
+        };
+    }
     let mut rows: Vec<[String; 3]> = Vec::new();
     for service in services {
         let instead = service.stand_in().map(|it| format!("on sorry pool {}", it.pool));
@@ -50,6 +60,8 @@ pub(crate) struct Json<'a> {
     living_voters: usize,
     services: Vec<ServiceJson<'a>>,
     unnoticed: &'a [String],
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    routed: &'a BTreeMap<String, Vec<String>>,
 }
 
 /// A simulated service.
@@ -91,5 +103,6 @@ pub(crate) fn json(made: &Simulation) -> Json<'_> {
         living_voters: made.living,
         services: services.collect(),
         unnoticed: &made.unnoticed,
+        routed: &made.routed,
     }
 }

@@ -8,7 +8,7 @@ use lvsmesh_proto::v1::{
 use super::Align::{Left, Right};
 use super::holder::{self, pending};
 use super::verdict::Verdict;
-use super::{columns, dash, node, pending_change, time, verdict};
+use super::{columns, dash, node, pending_change, routed, time, verdict};
 
 /// The whole screen. `wide`: also what is as it usually is, and who has drained what.
 pub(crate) fn table(status: &StatusResponse, wide: bool) -> String {
@@ -16,6 +16,7 @@ pub(crate) fn table(status: &StatusResponse, wide: bool) -> String {
         head(status),
         status.trial.as_ref().map(pending_change::line).unwrap_or_default(),
         vips(&status.vips, wide),
+        routed::table(status.vips.iter()),
         services(&status.services, &status.vips, wide),
         pools(&status.pools, wide),
         if wide { drains(&status.drains) } else { String::new() },
@@ -43,10 +44,11 @@ fn head(status: &StatusResponse) -> String {
 }
 
 fn vips(vips: &[VipStatus], wide: bool) -> String {
+    let vips: Vec<&VipStatus> = vips.iter().filter(|vip| vip.routed.is_none()).collect();
     if vips.is_empty() {
         return String::new();
     }
-    let row = |vip: &VipStatus| {
+    let row = |vip: &&VipStatus| {
         [
             vip.name.clone(),
             vip.addresses.join(", "),
@@ -251,8 +253,10 @@ pub(crate) fn degraded(status: &StatusResponse) -> Vec<String> {
     let mut lines = Vec::new();
     for vip in &status.vips {
         let name = &vip.name;
-        if vip.holder.is_empty() {
-            lines.push(format!("VIP group {name} has no holder"));
+        if vip.routed.is_some() {
+            lines.extend(routed::degraded(vip));
+        } else if vip.holder.is_empty() {
+            lines.push(routed::dark(vip));
         } else if vip.silent {
             lines.push(format!("VIP group {name} is held but not announced by {}", vip.holder));
         } else if !holder::is_leased(vip) {

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::Align::{Left, Right};
 use super::holder::{holder, lease};
-use super::{columns, dash};
+use super::{columns, dash, routed};
 use fencing::{failback, fences, overlap, replaced, resolved, without_quorum};
 
 /// A group as the document has it, and as the fleet says it is.
@@ -28,7 +28,7 @@ pub(crate) fn groups<'a>(
 fn answers(attach: Attach) -> &'static str {
     match attach {
         Attach::Responder => "agent",
-        Attach::Address => "kernel",
+        Attach::Address | Attach::Routed => "kernel",
     }
 }
 
@@ -36,6 +36,11 @@ fn answers(attach: Attach) -> &'static str {
 pub(crate) fn table(document: &Document, status: &StatusResponse, groups: &[Group<'_>]) -> String {
     if groups.is_empty() {
         return "the document has no VIP group\n".to_owned();
+    }
+    let routed = routed::table(groups.iter().map(|(_, seen)| *seen));
+    let groups: Vec<&Group<'_>> = groups.iter().filter(|(vip, _)| !vip.is_routed()).collect();
+    if groups.is_empty() {
+        return routed;
     }
     let rows: Vec<[String; 6]> = groups
         .iter()
@@ -85,7 +90,7 @@ pub(crate) fn table(document: &Document, status: &StatusResponse, groups: &[Grou
             }
         }
     }
-    text
+    if routed.is_empty() { text } else { format!("{text}\n{routed}") }
 }
 
 /// All VIP groups.
@@ -118,7 +123,11 @@ pub(crate) fn json<'a>(
         fences: fences(vip.attach, seen),
         overlap: overlap(vip.attach, seen.gated, resolved(policy, status).0).to_vec(),
         no_quorum: policy.name(),
-        without_quorum: without_quorum(policy, status),
+        without_quorum: if vip.is_routed() {
+            vec!["all directors become spare and go on forwarding".to_owned()]
+        } else {
+            without_quorum(policy, status)
+        },
     };
     Json { vips: groups.iter().map(group).collect() }
 }

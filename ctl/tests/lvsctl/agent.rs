@@ -246,7 +246,11 @@ impl Control for Agent {
         request: Request<v1::FailoverRequest>,
     ) -> Result<Response<v1::FailoverResponse>, Status> {
         let to = request.get_ref().to.clone();
-        self.take(request, v1::FailoverResponse { from: "lvs-1".into(), to, epoch: 5 }).await
+        self.take(
+            request,
+            v1::FailoverResponse { from: "lvs-1".into(), to, epoch: 5, only_leadership: false },
+        )
+        .await
     }
 
     async fn set_override(
@@ -286,13 +290,25 @@ impl Control for Agent {
         self.take(request, v1::DrainResponse { real_servers, ..Default::default() }).await
     }
 
+    async fn drain_director(
+        &self,
+        _: Request<v1::DrainDirectorRequest>,
+    ) -> Result<Response<v1::DrainDirectorResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn remove_node(
         &self,
         request: Request<v1::RemoveNodeRequest>,
     ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
         self.take(
             request,
-            v1::RemoveNodeResponse { id: 3, pools: vec!["web".into()], keeps_traffic: false },
+            v1::RemoveNodeResponse {
+                id: 3,
+                pools: vec!["web".into()],
+                keeps_traffic: false,
+                still_announced: Default::default(),
+            },
         )
         .await
     }

@@ -42,7 +42,14 @@ pub fn export(document: &Document, node: Option<&str>, known: &Known) -> Exporte
     let mut out = Writer::for_agent(known.agent.clone());
     out.globals(document, node);
     out.definitions(document);
-    for vip in &Interfaces(known.agent.interfaces.clone()).vips(&document.vips) {
+    for vip in document.routed() {
+        out.note(format!("VIP group {}: keepalived has no routed VIPs; its virtual servers are exported, but you must add and announce its addresses, and set the IPVS sysctls", vip.name));
+    }
+    for vip in Interfaces(known.agent.interfaces.clone())
+        .vips(&document.vips)
+        .iter()
+        .filter(|vip| !vip.is_routed())
+    {
         out.instance(document, vip, node, others.as_deref());
     }
     for service in &document.services {
@@ -162,7 +169,7 @@ impl Writer {
             }
             if let Some(sync) = &ipvs.sync {
                 let lvsmesh_core::model::Sync { interface, id, group, port, ttl, maxlen } = sync;
-                let instance = document.vips.first().map(|vip| quoted(out.instance_name(&vip.name)));
+                let instance = document.held().next().map(|vip| quoted(out.instance_name(&vip.name)));
                 let inst = instance.map(|name| format!(" inst {name}")).unwrap_or_default();
                 let maxlen = maxlen.map(|length| format!(" maxlen {length}")).unwrap_or_default();
                 out.line(format_args!(

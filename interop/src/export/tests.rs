@@ -35,7 +35,7 @@ fn documents() -> impl Strategy<Value = Document> {
                 listed.fill("198.51.100.7".parse().unwrap());
             }
         }
-        document.vips.retain(|vip| !vip.addresses.is_empty());
+        document.vips.retain(|vip| !vip.addresses.is_empty() && !vip.is_routed());
         for pool in &mut document.pools {
             if let PoolSource::Listed(listed) = &mut pool.source {
                 listed.retain(|it| it.address.is_ipv4());
@@ -296,6 +296,7 @@ fn reference_vip() -> Vip {
         arbiters: Vec::new(),
         preference: vec!["lvs-1".into(), "lvs-2".into()],
         vrrp,
+        routed: Default::default(),
     }
 }
 

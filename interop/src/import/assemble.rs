@@ -7,6 +7,7 @@ mod split_groups;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use lvsmesh_core::model::Routed;
 use lvsmesh_core::model::{Attach, Document, Vip, VrrpVersion};
 
 use super::differences;
@@ -168,6 +169,7 @@ fn build(
                     .filter_map(|(it, _)| Some((*it, *group.prefixes.get(it)?)))
                     .collect(),
                 unnumbered: group.unnumbered,
+                routed: Routed::default(),
                 routes: if index == 0 { group.routes.clone() } else { Vec::new() },
                 rules: if index == 0 { group.rules.clone() } else { Vec::new() },
                 vrrp,

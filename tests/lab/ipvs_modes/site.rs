@@ -264,6 +264,7 @@ impl Site {
                 coexist: Coexist::Yield,
                 peers: lvsmesh_core::model::Peers::Multicast,
             },
+            routed: Default::default(),
         };
         let last = [9, 1, 11, 12];
         let real_servers = self.real_servers.iter().zip(weights).map(|(&number, weight)| {

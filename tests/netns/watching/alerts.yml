@@ -55,11 +55,25 @@ tests:
       - { series: 'lvsmesh_lease_claims_total{fleet="HoldersChange",instance="n1"}', values: 0+1x20 }
       - { series: 'lvsmesh_drift_repaired_total{fleet="Drift",instance="n1"}', values: 0+1x20 }
       - { series: 'lvsmesh_certificate_expiring{fleet="CertificateEnds",instance="n1"}', values: 1+0x20 }
+      # Routed groups need no holder, and a drained director is no alarm.
+      - { series: 'lvsmesh_holding{fleet="routed",instance="n1"}', values: 0+0x20 }
+      - { series: 'lvsmesh_vip_groups{fleet="routed",instance="n1",attach="routed"}', values: 1+0x20 }
+      - { series: 'lvsmesh_vip_groups{fleet="routed",instance="n1",attach="responder"}', values: 0+0x20 }
+      - { series: 'lvsmesh_route_wanted{fleet="routed",instance="r1",vip="web"}', values: 1+0x20 }
+      - { series: 'lvsmesh_route_state{fleet="routed",instance="r1",vip="web",state="ready"}', values: 1+0x20 }
+      - { series: 'lvsmesh_route_wanted{fleet="routed",instance="r2",vip="web"}', values: 0+0x20 }
+      - { series: 'lvsmesh_route_wanted{fleet="VipNotAnnounced",instance="r3",vip="web"}', values: 0+0x20 }
+      - { series: 'lvsmesh_route_wanted{fleet="DirectorNotReady",instance="r4",vip="web"}', values: 1+0x20 }
+      - { series: 'lvsmesh_route_state{fleet="DirectorNotReady",instance="r4",vip="web",state="spare"}', values: 1+0x20 }
+      - { series: 'lvsmesh_bgp_session_up{fleet="BgpDown",instance="r5",session="router4"}', values: 0+0x20 }
     promql_expr_test:
       - expr: count by (alertname, fleet) (ALERTS{alertstate="firing"})
         eval_time: 20m
         exp_samples:
           - { labels: '{alertname="LvsmeshVipsDark",fleet="VipsDark"}', value: 1 }
+          - { labels: '{alertname="LvsmeshVipNotAnnounced",fleet="VipNotAnnounced"}', value: 1 }
+          - { labels: '{alertname="LvsmeshDirectorNotReady",fleet="DirectorNotReady"}', value: 1 }
+          - { labels: '{alertname="LvsmeshBgpDown",fleet="BgpDown"}', value: 1 }
           - { labels: '{alertname="LvsmeshTwoHolders",fleet="TwoHolders"}', value: 1 }
           - { labels: '{alertname="LvsmeshNoLeader",fleet="NoLeader"}', value: 1 }
           - { labels: '{alertname="LvsmeshLogFailed",fleet="LogFailed"}', value: 1 }

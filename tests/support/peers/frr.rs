@@ -107,13 +107,16 @@ impl Frr {
     }
 }
 
-fn daemon(node: &Node, directory: &Path, name: &str, config: &Path) -> Process {
+pub(super) fn daemon(node: &Node, directory: &Path, name: &str, config: &Path) -> Process {
     let mut command = Command::new(format!("/usr/lib/frr/{name}"));
     command.arg("--config_file").arg(config);
     command.arg("--pid_file").arg(directory.join(format!("{name}.pid")));
     command.arg("--socket").arg(directory.join("zserv.api"));
     command.arg("--vty_socket").arg(directory);
     command.args(["--vty_addr", "127.0.0.1", "--vty_port", "0", "--log", "stdout"]);
+    if name == "bfdd" {
+        command.arg("--bfdctl").arg(directory.join("bfdd.sock"));
+    }
     let log: PathBuf = directory.join(format!("{name}.log"));
     start(node, name, &mut command, log)
 }

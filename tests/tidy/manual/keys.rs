@@ -33,6 +33,7 @@ const PLACES: &[(&str, &str)] = &[
     ("vips[].vrrp.auth", "Auth"),
     ("vips[].routes[]", "VipRoute"),
     ("vips[].rules[]", "VipRule"),
+    ("vips[].routed", "Routed"),
     ("pools[]", "Pool"),
     ("pools[].real_servers[]", "RealServer"),
     ("pools[].discovery", "Discovery"),
@@ -81,6 +82,8 @@ fn whole() -> Json {
             "name": "web", "addresses": ["192.0.2.100"], "interface": "eth0", "garp": {},
             "vrrp": { "vrid": 51, "auth": { "pass": "1111" } },
             "routes": [{ "to": "10.0.0.0/8", "via": "192.0.2.1" }], "rules": [{ "priority": 9, "table": 9 }],
+        }, {
+            "name": "routed", "addresses": ["198.51.100.10"], "attach": "routed", "routed": {},
         }],
         "pools": [
             { "name": "listed", "real_servers": [

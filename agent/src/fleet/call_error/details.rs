@@ -121,9 +121,9 @@ fn kind(error: &CallError) -> (&'static str, Vec<(&'static str, String)>) {
         CallError::Unfit { name, .. } => ("NODE_UNFIT", node(name)),
         CallError::NobodyFit { .. } => ("NOBODY_FIT", vec![]),
         CallError::NotMoved { to, .. } => ("NOT_MOVED", node(to)),
-        CallError::Needed { name, .. } | CallError::Rejected(Rejection::LastVoter { name }) => {
-            ("NODE_NEEDED", node(name))
-        }
+        CallError::Needed { name, .. }
+        | CallError::LastDirector { name, .. }
+        | CallError::Rejected(Rejection::LastVoter { name }) => ("NODE_NEEDED", node(name)),
         CallError::TooNew { path, node, .. } => {
             ("VERSION_TOO_OLD", vec![("node", node.clone()), ("field", path.clone())])
         }

@@ -21,7 +21,15 @@ enum Effect {
 pub(super) fn alerts(fleet: &str, events: &[Event]) -> Value {
     // Of alerts with the same labels the last counts.
     let mut alerts = BTreeMap::new();
-    for event in events {
+    // Routed groups that fail together may recover one by one.
+    let each = events.iter().flat_map(|event| {
+        let routed =
+            [Kind::RouteReady, Kind::RouteSpare, Kind::RouteWithdrawn].contains(&event.kind);
+        let targets =
+            if routed { event.target.split(", ").collect() } else { vec![event.target.as_str()] };
+        targets.into_iter().map(move |target| (event, target))
+    });
+    for (event, target) in each {
         for (kind, effect) in effects(event.kind) {
             let mut labels = BTreeMap::from([
                 ("alertname", kind.name()),
@@ -29,20 +37,15 @@ pub(super) fn alerts(fleet: &str, events: &[Event]) -> Value {
                 ("severity", severity(kind)),
             ]);
             if kind != Kind::VipsLost {
-                let Event { node, pool, real_server, service, target, .. } = event;
+                let Event { node, pool, real_server, service, .. } = event;
                 let about = [
-                    ("node", node),
+                    ("node", node.as_str()),
                     ("pool", pool),
                     ("real_server", real_server),
                     ("service", service),
                     ("target", target),
                 ];
-                labels.extend(
-                    about
-                        .into_iter()
-                        .filter(|(_, it)| !it.is_empty())
-                        .map(|(key, it)| (key, it.as_str())),
-                );
+                labels.extend(about.into_iter().filter(|(_, it)| !it.is_empty()));
             }
             let mut alert =
                 json!({ "labels": labels, "annotations": { "summary": event.to_string() } });
@@ -65,6 +68,11 @@ fn effects(kind: Kind) -> Vec<(Kind, Effect)> {
     let resolves = |failure| vec![(failure, Effect::Resolves)];
     match kind {
         Kind::VipsMoved => vec![(Kind::VipsLost, Effect::Resolves), (kind, Effect::Passes)],
+        Kind::RouteReady => {
+            vec![(Kind::RouteSpare, Effect::Resolves), (Kind::RouteWithdrawn, Effect::Resolves)]
+        }
+        Kind::RouteSpare => vec![(Kind::RouteWithdrawn, Effect::Resolves), (kind, Effect::Fires)],
+        Kind::RouteWithdrawn => vec![(Kind::RouteSpare, Effect::Resolves), (kind, Effect::Fires)],
         Kind::RealServerUp => resolves(Kind::RealServerDown),
         Kind::Undrained => resolves(Kind::Drained),
         Kind::PoolBack => resolves(Kind::PoolShort),

@@ -107,6 +107,13 @@ impl Peer for Sink {
         Err(Status::unimplemented(""))
     }
 
+    async fn report_routes(
+        &self,
+        _: Request<wire::RouteReports>,
+    ) -> Result<Response<wire::ReportRoutesResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn ping(
         &self,
         _: Request<wire::PingRequest>,

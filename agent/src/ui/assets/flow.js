@@ -36,10 +36,14 @@ export function carry(traffic) {
 const trouble = (service) => ({ down: 0, serving: 2 })[service.verdict] ?? 1;
 
 function director(node) {
-  const groups = shown.vips.filter((vip) => vip.holder === node.name);
+  // A router uses the directors whose route is as good as that of the group's `holder`.
+  const carries = ({ holder, routes }) => routes ? holder && routes[node.name]?.[0] === routes[holder][0] : holder === node.name;
+  const groups = shown.vips.filter(carries);
   const held = groups.flatMap((vip) => vip.addresses.map((address) => make("div", { class: "number" }, address, " ", soft(vip.name))));
+  const unready = shown.vips.map((vip) => vip.routes?.[node.name]).find((route) => route && route[0] !== "ready");
   const [sign, look, words] = !node.reachable ? ["✕", "bad", "unreachable"]
-    : held.length ? ["▲", "", "answers for"] : ["●", "good", "ready to take over"];
+    : unready ? ["◐", "odd", unready.filter(Boolean).join(": ")]
+    : held.length ? ["▲", "", groups.every((vip) => vip.routes) ? "announces" : "answers for"] : ["●", "good", "ready to take over"];
   const state = make("p", {}, make("span", { class: look }, sign), ` ${words}`);
   const card = make("article", { class: `card ${held.length ? "holds" : ""} ${node.reachable ? "" : "lost"}`, data: { director: node.name } });
   card.append(make("h3", {}, node.name), state, ...held, make("p", { class: "soft number load" }));
@@ -153,8 +157,7 @@ function lines() {
     }
   };
   const articles = [...services.querySelectorAll(".service")], bytes = (name) => carried?.services[name]?.[2] ?? 0;
-  const holder = directors.querySelector(".holds");
-  if (holder) fan(holder, articles.map(({ firstChild }) => [firstChild, bytes(firstChild.dataset.service)]));
+  for (const holder of directors.querySelectorAll(".holds")) fan(holder, articles.map(({ firstChild }) => [firstChild, bytes(firstChild.dataset.service)]));
   for (const { firstChild: head, lastChild: pool } of articles) {
     const name = head.dataset.service, rows = [...pool.querySelectorAll("[data-way][data-state=serves]")];
     if (pool.querySelector(".squares")) fan(head, [[pool, bytes(name)]]);

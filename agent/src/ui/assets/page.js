@@ -65,7 +65,7 @@ function show(fleet) {
   const outage = wrong.some(({ weight }) => weight === "outage");
   const [dark, unknown] = ["down", "unknown"].map((word) => fleet.services.filter(({ verdict }) => verdict === word).length);
   const sorry = fleet.services.some(({ stands_in }) => stands_in);
-  const nobody = fleet.vips.some(({ holder }) => !holder);
+  const nobody = fleet.vips.length > 0 && fleet.vips.every(({ holder, routes }) => !holder && !routes);
   const first = !fleet.vips.length && !fleet.services.length ? "No services yet." : nobody || (dark > 0 && !sorry && dark === fleet.services.length) ? (past ? "All services were down." : "All services are down.")
     : dark ? `${dark} of ${count(fleet.services.length, "service", "services")} ${past ? "was" : "is"} down.`
     : unknown ? `${unknown} of ${count(fleet.services.length, "service", "services")} may be down.` : past ? "Was serving." : "Serving.";

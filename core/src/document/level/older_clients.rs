@@ -27,6 +27,9 @@ pub fn for_client(document: &Document, level: u32) -> Document {
     visible.fleet.notifications.webhooks.retain(|webhook| !is_hidden(webhook, level));
     if level < 4 {
         take_keys(&mut visible);
+        // Older clients refuse a group without `interface` and `vrrp`.
+        visible.services.retain(|service| document.routed_group(service).is_none());
+        visible.vips.retain(|vip| !vip.is_routed());
         for vip in &mut visible.vips {
             (vip.unnumbered, vip.vrrp.virtual_mac) = (false, false);
             (vip.prefixes, vip.routes, vip.rules) = Default::default();
@@ -54,6 +57,7 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
     }
     if level < 4 {
         keep_in_vips(sent, current, &mut kept);
+        keep_routed(sent, current, &mut kept);
         keep_checks(sent, current, &mut kept);
         let mut hidden = take_keys(&mut current.clone());
         for mut owner in owners(sent) {
@@ -93,7 +97,7 @@ fn keep_checks(sent: &mut Document, current: &Document, kept: &mut Vec<String>) 
 }
 
 fn keep_in_vips(sent: &mut Document, current: &Document, kept: &mut Vec<String>) {
-    for (index, vip) in current.vips.iter().enumerate() {
+    for (index, vip) in current.vips.iter().enumerate().filter(|(_, vip)| !vip.is_routed()) {
         let own = sent.vips.iter_mut().find(|own| own.name == vip.name);
         let Some(own) = own.filter(|own| newer_keys(own).is_empty()) else { continue };
         (own.unnumbered, own.vrrp.virtual_mac) = (vip.unnumbered, vip.vrrp.virtual_mac);
@@ -101,6 +105,23 @@ fn keep_in_vips(sent: &mut Document, current: &Document, kept: &mut Vec<String>)
             (vip.prefixes.clone(), vip.routes.clone(), vip.rules.clone());
         own.prefixes.retain(|address, _| own.addresses.contains(address));
         kept.extend(newer_keys(own).iter().map(|(key, _)| format!("vips[{index}].{key}")));
+    }
+}
+
+fn keep_routed(sent: &mut Document, current: &Document, kept: &mut Vec<String>) {
+    for (index, vip) in current.vips.iter().enumerate().filter(|(_, vip)| vip.is_routed()) {
+        // A generic gRPC client may send the group itself.
+        if sent.routed().any(|own| own.name == vip.name) {
+            continue;
+        }
+        sent.vips.insert(index.min(sent.vips.len()), vip.clone());
+        kept.push(format!("vips[{index}]"));
+        for (index, service) in
+            current.services.iter().enumerate().filter(|(_, it)| it.vip == vip.name)
+        {
+            sent.services.insert(index.min(sent.services.len()), service.clone());
+            kept.push(format!("services[{index}]"));
+        }
     }
 }
 

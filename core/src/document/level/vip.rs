@@ -3,8 +3,8 @@
 use super::key_levels::{Needs, as_old_as_its_parent};
 use crate::model::{
     Attach, Auth, Checksum, Coexist, Encapsulation, Engine, Forwarding, Garp, Listen, Marking,
-    Peers, Persistence, PortRange, Protocol, Scheduler, SchedulerFlag, Service, TunnelChecksum,
-    Vip, VipRoute, VipRule, Vrrp, VrrpVersion,
+    Peers, Persistence, PortRange, Protocol, Routed, Scheduler, SchedulerFlag, Service,
+    TunnelChecksum, Unserved, Vip, VipRoute, VipRule, Vrrp, VrrpVersion,
 };
 
 pub(super) fn needs(index: usize, service: &Service, needs: &mut Needs) {
@@ -35,11 +35,12 @@ pub(super) fn newer_keys(vip: &Vip) -> Vec<(&'static str, String)> {
         routes,
         rules,
         vrrp,
+        attach,
+        routed: _,
         name: _,
         addresses: _,
         excluded: _,
         interface: _,
-        attach: _,
         preference: _,
         garp: _,
         arbiters: _,
@@ -55,7 +56,12 @@ pub(super) fn newer_keys(vip: &Vip) -> Vec<(&'static str, String)> {
         coexist: _,
         peers: _,
     } = vrrp;
+    let routed = match attach {
+        Attach::Routed => Some(attach.name().to_owned()),
+        Attach::Address | Attach::Responder => None,
+    };
     let keys = [
+        ("attach", routed),
         ("addresses", prefixes.keys().next().map(|address| vip.written(*address))),
         ("vrrp.virtual_mac", virtual_mac.then(|| true.to_string())),
         ("unnumbered", unnumbered.then(|| true.to_string())),
@@ -68,7 +74,8 @@ pub(super) fn newer_keys(vip: &Vip) -> Vec<(&'static str, String)> {
 as_old_as_its_parent! {
     VipRoute => VipRoute { to: _, via: _, interface: _, source: _, metric: _, table: _, blackhole: _ },
     VipRule => VipRule { priority: _, from: _, to: _, fwmark: _, interface: _, table: _ },
-    Attach => Attach::Address | Attach::Responder,
+    Routed => Routed { directors: _, unserved: _, warm_up: _ },
+    Unserved => Unserved::Announce | Unserved::Withdraw,
     Garp => Garp { repeat: _, refresh: _, interval: _ },
     VrrpVersion => VrrpVersion::V2 | VrrpVersion::V3,
     Auth => Auth::Pass(_),

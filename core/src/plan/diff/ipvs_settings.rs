@@ -49,7 +49,7 @@ pub(super) fn diff(
     };
     let mut out = GlobalsDiff::default();
     timeouts(&mut out, &observed.timeouts, &wanted.timeouts, owned, source);
-    daemons(&mut out, &observed.daemons, wanted.daemon.as_ref(), owned, source);
+    daemons(&mut out, &observed.daemons, &wanted.daemons(), owned, source);
     out
 }
 
@@ -112,28 +112,28 @@ fn absent(which: Timeout) -> String {
 fn daemons(
     out: &mut GlobalsDiff,
     running: &[SyncDaemon],
-    wanted: Option<&SyncDaemon>,
+    wanted: &[SyncDaemon],
     owned: &Owned,
     source: &str,
 ) {
     let ours = |daemon: &SyncDaemon| owned.daemons.iter().any(|our| our.is_served_by(daemon));
     let mut foreign = None;
-    let mut stands = false;
+    let mut standing = BTreeSet::new();
     for daemon in running {
-        let fits = wanted.is_some_and(|wanted| {
+        let fits = wanted.iter().any(|wanted| {
             let length = wanted.max_length == 0
                 || wanted.max_length == daemon.max_length
                 || owned.daemons.contains(wanted);
             length && wanted.is_served_by(daemon)
         });
         if fits {
-            stands = true;
+            standing.insert(daemon.role);
         } else if ours(daemon) {
             out.record_daemons
                 .extend(owned.daemons.iter().filter(|our| our.is_served_by(daemon)).cloned());
             out.stops.push(Op {
                 action: GlobalsAction::StopDaemon(daemon.role).into(),
-                reason: match wanted {
+                reason: match wanted.iter().find(|it| it.role == daemon.role).or(wanted.first()) {
                     Some(wanted) => format!("it is {daemon}; {source} needs {wanted}"),
                     None => format!("{source} has no sync daemon"),
                 },
@@ -142,29 +142,27 @@ fn daemons(
             foreign = Some(daemon);
         }
     }
-    let Some(wanted) = wanted else { return };
-    if let Some(foreign) = foreign {
-        out.withheld.push(format!(
-            "cannot start the sync daemon ({wanted}): one that lvsmesh did not start is running ({foreign}); stop it with `ipvsadm --stop-daemon {}`",
-            foreign.role
-        ));
-        if stands {
+    for wanted in wanted {
+        let stands = standing.contains(&wanted.role);
+        if stands || foreign.is_none() {
             out.record_daemons.insert(wanted.clone());
             out.settled_daemons.insert(wanted.clone());
         }
-        return;
-    }
-    out.record_daemons.insert(wanted.clone());
-    out.settled_daemons.insert(wanted.clone());
-    if !stands {
-        out.starts.push(Op {
-            action: GlobalsAction::StartDaemon(wanted.clone()).into(),
-            reason: if owned.daemons.contains(wanted) {
-                "created by lvsmesh, but missing from the kernel".into()
-            } else {
-                format!("{source} needs it")
-            },
-        });
+        if let Some(foreign) = foreign {
+            out.withheld.push(format!(
+                "cannot start the sync daemon ({wanted}): one that lvsmesh did not start is running ({foreign}); stop it with `ipvsadm --stop-daemon {}`",
+                foreign.role
+            ));
+        } else if !stands {
+            out.starts.push(Op {
+                action: GlobalsAction::StartDaemon(wanted.clone()).into(),
+                reason: if owned.daemons.contains(wanted) {
+                    "created by lvsmesh, but missing from the kernel".into()
+                } else {
+                    format!("{source} needs it")
+                },
+            });
+        }
     }
 }
 

@@ -276,10 +276,11 @@ fn director() -> impl Strategy<Value = DirectorSide> {
         let quiet = quiet(&addresses).into_iter().map(|(name, least)| (name, Want::AtLeast(least)));
         let sloppy = sloppy.map(|value| (Sysctl(SLOPPY.into()), Want::Exactly(value)));
         DirectorSide {
-            globals: WantedGlobals { timeouts, daemon },
+            globals: WantedGlobals { timeouts, daemon, both_roles: false },
             sysctls: sloppy.into_iter().chain(quiet).collect(),
             marks,
             addresses,
+            routed: Default::default(),
         }
     })
 }

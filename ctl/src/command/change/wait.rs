@@ -118,7 +118,7 @@ impl Progress {
                     .vips
                     .iter()
                     .filter(|vip| vip.holder.is_empty())
-                    .map(|vip| format!("VIP group {} has no holder", vip.name)),
+                    .map(crate::render::routed::dark),
             );
         }
         Self { line, missing }

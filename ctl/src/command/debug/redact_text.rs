@@ -197,7 +197,7 @@ mod tests {
             KubernetesSource: service namespace port token_file ca_file verify cert_file key_file
             NacosSource: service group namespace clusters password_file verify ca_file cert_file key_file interval
             Pool: name real_servers discovery check min_healthy sorry quorum hysteresis on_failure new_servers slow_start
-            Vip: name addresses excluded interface attach preference garp vrrp arbiters unnumbered routes rules
+            Vip: name addresses excluded interface attach preference garp vrrp arbiters unnumbered routes rules routed
             VipRoute: to via interface source metric table blackhole
             VipRule: priority from to fwmark interface table
             Garp: repeat refresh interval
@@ -221,6 +221,7 @@ mod tests {
             Tunnel: kind port checksum
             Header: name value_file
             Check: kind port only through by source fwmark interval timeout retries delay_before_retry rise host verify method http2 headers status command dynamic file name record helo service
+            Routed: directors unserved warm_up
             Document: fleet vips pools services
             Service: name vip addresses port protocol fwmark ports scheduler flags one_packet forwarding tunnel gateway persistence persistence_netmask persistence_prefix persistence_engine pool
         ";

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use lvsmesh_core::command::Announcement;
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_proto::v1;
 
@@ -13,16 +14,18 @@ use crate::output::tell;
 /// How often connections are counted.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// What a director still has for them.
+/// What directors still have for them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::command) struct Left {
     director: String,
     connections: u64,
     /// Clients that the service's persistence sends there again.
     templates: u64,
+    /// They include those of routed groups without a sync daemon.
+    unsynchronized: bool,
 }
 
-/// Waits until the holder has no connection to these real servers, for these services or all if there are none; returns what it has at the end, if anything.
+/// Waits until no director with traffic has a connection to these real servers, for these services or all if there are none; returns what it has at the end, if anything.
 ///
 /// # Errors
 ///
@@ -38,13 +41,17 @@ pub(in crate::command) async fn settle(
     let mut last = None;
     loop {
         // While the VIPs move, nobody can say.
-        if let Some(table) = table(client).await {
-            let left = left(&table, &drained, services);
+        if let Some(left) = count(client, &drained, services).await {
             if !left.is_some() {
                 return Ok(None);
             }
             if last.as_ref() != Some(&left) {
                 tell(&format!("remaining: {}", counted(&left)));
+                if last.is_none() && left.unsynchronized {
+                    tell(
+                        "without `fleet.ipvs.sync`, a connection that the router has moved to another director also counts until it expires",
+                    );
+                }
                 if last.is_none() {
                     tell(
                         "`lvsctl ipvs conns` shows their state; with direct routing, a connection that the real server has reset counts until it expires",
@@ -57,9 +64,9 @@ pub(in crate::command) async fn settle(
             let unknown = || {
                 Failure::new(
                     Exit::TimedOut,
-                    "cannot count the remaining connections: the holder did not respond",
+                    "cannot count the remaining connections: a director that carries traffic did not respond",
                 )
-                .hint("it stays drained; `lvsctl vip status` shows the holder")
+                .hint("it stays drained; `lvsctl vip status` shows the directors")
             };
             return last.map(Some).ok_or_else(unknown);
         }
@@ -67,20 +74,61 @@ pub(in crate::command) async fn settle(
     }
 }
 
-/// The table of the director that holds the VIPs. What others still have of connections ended for their clients when the VIPs left them.
-async fn table(client: &Client) -> Option<v1::ListIpvsResponse> {
+/// Counts on the holder, and for routed groups on all their directors. What others still have ended for its clients when the VIPs left them.
+async fn count(
+    client: &Client,
+    drained: &BTreeSet<&str>,
+    services: &[v1::IpvsService],
+) -> Option<Left> {
     let status = client
         .call(Repeat::Freely, v1::StatusRequest::default(), async |control, request| {
             control.status(request).await
         })
         .await
         .ok()?;
-    let node = status.vips.into_iter().map(|vip| vip.holder).find(|holder| !holder.is_empty())?;
-    let request = v1::ListIpvsRequest { node };
-    let table = client
-        .call(Repeat::Freely, request, async |control, request| control.list_ipvs(request).await)
-        .await;
-    table.ok()
+    let groups: Vec<&v1::RoutedStatus> = status.vips.iter().flat_map(|vip| &vip.routed).collect();
+    let routed: BTreeSet<&String> = groups.iter().flat_map(|it| &it.ipvs_services).collect();
+    let of = async |node: &str, wanted: bool| {
+        let request = v1::ListIpvsRequest { node: node.to_owned() };
+        let mut table = client
+            .call(Repeat::Freely, request, async |control, request| {
+                control.list_ipvs(request).await
+            })
+            .await
+            .ok()?;
+        table.services.retain(|it| {
+            ServiceKey::try_from(it).is_ok_and(|key| routed.contains(&key.to_string())) == wanted
+        });
+        Some(left(&table, drained, services))
+    };
+    if status.vips.is_empty() || status.vips.iter().any(|vip| vip.holder.is_empty()) {
+        return None;
+    }
+    let routes = groups.iter().flat_map(|it| &it.directors);
+    let announcing = routes
+        .filter(|it| it.route().is_some_and(|route| route.announcement != Announcement::Withdrawn));
+    let mut parts = Vec::new();
+    for director in announcing.map(|it| it.director.as_str()).collect::<BTreeSet<_>>() {
+        parts.push(of(director, true).await?);
+    }
+    let sync = groups.iter().any(|it| it.sync);
+    if sync {
+        // Each has a copy of all connections.
+        parts =
+            parts.into_iter().max_by_key(|it| it.connections + it.templates).into_iter().collect();
+    }
+    let unsynchronized = !sync && parts.iter().any(Left::is_some);
+    if let Some(held) = status.vips.iter().find(|vip| vip.routed.is_none()) {
+        parts.push(of(&held.holder, false).await?);
+    }
+    parts.retain(Left::is_some);
+    let directors: BTreeSet<&str> = parts.iter().map(|it| it.director.as_str()).collect();
+    Some(Left {
+        director: Vec::from_iter(directors).join(", "),
+        connections: parts.iter().map(|it| it.connections).sum(),
+        templates: parts.iter().map(|it| it.templates).sum(),
+        unsynchronized,
+    })
 }
 
 /// `12 connections and 3 persistence templates on lvs-1`.

@@ -50,6 +50,7 @@ fn reference() -> StatusResponse {
             silent: false,
             authority: "lease".into(),
             failback: None,
+            routed: None,
         }],
         services: vec![ServiceStatus {
             name: "web".into(),

@@ -4,6 +4,7 @@ use crate::render::verdict::Verdict;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use lvsmesh_core::command::Announcement;
 use lvsmesh_core::verdict::Level;
 use lvsmesh_proto::v1::{RealServerStatus, ServiceStatus, Traffic, WatchTrafficResponse};
 
@@ -162,11 +163,18 @@ fn key(row: &Row, sort: Column, reverse: bool) -> (u8, Reverse<u64>) {
 
 fn directors(seen: &WatchTrafficResponse) -> Vec<Row> {
     let vips = seen.status.iter().flat_map(|status| &status.vips);
-    let holders: Vec<&str> = vips.map(|vip| vip.holder.as_str()).collect();
+    let holders: Vec<&str> =
+        vips.clone().filter(|vip| vip.routed.is_none()).map(|vip| vip.holder.as_str()).collect();
+    let routes: Vec<_> = vips.flat_map(|vip| &vip.routed).flat_map(|it| &it.directors).collect();
     let row = |it: &lvsmesh_proto::v1::DirectorTraffic| {
+        let own = routes.iter().filter(|route| route.director == it.director);
+        let worst = own.map(|route| route.route().unwrap_or_default().effective()).min();
         let (rank, state) = match it.unread.is_empty() {
             false => (1, "unavailable"),
+            true if worst == Some(Announcement::Withdrawn) => (1, "! withdrawn"),
+            true if worst == Some(Announcement::Spare) => (1, "! spare"),
             true if holders.contains(&it.director.as_str()) => (2, "▲ holds the VIPs"),
+            true if worst.is_some() => (2, "▲ announces"),
             true => (2, "ready"),
         };
         let traffic = it.traffic.filter(|_| it.unread.is_empty());

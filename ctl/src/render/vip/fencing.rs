@@ -18,6 +18,7 @@ pub(super) fn fences(attach: Attach, seen: &VipStatus) -> Vec<String> {
             .then(|| format!("the eBPF egress filter is not active: {}", seen.ungated_reason))
     };
     let first = match (attach, leased) {
+        (Attach::Routed, _) => return Vec::new(),
         (Attach::Responder, true) => {
             "the holder's agent checks its lease before each reply, announcement and advert"
         }
@@ -32,6 +33,7 @@ pub(super) fn fences(attach: Attach, seen: &VipStatus) -> Vec<String> {
         }
     };
     let others: &[&str] = match (attach, seen.gated) {
+        (Attach::Routed, _) => &[],
         (Attach::Responder, _) => &[
             "only the agent answers ARP and NDP for the VIP, so a dead, stopped or isolated agent stays silent",
             "the guard process sends a priority-0 advert for a dead agent, and kills one that hangs for a second or one lease, whichever is longer",
@@ -58,6 +60,7 @@ pub(super) fn overlap(attach: Attach, gated: bool, policy: Policy) -> Vec<&'stat
     };
     let paused = "paused virtual machine: possible for the rest of its lease, or until it hears the new holder";
     let own: &[&str] = match (attach, gated) {
+        (Attach::Routed, _) => return Vec::new(),
         (Attach::Responder | Attach::Address, true) => &[
             "crash, with or without the guard: not possible; hang: not possible on the VIP's interface",
         ],

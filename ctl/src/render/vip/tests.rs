@@ -31,6 +31,7 @@ fn status(holder: &str) -> StatusResponse {
         failback: None,
         gated: false,
         ungated_reason: String::new(),
+        routed: None,
     };
     StatusResponse { vips: vec![vip], ..StatusResponse::default() }
 }

@@ -124,13 +124,25 @@ fn the_documents_keys_are_the_messages_fields() {
 #[test]
 fn every_word_of_the_contract_is_taken_or_refused_by_name() {
     type Put = fn(&mut v1::Document, i32);
+    fn routed(wire: &mut v1::Document, unserved: i32) {
+        let v1::Vip { name, addresses, .. } = wire.vips[0].clone();
+        let routed = Some(v1::Routed { unserved, ..Default::default() });
+        wire.vips[0] = v1::Vip {
+            name,
+            addresses,
+            attach: v1::Attach::Routed.into(),
+            routed,
+            ..Default::default()
+        };
+        wire.services[0].scheduler = v1::Scheduler::Mh.into();
+    }
     fn dns(wire: &mut v1::Document, source: v1::DnsSource) {
         let source = Some(v1::discovery::Source::Dns(source));
         wire.pools[0].real_servers.clear();
         wire.pools[0].discovery = Some(v1::Discovery { source, ..Default::default() });
     }
     #[rustfmt::skip]
-    let fields: [(&str, Put); 25] = [
+    let fields: [(&str, Put); 26] = [
         ("NoQuorum",   |d, n| d.fleet.as_mut().unwrap().no_quorum = n),
         ("Failback",   |d, n| d.fleet.as_mut().unwrap().failback = n),
         ("WebhookFormat", |d, n| {
@@ -141,7 +153,8 @@ fn every_word_of_the_contract_is_taken_or_refused_by_name() {
             let mail = v1::Mail { to: vec!["a@b".into()], from: "c@d".into(), server: "e".into(), tls: n, ..Default::default() };
             d.fleet.as_mut().unwrap().notifications = Some(v1::Notifications { mail: Some(mail), webhooks: vec![] });
         }),
-        ("Attach",     |d, n| d.vips[0].attach = n),
+        ("Attach",     |d, n| if n == 3 { routed(d, 0) } else { d.vips[0].attach = n }),
+        ("Unserved",   routed),
         ("Checksum",   |d, n| { let v = d.vips[0].vrrp.as_mut().unwrap(); v.version = 3; v.checksum = n; }),
         ("Coexist",    |d, n| d.vips[0].vrrp.as_mut().unwrap().coexist = n),
         ("Peers",      |d, n| d.vips[0].vrrp.as_mut().unwrap().peers = n),

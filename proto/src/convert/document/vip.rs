@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use lvsmesh_core::document::Value;
 use lvsmesh_core::model::{
-    Attach, Auth, Checksum, Coexist, Garp, Peers, Vip, VipRoute, VipRule, Vrrp, text,
+    Attach, Auth, Checksum, Coexist, Garp, Peers, Routed, Unserved, Vip, VipRoute, VipRule, Vrrp,
+    text,
 };
 
 use super::field_values::{filled, map, millis, number, span, texts, values, word};
@@ -17,14 +18,40 @@ pub(super) fn tree(wire: &v1::Vip) -> Value {
         ("excluded", (!wire.excluded.is_empty()).then(|| texts(&wire.excluded))),
         ("interface", filled(&wire.interface)),
         ("attach", word(wire.attach, "ATTACH_", v1::Attach::as_str_name)),
-        ("preference", Some(texts(&wire.preference))),
+        ("preference", (!wire.preference.is_empty()).then(|| texts(&wire.preference))),
         ("garp", wire.garp.as_ref().map(garp)),
         ("vrrp", wire.vrrp.as_ref().map(vrrp)),
         ("arbiters", (!wire.arbiters.is_empty()).then(|| texts(&wire.arbiters))),
         ("unnumbered", wire.unnumbered.then_some(Value::Bool(true))),
         ("routes", (!wire.routes.is_empty()).then(|| values(&wire.routes, route))),
         ("rules", (!wire.rules.is_empty()).then(|| values(&wire.rules, rule))),
+        ("routed", wire.routed.as_ref().map(routed)),
     ])
+}
+
+fn routed(wire: &v1::Routed) -> Value {
+    map([
+        ("directors", Some(texts(&wire.directors))),
+        ("unserved", word(wire.unserved, "UNSERVED_", v1::Unserved::as_str_name)),
+        (
+            "warm_up",
+            wire.warm_up_ms.map(|millis| text::duration(Duration::from_millis(millis)).into()),
+        ),
+    ])
+}
+
+impl From<&Routed> for v1::Routed {
+    fn from(routed: &Routed) -> Self {
+        let unserved = match routed.unserved {
+            Unserved::Announce => v1::Unserved::Announce,
+            Unserved::Withdraw => v1::Unserved::Withdraw,
+        };
+        Self {
+            directors: routed.directors.clone(),
+            unserved: unserved.into(),
+            warm_up_ms: routed.warm_up.map(millis),
+        }
+    }
 }
 
 fn route(wire: &v1::VipRoute) -> Value {
@@ -111,6 +138,7 @@ impl From<&Vip> for v1::Vip {
         let attach = match vip.attach {
             Attach::Address => v1::Attach::Address,
             Attach::Responder => v1::Attach::Responder,
+            Attach::Routed => v1::Attach::Routed,
         };
         Self {
             name: vip.name.clone(),
@@ -127,7 +155,8 @@ impl From<&Vip> for v1::Vip {
                 refresh_ms: Some(millis(vip.garp.refresh)),
                 interval_ms: millis(vip.garp.interval),
             }),
-            vrrp: Some((&vip.vrrp).into()),
+            vrrp: (!vip.is_routed()).then(|| (&vip.vrrp).into()),
+            routed: vip.is_routed().then(|| (&vip.routed).into()),
             arbiters: vip.arbiters.iter().map(ToString::to_string).collect(),
             unnumbered: vip.unnumbered,
             routes: vip.routes.iter().map(Into::into).collect(),

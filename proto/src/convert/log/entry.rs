@@ -1,6 +1,7 @@
 //! Log entries.
 
 use lvsmesh_core::command::{Apply, Command};
+use lvsmesh_core::model::NodeId;
 use lvsmesh_core::version::Feature;
 use prost::Message as _;
 
@@ -93,6 +94,14 @@ fn wire(command: &Command) -> Option<internal::log_entry::Command> {
             said: said.as_ref().map(Into::into),
         }),
         Command::EndOverrides { unix_ms } => Wire::EndOverrides(*unix_ms),
+        Command::Routes { node, reports } => Wire::Routes(internal::RouteReports {
+            node: node.0,
+            reports: reports.iter().map(Into::into).collect(),
+        }),
+        Command::DrainDirector { name, drain } => Wire::DrainDirector(internal::DirectorDrain {
+            name: name.clone(),
+            drain: drain.as_ref().map(Into::into),
+        }),
         Command::Enrol(enrol) => Wire::Enrol(enrol.into()),
         Command::CreateToken { token, unix_ms } => Wire::CreateToken(internal::CreateToken {
             token: Some(token.into()),
@@ -170,6 +179,13 @@ fn read(wire: internal::log_entry::Command, vacates: bool) -> Result<Command, De
             said: wire.said.map(overrides::read).transpose()?,
         },
         Wire::EndOverrides(unix_ms) => Command::EndOverrides { unix_ms },
+        Wire::Routes(wire) => Command::Routes {
+            node: NodeId(wire.node),
+            reports: wire.reports.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+        },
+        Wire::DrainDirector(wire) => {
+            Command::DrainDirector { name: wire.name, drain: wire.drain.map(Into::into) }
+        }
         Wire::Enrol(wire) => Command::Enrol(wire.try_into()?),
         Wire::CreateToken(wire) => Command::CreateToken {
             token: wire.token.ok_or(DecodeError::Missing { field: "entry.token" })?.try_into()?,

@@ -13,7 +13,9 @@ use prost::Message as _;
 
 use super::common_types::{ADDRESS, collect, parse};
 use super::error::{DecodeError, readable, said};
-use super::{confirmation, delta, drain, events, key_rotation, operators, overrides, tokens};
+use super::{
+    confirmation, delta, drain, events, key_rotation, operators, overrides, routes, tokens,
+};
 use crate::convert::document;
 use crate::{internal::v1 as internal, v1};
 
@@ -37,6 +39,7 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
 pub(super) fn without_history(parts: Parts) -> internal::Snapshot {
     let (authorities, lease_keys) =
         (key_rotation::standing(&parts.authorities), key_rotation::keys(&parts.lease_keys));
+    let (routes, drained_directors) = routes::stored(&parts.routes);
     let (told, known) = events::standing(&parts.events);
     let trial = parts.trial.as_ref().map(|it| confirmation::standing(it, parts.history.document()));
     internal::Snapshot {
@@ -68,6 +71,8 @@ pub(super) fn without_history(parts: Parts) -> internal::Snapshot {
         events: told,
         known,
         trial,
+        routes,
+        drained_directors,
         answered: parts.answered.all().map(Into::into).collect(),
     }
 }
@@ -155,6 +160,7 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
         fleet: snapshot.fleet,
         history,
         trial,
+        routes: routes::read(snapshot.routes, snapshot.drained_directors)?,
         version: snapshot.cluster_version.max(implied),
         members: collect(snapshot.members, TryInto::try_into)?,
         departed: collect(snapshot.departed, TryInto::try_into)?,

@@ -15,6 +15,8 @@ use crate::v1;
 #[must_use]
 pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
     let Snapshot {
+        routes,
+        drained_directors,
         applied: _,
         level: _,
         history: _,
@@ -63,10 +65,10 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
         ("readiness", Snapshot { readiness, ..none() }),
         ("health", Snapshot { health, short, shares, ratings, ..none() }),
         ("discovery", Snapshot { discovered, ..none() }),
-        ("drains and overrides", Snapshot { drains, overrides, ..none() }),
+        ("drains and overrides", Snapshot { drains, overrides, drained_directors, ..none() }),
         ("credentials", Snapshot { tokens, keys, authorities, lease_keys, operators, ..none() }),
         ("audit log", Snapshot { acts, answered, ..none() }),
-        ("events", Snapshot { events, known, ..none() }),
+        ("events", Snapshot { events, known, routes, ..none() }),
     ];
     let document = ("document", v1::Document::from(&**state.document()).encode_to_vec());
     let parts = [document].into_iter().chain(parts.map(|(name, it)| (name, it.encode_to_vec())));

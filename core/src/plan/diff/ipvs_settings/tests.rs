@@ -20,7 +20,7 @@ fn running(role: SyncRole) -> SyncDaemon {
 }
 
 fn wanted(timeouts: &[(Timeout, u32)], daemon: Option<SyncDaemon>) -> WantedGlobals {
-    WantedGlobals { timeouts: timeouts.iter().copied().collect(), daemon }
+    WantedGlobals { timeouts: timeouts.iter().copied().collect(), daemon, both_roles: false }
 }
 
 fn actions(diff: &GlobalsDiff) -> Vec<GlobalsAction> {

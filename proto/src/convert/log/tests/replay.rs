@@ -1,5 +1,6 @@
 //! Logs that mix every kind of entry. They are about few pools, real servers and nodes, so that the entries meet.
 
+use lvsmesh_core::command::{Announcement, Export, Route, RouteReport};
 use lvsmesh_core::model::TlsFiles;
 use lvsmesh_core::model::WebhookFormat;
 use std::collections::BTreeSet;
@@ -158,6 +159,19 @@ fn about_real_servers() -> Vec<BoxedStrategy<Command>> {
     let whole = last().prop_map(|last| vec![Place::whole(real(last).address)]);
     vec![
         vec(health, 0..5).prop_map(Command::Health).boxed(),
+        (1..5_u8, option::of(drain.clone()))
+            .prop_map(|(id, drain)| Command::DrainDirector { name: node(id).name, drain })
+            .boxed(),
+        (1..5_u64, select(&Announcement::ALL[..]), select(&Export::ALL[..]))
+            .prop_map(|(id, announcement, export)| {
+                let report = RouteReport {
+                    group: "routed".into(),
+                    route: Route { announcement, export },
+                    reason: "why".into(),
+                };
+                Command::Routes { node: NodeId(id), reports: vec![report] }
+            })
+            .boxed(),
         (places(), option::of(drain))
             .prop_map(|(places, drain)| Command::Drain { places, drain })
             .boxed(),
@@ -308,11 +322,13 @@ const fn kind(command: &Command) -> usize {
         Command::Trial { .. } => 22,
         Command::Seen(_) => 23,
         Command::Asked { .. } => 24,
+        Command::Routes { .. } => 25,
+        Command::DrainDirector { .. } => 26,
         Command::Finalize { .. } => KINDS - 1,
     }
 }
 
-const KINDS: usize = 26;
+const KINDS: usize = 28;
 
 fn fleet(version: u32) -> State {
     let mut state = State::init("blue", node(1));

@@ -1,0 +1,96 @@
+//! `lvsctl drain --director`: a director hands the traffic of its routed VIP groups to the others.
+
+use lvsmesh_core::command::{Command, Drain};
+use lvsmesh_core::model::Vip;
+use lvsmesh_core::routed::{directors, is_relieved};
+use lvsmesh_kernel::clock::unix_ms;
+use lvsmesh_proto::v1;
+use tonic::{Request, Response};
+
+use super::apply::check_message;
+use crate::fleet::call_error::CallError;
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::leader::CallContext;
+
+pub(super) async fn drain(
+    fleet: &FleetHandle,
+    request: Request<v1::DrainDirectorRequest>,
+) -> Result<v1::DrainDirectorResponse, CallError> {
+    let context = CallContext::from_call(&request, &request.get_ref().unverified_author, true);
+    let message = request.into_inner();
+    check_message(&message.message)?;
+    let call = fleet.leader.call(
+        &context,
+        || drain_here(fleet, &message, &context),
+        async |channels, address| {
+            channels
+                .control(address)
+                .drain_director(context.request(message.clone()))
+                .await
+                .map(Response::into_inner)
+        },
+    );
+    call.await
+}
+
+async fn drain_here(
+    fleet: &FleetHandle,
+    request: &v1::DrainDirectorRequest,
+    context: &CallContext,
+) -> Result<v1::DrainDirectorResponse, CallError> {
+    let v1::DrainDirectorRequest { name, undo, message, .. } = request;
+    let state = fleet.applied();
+    let member =
+        state.member_by_name(name).ok_or_else(|| CallError::UnknownNode { name: name.clone() })?;
+    let groups: Vec<&Vip> =
+        state.document().routed().filter(|vip| vip.routed.includes(member)).collect();
+    let mut answer = v1::DrainDirectorResponse {
+        vips: groups.iter().map(|vip| vip.name.clone()).collect(),
+        warnings: Vec::new(),
+    };
+    if *undo {
+        if state.routes().drains.contains_key(name) {
+            let command = Command::DrainDirector { name: name.clone(), drain: None };
+            fleet.propose_for(context, format!("undrain --director {name}"), command).await?;
+        }
+        return Ok(answer);
+    }
+    if groups.is_empty() {
+        return Err(CallError::NotThere {
+            what: format!("{name} is not a director of any routed VIP group"),
+            hint: "`lvsctl failover` moves other VIP groups off their holder".to_owned(),
+        });
+    }
+    for vip in groups {
+        if directors(&state, vip).all(|it| it.member.id == member.id || it.drained) {
+            return Err(CallError::LastDirector { name: name.clone(), group: vip.name.clone() });
+        }
+        if !is_relieved(&state, vip, member.id) {
+            answer.warnings.push(format!(
+                "no other director of VIP group {} is ready; {name} stays spare until one is",
+                vip.name
+            ));
+        }
+    }
+    if fleet.identity.id == member.id && !state.document().is_all_routed() {
+        answer.warnings.push(format!(
+            "{name} still holds the VIP groups that are not routed; `lvsctl failover` moves them"
+        ));
+    }
+    let drain = Drain {
+        author: context.author.clone(),
+        unix_ms: unix_ms(),
+        message: message.clone(),
+        for_reboot: false,
+    };
+    let act =
+        format!("drain --director {name}{}{message}", if message.is_empty() { "" } else { ": " });
+    fleet
+        .propose_for(
+            context,
+            act,
+            Command::DrainDirector { name: name.clone(), drain: Some(drain) },
+        )
+        .await?;
+    Ok(answer)
+}

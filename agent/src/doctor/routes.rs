@@ -1,0 +1,72 @@
+//! Findings about routed VIP groups and the routing daemon.
+
+use lvsmesh_core::command::{Announcement, Export, RouteReport};
+use lvsmesh_core::doctor::{Check, Finding};
+use lvsmesh_core::routed::{Bfd, directors};
+use lvsmesh_core::state::State;
+
+use crate::fleet::route_status::OwnRoutes;
+
+pub(super) fn examine(state: &State, node: &str, routes: &OwnRoutes) -> Vec<Finding> {
+    let own = state
+        .document()
+        .routed()
+        .filter(|vip| directors(state, vip).any(|it| it.member.name == node && !it.drained));
+    let own: Vec<&RouteReport> =
+        own.filter_map(|vip| Some(&routes.groups.get(&vip.name)?.report)).collect();
+    if own.is_empty() {
+        return Vec::new();
+    }
+    let mut findings: Vec<Finding> = own.into_iter().filter_map(of_route).collect();
+    let remedy =
+        "check the routing daemon with `birdc show protocols` or `vtysh -c 'show bgp summary'`";
+    findings.extend(
+        routes.warnings().into_iter().map(|what| Finding::warning(Check::Bgp, what, remedy)),
+    );
+    if routes.sessions.is_none() {
+        let what = "the agent cannot tell whether a router receives its routes";
+        findings.push(Finding::warning(
+            Check::Bgp,
+            what,
+            "set routing.bird or routing.frr in agent.toml",
+        ));
+    }
+    for session in routes
+        .sessions
+        .iter()
+        .flatten()
+        .flatten()
+        .filter(|it| it.is_established() && it.bfd != Bfd::Up)
+    {
+        let bfd = if session.bfd == Bfd::Off {
+            "has no BFD"
+        } else {
+            "has BFD, but the router does not answer it"
+        };
+        let what = format!(
+            "BGP session {} {bfd}: if this machine dies, the router sends it traffic until the hold timer expires",
+            session.name
+        );
+        findings.push(Finding::warning(
+            Check::Bgp,
+            what,
+            "enable BFD on this director and on the router",
+        ));
+    }
+    findings
+}
+
+fn of_route(RouteReport { group, route, reason }: &RouteReport) -> Option<Finding> {
+    let what = format!("the route to vips/{group} is {}: {reason}", route.effective().name());
+    let recovers = "the director becomes ready by itself once that is resolved";
+    match route.announcement {
+        _ if route.export == Export::No => Some(Finding::fault(
+            Check::Bgp,
+            what,
+            "check that a session is established and exports the addresses of lvs-ready and lvs-spare",
+        )),
+        Announcement::Withdrawn => Some(Finding::fault(Check::Bgp, what, recovers)),
+        Announcement::Spare => Some(Finding::warning(Check::Bgp, what, recovers)),
+        Announcement::Ready => None,
+    }
+}

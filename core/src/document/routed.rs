@@ -1,0 +1,193 @@
+//! VIP groups with `attach: routed`, and what their services cannot do.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use super::grammar::{
+    At, Difference, Fault, Faults, Findings, Key, Kind, Map, Object, Value, Words, duration, names,
+    object, span, string, values,
+};
+use crate::model::{
+    Document, Forwarding, Member, Pool, PoolSource, RealServer, Routed, Scheduler, SchedulerFlag,
+    Service, Unserved, Vip, text, tiers,
+};
+
+#[rustfmt::skip]
+pub(crate) const ROUTED: Object = Object { name: "Routed", planned: &[], keys: &[
+    Key::new("directors", Kind::List(&Kind::Name), "Directors that announce the group. They need not be voters").default("all"),
+    Key::new("unserved", Kind::Word(&UNSERVED), "What happens to an address without a serving real server. Use `withdraw` if another site announces it too").default("`announce`"),
+    Key::new("warm_up", Kind::Duration(&WARM_UP), "How long a director that has started stays spare, to learn the open connections").default("30s with `sync`, else 0s"),
+] };
+
+const UNSERVED: Words<Unserved> =
+    Words { noun: "policy", all: &Unserved::ALL, name: Unserved::name, planned: &[] };
+
+const WARM_UP: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3600);
+
+/// Addresses of a routed group: each is renewed once a second.
+pub(super) const ADDRESSES: RangeInclusive<usize> = 1..=200;
+
+/// Keys of a VIP group that only a holder could act on, each with the reason.
+pub(super) const REFUSED: [(&str, &str); 9] = [
+    ("excluded", "it sends no VRRP adverts, so list every address in `addresses`"),
+    ("interface", "its addresses are on the devices lvs-quiet, lvs-spare and lvs-ready"),
+    ("preference", "all directors carry traffic; `routed.directors` selects them"),
+    ("garp", "the router learns its addresses by BGP, not by ARP"),
+    ("vrrp", "it has no holder and sends no VRRP adverts"),
+    ("arbiters", "BGP and BFD tell the router which directors it reaches"),
+    ("unnumbered", "it has no interface"),
+    ("routes", "it has no holder; put routes in the routing daemon's configuration"),
+    ("rules", "it has no holder; put rules in the network configuration"),
+];
+
+pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Routed {
+    let mut map = Map::open(at, &ROUTED, faults);
+    Routed {
+        directors: map.list("directors", string),
+        unserved: map.word("unserved", &UNSERVED).unwrap_or_default(),
+        warm_up: map.optional("warm_up", duration),
+    }
+}
+
+pub(super) fn write(routed: &Routed) -> Value {
+    let Routed { directors, unserved, warm_up } = routed;
+    let directors = (!directors.is_empty()).then(|| values(directors, |name| name.as_str().into()));
+    object(&ROUTED, [directors, Some(unserved.name().into()), warm_up.map(span)])
+}
+
+pub(super) fn differences(old: &Routed, new: &Routed, difference: &mut Difference) {
+    let directors =
+        |it: &Routed| if it.directors.is_empty() { "all".to_owned() } else { names(&it.directors) };
+    let warm_up = |it: &Routed| it.warm_up.map_or("default".to_owned(), text::duration);
+    difference.field("routed.directors", directors(old), directors(new));
+    difference.field("routed.unserved", old.unserved.name(), new.unserved.name());
+    difference.field("routed.warm_up", warm_up(old), warm_up(new));
+}
+
+pub(super) fn group_rules(path: &str, vip: &Vip, found: &mut Findings) {
+    if let Some(warm_up) = vip.routed.warm_up {
+        found.span(&format!("{path}.routed.warm_up"), warm_up, &WARM_UP);
+    }
+    for (index, address) in
+        vip.addresses.iter().enumerate().filter(|(_, it)| vip.prefixes.contains_key(it))
+    {
+        found
+            .add(format!("{path}.addresses[{index}]"), "a routed group announces single addresses")
+            .hint(format!("write {address}"));
+    }
+}
+
+/// What the fleet's settings and the services must not do beside a routed group.
+pub(super) fn rules(document: &Document, found: &mut Findings) {
+    if document.routed().next().is_none() {
+        return;
+    }
+    let ipvs = &document.fleet.ipvs;
+    if ipvs.sync.is_some() && ipvs.sysctls.values.get("backup_only") == Some(&1) {
+        found
+            .add("fleet.ipvs.sysctls.values".to_owned(), "`backup_only` 1 would stop all forwarding: with a routed VIP group, every director runs the backup sync daemon")
+            .hint("remove it");
+    }
+    let pools = pools(document);
+    for (index, service) in document.services.iter().enumerate() {
+        let path = format!("services[{index}]");
+        if service
+            .gateway
+            .as_ref()
+            .is_some_and(|name| document.routed().any(|vip| vip.name == *name))
+        {
+            found
+                .add(format!("{path}.gateway"), "a routed VIP group cannot be a gateway: NAT replies must return through one director")
+                .hint("name a group with `attach: responder` or `address`");
+        }
+        if document.routed_group(service).is_none() {
+            continue;
+        }
+        let own = listed(&pools, service)
+            .filter(|(_, it)| it.forwarding == Some(Forwarding::Nat))
+            .map(|(at, _)| at);
+        for at in
+            (service.forwarding == Forwarding::Nat).then(|| path.clone()).into_iter().chain(own)
+        {
+            found
+                .add(format!("{at}.forwarding"), format!("`nat` cannot be used with the routed VIP group `{}`: replies would not return through the director that translated the request", service.vip))
+                .hint("use `dr` or `tunnel`");
+        }
+        if service.scheduler != Scheduler::Mh && ipvs.sync.is_none() && !service.one_packet {
+            found
+                .add(format!("{path}.scheduler"), format!("with {}, directors choose different real servers, so a connection breaks when the router moves it", service.scheduler.name()))
+                .hint("use `mh`, or set `fleet.ipvs.sync`");
+        }
+        if !service.persistence.timeout.is_zero() && service.flags.contains(&SchedulerFlag::MhPort)
+        {
+            found
+                .add(format!("{path}.flags"), "`mh-port` defeats `persistence` in a routed VIP group: a client's connections pass different directors")
+                .hint("remove `mh-port`");
+        }
+    }
+}
+
+/// Listed real servers that are directors of their own service's routed group.
+#[must_use]
+pub fn routing_loops<'a>(
+    document: &Document,
+    members: impl Iterator<Item = &'a Member>,
+) -> Vec<Fault> {
+    let directors = members
+        .filter(|it| it.is_director())
+        .flat_map(|it| it.addresses.iter().map(move |address| (*address, it)));
+    let (directors, pools): (BTreeMap<IpAddr, &Member>, _) = (directors.collect(), pools(document));
+    let mut found = Findings(Vec::new());
+    for service in &document.services {
+        let Some(vip) = document.routed_group(service) else { continue };
+        for (at, real_server) in listed(&pools, service) {
+            if let Some(director) =
+                directors.get(&real_server.address).filter(|it| vip.routed.includes(it))
+            {
+                found.add(format!("{at}.address"), routing_loop(director, vip)).hint(
+                    "remove it from the pool, or list the other directors in `routed.directors`",
+                );
+            }
+        }
+    }
+    found.0.into_iter().map(|finding| finding.fault).collect()
+}
+
+/// Why a director of a routed group cannot be one of its real servers.
+pub(crate) fn routing_loop(director: &Member, vip: &Vip) -> String {
+    format!(
+        "{} announces VIP group `{}`, so it cannot also be its real server: directors would forward packets to each other in a loop",
+        director.name, vip.name
+    )
+}
+
+/// By name, each pool with its index.
+type Pools<'a> = BTreeMap<&'a str, (usize, &'a Pool)>;
+
+fn pools(document: &Document) -> Pools<'_> {
+    document
+        .pools
+        .iter()
+        .enumerate()
+        .map(|(index, pool)| (pool.name.as_str(), (index, pool)))
+        .collect()
+}
+
+/// The listed real servers of a service and of its sorry pools, each with its path.
+fn listed<'a>(
+    pools: &'a Pools<'a>,
+    service: &Service,
+) -> impl Iterator<Item = (String, &'a RealServer)> {
+    let first = pools.get(service.pool.as_str()).map(|(_, pool)| *pool);
+    let all = first.into_iter().flat_map(|first| tiers(first, |name| Some(pools.get(name)?.1)));
+    all.filter_map(|pool| pools.get(pool.name.as_str())).flat_map(|(index, pool)| {
+        let listed =
+            if let PoolSource::Listed(listed) = &pool.source { listed.as_slice() } else { &[] };
+        listed
+            .iter()
+            .enumerate()
+            .map(move |(place, it)| (format!("pools[{index}].real_servers[{place}]"), it))
+    })
+}

@@ -1,0 +1,93 @@
+use super::*;
+use crate::document::level::{for_client, keep_hidden, level};
+use crate::model::{Scheduler, SchedulerFlag};
+
+/// [`small`] with a routed group, after the changes.
+fn routed(changes: &[(&str, Value)]) -> Value {
+    let mut tree = small();
+    put(
+        &mut tree,
+        "vips.0",
+        Some(tree!({ name: "web", addresses: ["192.0.2.100"], attach: "routed" })),
+    );
+    for (path, value) in changes {
+        put(&mut tree, path, Some(value.clone()));
+    }
+    tree
+}
+
+#[test]
+fn services_hash_by_port_unless_they_are_persistent() {
+    for (persistence, by_port) in [("0s", true), ("50s", false)] {
+        let document = decode(&routed(&[("services.0.persistence", persistence.into())])).unwrap();
+        let service = &document.services[0];
+        assert_eq!(
+            (service.scheduler, service.flags.contains(&SchedulerFlag::MhPort)),
+            (Scheduler::Mh, by_port)
+        );
+        assert_eq!(advice(&document), [""; 0]);
+        assert_eq!(decode(&encode(&document)), Ok(document));
+    }
+}
+
+#[test]
+fn each_refusal_names_its_key() {
+    let sync = || ("fleet.ipvs.sync", tree!({ interface: "eth0" }));
+    let sorry = tree!({ name: "sorry", real_servers: [{ address: "10.0.0.4", port: 80, forwarding: "nat" }] });
+    let held =
+        tree!({ name: "held", addresses: ["192.0.2.101"], interface: "eth0", vrrp: { vrid: 1 } });
+    for (key, changes) in [
+        ("vips[0].interface", vec![("vips.0.interface", tree!("eth0"))]),
+        ("vips[0].vrrp", vec![("vips.0.vrrp", tree!({ vrid: 51 }))]),
+        ("vips[0].garp", vec![("vips.0.garp", tree!({}))]),
+        ("vips[0].arbiters", vec![("vips.0.arbiters", tree!(["192.0.2.1"]))]),
+        ("vips[0].preference", vec![("vips.0.preference", tree!(["a"]))]),
+        ("vips[0].addresses[0]", vec![("vips.0.addresses.0", tree!("192.0.2.100/24"))]),
+        ("vips[0].routed.directors[1]", vec![("vips.0.routed.directors", tree!(["a", "a"]))]),
+        ("vips[1].routed", vec![("vips.1", held.clone()), ("vips.1.routed", tree!({}))]),
+        ("services[0].forwarding", vec![("services.0.forwarding", tree!("nat"))]),
+        (
+            "pools[1].real_servers[0].forwarding",
+            vec![("pools.1", sorry), ("pools.0.sorry", tree!("sorry"))],
+        ),
+        (
+            "services[0].gateway",
+            vec![
+                ("vips.1", held),
+                (
+                    "services.0",
+                    tree!({ name: "web", vip: "held", port: 80, pool: "web", forwarding: "nat", gateway: "web" }),
+                ),
+            ],
+        ),
+        ("services[0].scheduler", vec![("services.0.scheduler", tree!("wlc"))]),
+        (
+            "services[0].flags",
+            vec![
+                ("services.0.flags", tree!(["mh-port"])),
+                ("services.0.persistence", tree!("50s")),
+            ],
+        ),
+        (
+            "fleet.ipvs.sysctls.values",
+            vec![sync(), ("fleet.ipvs.sysctls.values", tree!([{ name: "backup_only", value: 1 }]))],
+        ),
+    ] {
+        let faults = decode(&routed(&changes)).unwrap_err();
+        assert!(
+            faults.len() == 1 && faults[0].to_string().starts_with(&format!("{key}: ")),
+            "{key}: {faults:?}"
+        );
+    }
+    let counted = decode(&routed(&[sync(), ("services.0.scheduler", tree!("wlc"))])).unwrap();
+    assert!(advice(&counted)[0].contains("`wlc` uses connection counts"));
+}
+
+#[test]
+fn an_older_client_neither_sees_nor_removes_a_routed_group() {
+    let document = decode(&routed(&[])).unwrap();
+    let mut seen = for_client(&document, 3);
+    assert_eq!((level(&document), level(&seen), crate::document::faults(&seen)), (4, 2, vec![]));
+    assert_eq!(keep_hidden(&mut seen, &document, 3), ["vips[0]", "services[0]"]);
+    assert_eq!(seen, document);
+}

@@ -1,0 +1,109 @@
+//! Decides how one director announces one routed VIP group.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::forwarding::GroupTable;
+use crate::command::{Announcement, Drain};
+use crate::model::{Unserved, text};
+use crate::time::Mono;
+
+/// What the decision depends on.
+#[derive(Clone, Copy, Debug)]
+pub struct Inputs<'a> {
+    /// The group in this director's kernel.
+    pub table: &'a GroupTable,
+    /// This director is one of `routed.directors`.
+    pub included: bool,
+    /// `routed.unserved`.
+    pub unserved: Unserved,
+    /// `routed.warm_up`.
+    pub warm_up: Duration,
+    /// Why this director may serve worse than others.
+    pub doubt: Option<&'a str>,
+    /// What is not known yet since the agent started. It delays becoming ready, and does not end it.
+    pub pending: Option<&'a str>,
+    /// Its real servers were just found in the same order as the senior director's.
+    pub in_order: bool,
+    /// Who has drained this director.
+    pub drain: Option<&'a Drain>,
+    /// Another director is known to be ready.
+    pub relieved: bool,
+}
+
+/// What to announce.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Decision {
+    /// How.
+    pub announcement: Announcement,
+    /// Which addresses; none if it is withdrawn.
+    pub addresses: BTreeSet<IpAddr>,
+    /// Why it is not ready; empty if it is.
+    pub reason: String,
+    /// Only the comparison of the order is missing.
+    pub awaits_order: bool,
+}
+
+/// What is remembered between decisions.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Announcer {
+    ready: bool,
+    warm: bool,
+    forwarding_since: Option<Mono>,
+}
+
+impl Announcer {
+    /// For a group that is still ready from before the agent's restart.
+    #[must_use]
+    pub const fn resumed() -> Self {
+        Self { ready: true, warm: true, forwarding_since: None }
+    }
+
+    /// Decides.
+    pub fn step(&mut self, now: Mono, inputs: &Inputs<'_>) -> Decision {
+        if inputs.table.forwarded.is_empty() {
+            *self = Self::default();
+        } else {
+            self.warm |= now.since(*self.forwarding_since.get_or_insert(now)) >= inputs.warm_up;
+        }
+        let decision = self.decide(inputs);
+        self.ready = decision.announcement == Announcement::Ready;
+        decision
+    }
+
+    fn decide(&self, inputs: &Inputs<'_>) -> Decision {
+        let withdrawn =
+            |reason: &str| Decision { reason: reason.to_owned(), ..Decision::default() };
+        let GroupTable { forwarded, served, fault, .. } = inputs.table;
+        let addresses = match inputs.unserved {
+            Unserved::Announce => forwarded.clone(),
+            Unserved::Withdraw => forwarded & served,
+        };
+        if !inputs.included {
+            return withdrawn("it is not in `routed.directors`");
+        } else if let Some(drain) = inputs.drain.filter(|_| inputs.relieved) {
+            return withdrawn(&drain.to_string());
+        } else if forwarded.is_empty() {
+            return withdrawn(fault.as_deref().unwrap_or("it has no IPVS table for the group"));
+        } else if addresses.is_empty() {
+            return withdrawn("no real server serves, and `routed.unserved` is `withdraw`");
+        }
+        let reason = inputs
+            .drain
+            .map(|drain| format!("{drain}; no other director is known to be ready"))
+            .or_else(|| fault.clone())
+            .or_else(|| inputs.doubt.or(inputs.pending.filter(|_| !self.ready)).map(str::to_owned))
+            .or_else(|| {
+                (!self.warm)
+                    .then(|| format!("it is warming up for {}", text::duration(inputs.warm_up)))
+            });
+        let awaits_order = reason.is_none() && !self.ready && !inputs.in_order;
+        let reason = reason.or_else(|| {
+            awaits_order
+                .then(|| "it is comparing its hash table with another director's".to_owned())
+        });
+        let announcement = if reason.is_some() { Announcement::Spare } else { Announcement::Ready };
+        Decision { announcement, addresses, reason: reason.unwrap_or_default(), awaits_order }
+    }
+}

@@ -1,0 +1,47 @@
+//! The directors of a routed VIP group, as the log knows them.
+
+use std::cmp::Reverse;
+
+use crate::command::{Announcement, Route};
+use crate::model::{Member, NodeId, Vip};
+use crate::state::State;
+
+/// One director of a routed group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Director<'a> {
+    /// The node.
+    pub member: &'a Member,
+    /// `None`: its agent is unreachable.
+    pub route: Option<Route>,
+    /// An operator has drained it.
+    pub drained: bool,
+}
+
+/// The directors that are to announce the group, by node ID.
+pub fn directors<'a>(state: &'a State, vip: &'a Vip) -> impl Iterator<Item = Director<'a>> {
+    state.members().filter(|member| vip.routed.includes(member)).map(|member| {
+        let reachable = !state.events().known().silent.contains(&member.id);
+        let route =
+            reachable.then(|| state.routes().of(&vip.name, &member.name).unwrap_or_default().route);
+        Director { member, route, drained: state.routes().drains.contains_key(&member.name) }
+    })
+}
+
+/// Whether a director other than `own` is ready and stays so.
+#[must_use]
+pub fn is_relieved(state: &State, vip: &Vip, own: NodeId) -> bool {
+    directors(state, vip)
+        .any(|it| it.member.id != own && !it.drained && it.route.is_some_and(Route::is_dependable))
+}
+
+/// The director whose order of real servers the others follow: the one that has been ready longest, or else spare. The leader may just have booted.
+#[must_use]
+pub fn senior<'a>(state: &'a State, vip: &'a Vip) -> Option<(&'a Member, Announcement)> {
+    let announcing =
+        directors(state, vip).filter_map(|it| Some((it.member, it.route?.announcement)));
+    announcing.filter(|(_, announcement)| *announcement != Announcement::Withdrawn).min_by_key(
+        |(member, announcement)| {
+            (Reverse(*announcement), state.routes().of(&vip.name, &member.name).map(|it| it.since))
+        },
+    )
+}

@@ -1,0 +1,129 @@
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::*;
+use crate::command::{Announcement, Drain, Export};
+use crate::model::Unserved;
+use crate::time::Mono;
+
+fn at(seconds: u64) -> Mono {
+    Mono(seconds * 1_000_000_000)
+}
+
+fn addresses() -> BTreeSet<IpAddr> {
+    [[192, 0, 2, 1].into(), [192, 0, 2, 2].into()].into()
+}
+
+fn table() -> GroupTable {
+    GroupTable {
+        local: addresses(),
+        forwarded: addresses(),
+        served: addresses(),
+        ..GroupTable::default()
+    }
+}
+
+const fn sound(table: &GroupTable) -> Inputs<'_> {
+    Inputs {
+        table,
+        included: true,
+        unserved: Unserved::Announce,
+        warm_up: Duration::ZERO,
+        doubt: None,
+        pending: None,
+        in_order: true,
+        drain: None,
+        relieved: true,
+    }
+}
+
+#[test]
+fn doubt_makes_a_route_worse_and_never_withdraws_it() {
+    use Announcement::{Ready, Spare, Withdrawn};
+    let (table, drain) = (
+        table(),
+        Drain { author: "ann".into(), unix_ms: 0, message: String::new(), for_reboot: false },
+    );
+    let unserved = GroupTable { served: BTreeSet::new(), ..table.clone() };
+    let faulty = GroupTable { fault: Some("refused".into()), ..table.clone() };
+    let broken = GroupTable { forwarded: BTreeSet::new(), ..faulty.clone() };
+    let sound = sound(&table);
+    // Each for a director that has just booted, and for one that was ready.
+    for (inputs, fresh, resumed) in [
+        (sound, Ready, Ready),
+        (Inputs { doubt: Some("no leader"), ..sound }, Spare, Spare),
+        (Inputs { pending: Some("starting"), ..sound }, Spare, Ready),
+        (Inputs { in_order: false, ..sound }, Spare, Ready),
+        (Inputs { warm_up: Duration::from_secs(30), ..sound }, Spare, Ready),
+        (Inputs { table: &faulty, ..sound }, Spare, Spare),
+        (Inputs { table: &broken, ..sound }, Withdrawn, Withdrawn),
+        (Inputs { included: false, ..sound }, Withdrawn, Withdrawn),
+        (Inputs { drain: Some(&drain), ..sound }, Withdrawn, Withdrawn),
+        (Inputs { drain: Some(&drain), relieved: false, ..sound }, Spare, Spare),
+        (Inputs { table: &unserved, ..sound }, Ready, Ready),
+        (Inputs { table: &unserved, unserved: Unserved::Withdraw, ..sound }, Withdrawn, Withdrawn),
+    ] {
+        for (mut announcer, wanted) in
+            [(Announcer::default(), fresh), (Announcer::resumed(), resumed)]
+        {
+            let decision = announcer.step(at(1), &inputs);
+            assert_eq!(
+                (decision.announcement, decision.reason.is_empty(), decision.addresses.is_empty()),
+                (wanted, wanted == Ready, wanted == Withdrawn),
+                "{inputs:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn warm_up_counts_from_the_table_and_the_order_is_compared_last() {
+    let (table, none, mut announcer) = (table(), GroupTable::default(), Announcer::default());
+    let inputs =
+        |table| Inputs { warm_up: Duration::from_secs(30), in_order: false, ..sound(table) };
+    announcer.step(at(0), &inputs(&none));
+    for (second, awaits_order) in [(20, false), (49, false), (50, true)] {
+        assert_eq!(
+            announcer.step(at(second), &inputs(&table)).awaits_order,
+            awaits_order,
+            "{second}"
+        );
+    }
+}
+
+#[test]
+fn only_the_unserved_address_is_withdrawn() {
+    let served: BTreeSet<IpAddr> = addresses().into_iter().take(1).collect();
+    let table = GroupTable { served: served.clone(), ..table() };
+    let decision =
+        Announcer::default().step(at(0), &Inputs { unserved: Unserved::Withdraw, ..sound(&table) });
+    assert_eq!((decision.announcement, decision.addresses), (Announcement::Ready, served));
+}
+
+#[test]
+fn a_kernel_that_follows_a_busy_log_is_fresh_and_a_stuck_one_is_not() {
+    let mut freshness = Freshness::new(at(0));
+    for second in 1..30 {
+        freshness.heard(at(second), second * 10);
+        freshness.reconciled((second * 10).saturating_sub(15));
+        assert_eq!(freshness.doubt(at(second)), None);
+    }
+    (30..42).for_each(|second| freshness.heard(at(second), 290));
+    assert_eq!(freshness.doubt(at(41)), Some("its kernel is behind the Raft log"));
+    assert!(!freshness.has_lost_log(at(50)) && freshness.has_lost_log(at(51)));
+}
+
+#[test]
+fn a_new_address_has_a_moment_to_be_exported_unless_every_session_is_down() {
+    let session =
+        |state: &str, exports| [Session { state: state.into(), exports, ..Session::default() }];
+    let (silent, mut monitor) = (session("Established", BTreeSet::new()), ExportMonitor::default());
+    assert_eq!(monitor.look(at(0), &addresses(), &silent), Export::Unchecked);
+    assert_eq!(monitor.look(at(3), &addresses(), &silent), Export::No);
+    assert_eq!(
+        monitor.look(at(4), &addresses(), &session("Established", addresses())),
+        Export::Yes
+    );
+    assert_eq!(monitor.look(at(5), &addresses(), &session("Active", BTreeSet::new())), Export::No);
+}

@@ -1,0 +1,118 @@
+//! `lvsctl drain --director` and `undrain --director`.
+
+use std::time::{Duration, Instant};
+
+use lvsmesh_core::command::Announcement;
+use lvsmesh_core::model::text;
+use lvsmesh_proto::v1;
+use serde::Serialize;
+
+use crate::client::{Client, Repeat};
+use crate::command::change::author;
+use crate::failure::{Exit, Failure};
+use crate::options::Options;
+use crate::output::{Done, present, tell};
+
+const LOOK: Duration = Duration::from_secs(1);
+
+/// The result, for `-o json` and `-o yaml`.
+#[derive(Debug, Serialize)]
+struct Json<'a> {
+    director: &'a str,
+    vips: &'a [String],
+}
+
+/// `wait`: how long to wait for its packets to cease.
+pub(super) async fn drain(
+    options: &Options,
+    name: String,
+    message: String,
+    wait: Option<Duration>,
+) -> Result<Done, Failure> {
+    let client = options.client()?;
+    let v1::DrainDirectorResponse { vips, warnings } = ask(&client, &name, message, false).await?;
+    if let Some(deadline) = wait {
+        settle(&client, &name, deadline)
+            .await
+            .map_err(|failure| Failure { details: warnings.clone(), ..failure })?;
+    }
+    let text = present(options.format(), &Json { director: &name, vips: &vips }, || {
+        let verb = if wait.is_some() { "gets no more packets for" } else { "is withdrawing" };
+        format!(
+            "{name} {verb} VIP group {}; undo with `lvsctl undrain --director {name}`\n",
+            vips.join(", ")
+        )
+    })?;
+    Ok(Done::printed(text).with_warnings(&warnings))
+}
+
+pub(super) async fn undrain(options: &Options, name: String) -> Result<Done, Failure> {
+    let vips = ask(&options.client()?, &name, String::new(), true).await?.vips;
+    present(options.format(), &Json { director: &name, vips: &vips }, || {
+        format!("{name} is not drained\n")
+    })
+    .map(Done::printed)
+}
+
+async fn ask(
+    client: &Client,
+    name: &str,
+    message: String,
+    undo: bool,
+) -> Result<v1::DrainDirectorResponse, Failure> {
+    let request = v1::DrainDirectorRequest {
+        name: name.to_owned(),
+        undo,
+        message,
+        unverified_author: author(),
+    };
+    client
+        .call(Repeat::Freely, request, async |control, request| {
+            control.drain_director(request).await
+        })
+        .await
+}
+
+async fn settle(client: &Client, name: &str, deadline: Duration) -> Result<(), Failure> {
+    let (began, mut told) = (Instant::now(), String::new());
+    loop {
+        let status = client
+            .call(Repeat::Freely, v1::StatusRequest::default(), async |control, request| {
+                control.status(request).await
+            })
+            .await;
+        let Some(left) = status.map_or_else(
+            |_| Some("the status is unavailable".to_owned()),
+            |status| remaining(&status, name),
+        ) else {
+            return Ok(());
+        };
+        if began.elapsed() >= deadline {
+            let failure = Failure::new(
+                Exit::TimedOut,
+                format!("{name} is not idle after {}: {left}", text::duration(deadline)),
+            );
+            return Err(failure.hint("it stays drained; run the command again to keep waiting"));
+        }
+        if left != told {
+            tell(&format!("waiting: {left}"));
+            told = left;
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+/// Why the director cannot be taken away yet.
+fn remaining(status: &v1::StatusResponse, name: &str) -> Option<String> {
+    let routes = status.vips.iter().flat_map(|vip| {
+        vip.routed.iter().flat_map(|it| &it.directors).map(move |it| (&vip.name, it))
+    });
+    routes.filter(|(_, it)| it.director == name).find_map(|(group, it)| {
+        if it.state != Announcement::Withdrawn.name() || !it.drained {
+            let reason =
+                if it.reason.is_empty() { String::new() } else { format!(": {}", it.reason) };
+            return Some(format!("its route to {group} is {}{reason}", it.state));
+        }
+        (it.packets_per_second > 0).then(|| format!("it still gets packets for {group}"))
+    })
+}

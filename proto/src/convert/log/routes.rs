@@ -1,0 +1,86 @@
+//! Routes of routed VIP groups, and drained directors.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use lvsmesh_core::command::{Announcement, Export, Route, RouteReport};
+use lvsmesh_core::state::{RecordedRoute, Routes};
+
+use super::error::DecodeError;
+use crate::{internal::v1 as internal, v1};
+
+impl From<&RouteReport> for internal::RouteReport {
+    fn from(report: &RouteReport) -> Self {
+        let RouteReport { group, route, reason } = report.clone();
+        Self {
+            group,
+            announcement: route.announcement.name().to_owned(),
+            export: route.export.name().to_owned(),
+            reason,
+        }
+    }
+}
+
+impl TryFrom<internal::RouteReport> for RouteReport {
+    type Error = DecodeError;
+
+    fn try_from(wire: internal::RouteReport) -> Result<Self, DecodeError> {
+        let internal::RouteReport { group, announcement, export, reason } = wire;
+        let route = route(&announcement, &export).ok_or_else(|| DecodeError::Field {
+            field: "route",
+            value: format!("{announcement}, {export}"),
+            expected: "an announcement and its export",
+        })?;
+        Ok(Self { group, route, reason })
+    }
+}
+
+impl v1::DirectorRoute {
+    /// `None` if the director is unreachable.
+    #[must_use]
+    pub fn route(&self) -> Option<Route> {
+        route(&self.state, &self.exported)
+    }
+}
+
+fn route(announcement: &str, export: &str) -> Option<Route> {
+    Some(Route {
+        announcement: Announcement::ALL.into_iter().find(|it| it.name() == announcement)?,
+        export: Export::ALL.into_iter().find(|it| it.name() == export)?,
+    })
+}
+
+/// What a snapshot has of them.
+pub(super) fn stored(
+    routes: &Routes,
+) -> (Vec<internal::RecordedRoute>, Vec<internal::DirectorDrain>) {
+    let recorded = routes.recorded.iter().flat_map(|(group, directors)| {
+        directors.iter().map(|(director, &RecordedRoute { route, since })| {
+            let report = RouteReport { group: group.clone(), route, reason: String::new() };
+            internal::RecordedRoute {
+                director: director.clone(),
+                report: Some((&report).into()),
+                since,
+            }
+        })
+    });
+    let drains = routes.drains.iter().map(|(name, drain)| internal::DirectorDrain {
+        name: name.clone(),
+        drain: Some(drain.into()),
+    });
+    (recorded.collect(), drains.collect())
+}
+
+pub(super) fn read(
+    routes: Vec<internal::RecordedRoute>,
+    drains: Vec<internal::DirectorDrain>,
+) -> Result<Routes, DecodeError> {
+    let mut recorded = BTreeMap::<String, BTreeMap<String, RecordedRoute>>::new();
+    for internal::RecordedRoute { director, report, since } in routes {
+        let RouteReport { group, route, .. } =
+            report.ok_or(DecodeError::Missing { field: "route.report" })?.try_into()?;
+        recorded.entry(group).or_default().insert(director, RecordedRoute { route, since });
+    }
+    let drains = drains.into_iter().filter_map(|it| Some((it.name, it.drain?.into()))).collect();
+    Ok(Routes { recorded: Arc::new(recorded), drains })
+}

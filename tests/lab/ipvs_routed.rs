@@ -1,0 +1,166 @@
+//! Traffic through routed VIP groups, behind a real router. `netns/routed.rs` has the announcements alone.
+
+mod accidents;
+mod counting;
+mod hashing;
+
+use std::collections::BTreeSet;
+use std::io::{Read as _, Write as _};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use lvsmesh_tests::connections::Connections;
+use lvsmesh_tests::lab::v6;
+use lvsmesh_tests::routed::Daemon::{Bird, Frr};
+use lvsmesh_tests::routed::{
+    CLIENT, LONG_ANSWER, Network, ROUTER, RoutedFleet, SERVICE, VIP, VIP6, document, real_server,
+};
+use lvsmesh_tests::{Lab, eventually, scaled};
+use socket2::{Domain, Socket, Type};
+
+const SOON: Duration = Duration::from_secs(20);
+
+/// Three directors with BIRD, and so many real servers.
+fn start(real_servers: u8, more: &str) -> RoutedFleet {
+    Lab::require_ipvs();
+    RoutedFleet::start(Network::start(&[Bird; 3], real_servers), more)
+}
+
+/// Real servers 1 to `count`, with weight 1.
+fn equal(count: u8) -> impl Iterator<Item = (u8, u32)> {
+    (1..=count).map(|number| (number, 1))
+}
+
+/// Connections that work, and the real server of each.
+fn open(fleet: &RoutedFleet, count: usize) -> (Connections, Vec<Option<u8>>) {
+    let mut connections = fleet.network.connect(count);
+    let servers = connections.ask();
+    assert!(servers.iter().all(Option::is_some), "{servers:?}");
+    (connections, servers)
+}
+
+/// Runs lvsctl, and expects success.
+fn lvsctl(fleet: &RoutedFleet, command: &str) -> String {
+    fleet.ctl.run(&command.split(' ').collect::<Vec<_>>()).succeeded()
+}
+
+/// Waits until every director has that weight for a real server.
+fn weighs(fleet: &RoutedFleet, directors: &[&str], number: u8, weight: u32) {
+    let line = format!("-r {}:80 -g -w {weight}\n", real_server(number).1);
+    eventually(&format!("{directors:?} have {line}"), SOON, || {
+        directors
+            .iter()
+            .all(|name| fleet.network.output(name, "ipvsadm -Sn").contains(&line))
+            .then_some(())
+    });
+}
+
+const ALL: [&str; 3] = ["lvs-1", "lvs-2", "lvs-3"];
+
+#[test]
+fn six_directors_carry_ipv4_and_ipv6_with_bird_and_frr() {
+    Lab::require_ipvs();
+    let fleet = RoutedFleet::start(Network::start(&[Bird, Frr, Bird, Frr, Bird, Frr], 1), "");
+    let (_, address) = real_server(1);
+    let both =
+        document("", "", "", equal(1)).replace(&format!("addresses: [{VIP}], "), "").replace(
+            "real_servers: [",
+            &format!("real_servers: [{{ address: '{}', port: 80 }}, ", v6(address)),
+        );
+    fleet.apply(&both);
+    let status = fleet.reports(&["ready"; 6]);
+    assert_eq!(status["nodes"][5]["raft"], "learner");
+    for vip in [std::net::IpAddr::from(VIP), VIP6.into()] {
+        eventually("there are six next hops", SOON, || {
+            (fleet.network.next_hops(vip).len() == 6).then_some(())
+        });
+        let mut connections = Connections::open(
+            fleet.network.client(),
+            SocketAddr::new(vip, 80),
+            120,
+            scaled(Duration::from_secs(3)),
+        );
+        assert!(connections.ask().iter().all(Option::is_some));
+        for name in fleet.network.directors() {
+            eventually(&format!("{name} has forwarded for {vip}"), SOON, || {
+                (fleet.network.packets(&name, vip) > 0).then_some(())
+            });
+        }
+    }
+}
+
+#[test]
+fn long_answers_pass_a_narrow_link() {
+    let fleet = start(7, "");
+    fleet.apply(&document("", "", "", equal(6)));
+    fleet.all_ready();
+    // rs-7 is a second router, whose link to the clients is narrow. Its ICMP errors all take one director.
+    let (lab, (edge, address)) = (&fleet.network.lab, real_server(7));
+    lab.add_network("far0", [10, 9, 0]);
+    for (name, _) in (1..=6).map(real_server) {
+        lab.on(&name, &format!("ip link del far0; ip route add 10.9.0.0/24 via {address}"));
+    }
+    lab.on(&edge, &format!("ip address del {VIP}/32 dev lo; ip link set far0 mtu 1200; echo 1 >/proc/sys/net/ipv4/ip_forward; ip route add {VIP} via {}", ROUTER.1));
+    lab.on(CLIENT.0, &format!("for it in $(seq 101 190); do echo address add 10.9.0.$it/24 dev far0; done | ip -batch -; ip route replace {VIP} via 10.9.0.27"));
+    // Each client has an address of its own, because a real server remembers the path's MTU by address.
+    let ask = |last: u8| -> std::io::Result<u8> {
+        let mut socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        socket.bind(&SocketAddr::from((Ipv4Addr::new(10, 9, 0, last), 0)).into())?;
+        socket.set_read_timeout(Some(scaled(Duration::from_secs(1))))?;
+        socket.connect_timeout(&SERVICE.into(), scaled(Duration::from_secs(1)))?;
+        socket.write_all(b"L")?;
+        let mut answer = [0; LONG_ANSWER];
+        socket.read_exact(&mut answer)?;
+        Ok(answer[0])
+    };
+    let servers = fleet
+        .network
+        .client()
+        .namespace
+        .inside(|| (101..=190).map(ask).collect::<Result<BTreeSet<_>, _>>());
+    assert_eq!(servers.expect("90 of 90 long answers arrive").len(), 6);
+    assert!(
+        fleet.network.output("rs-1", "ip route show cache").contains("mtu 1200"),
+        "the link was not narrow"
+    );
+}
+
+#[test]
+fn a_held_and_a_routed_group_share_a_fleet_whose_directors_are_real_servers() {
+    Lab::require_ipvs();
+    let mut fleet =
+        RoutedFleet::with_roles(Network::start(&[Bird; 3], 2), "", &["director", "realserver"]);
+    let held = SocketAddr::from(([192, 168, 3, 100], 80));
+    for name in ALL {
+        lvsmesh_tests::connections::echo(fleet.network.lab.node(name), 80);
+    }
+    let both = document("", "", "", equal(2)).replace(
+        "pools:\n",
+        "- { name: held, addresses: [192.168.3.100], interface: eth0, vrrp: { vrid: 51 } }\npools:\n\
+         - { name: own, real_servers: [{ address: 192.168.3.11, port: 80 }, { address: 192.168.3.12, port: 80 }, { address: 192.168.3.13, port: 80 }] }\n",
+    ) + "- { name: held, vip: held, port: 80, pool: own }\n";
+    let _printed = fleet.ctl.apply(&both, &["--wait"]).succeeded();
+    fleet.all_ready();
+    let served = |fleet: &RoutedFleet| {
+        let connect = || std::net::TcpStream::connect_timeout(&held, Duration::from_secs(2)).ok();
+        eventually("the held VIP is served", SOON, || {
+            fleet.network.client().namespace.inside(connect)
+        });
+    };
+    served(&fleet);
+    let (mut connections, servers) = open(&fleet, 60);
+
+    let updates = fleet.network.router.updates();
+    lvsctl(&fleet, "failover --to lvs-2");
+    served(&fleet);
+    assert_eq!(fleet.network.router.updates(), updates, "a failover leaves routed groups alone");
+
+    // The guard removes the holder's table, but not the routed services in it.
+    fleet.agent(2).end(nix::sys::signal::Signal::SIGKILL);
+    eventually("the guard has cleaned up", SOON, || {
+        (!fleet.network.output("lvs-2", "ipvsadm -Sn").contains("192.168.3.100")).then_some(())
+    });
+    assert!(fleet.network.output("lvs-2", "ipvsadm -Sn").contains(&VIP.to_string()));
+    assert_eq!(connections.survivors(&servers), 60);
+    served(&fleet);
+}

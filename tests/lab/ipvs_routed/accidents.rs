@@ -1,0 +1,113 @@
+//! What fails on one director moves its traffic; what fails on all of them moves nothing.
+
+use std::time::Duration;
+
+use lvsmesh_tests::routed::{RoutedFleet, VIP, document, real_server};
+use lvsmesh_tests::{eventually, pace};
+use nix::sys::signal::Signal;
+
+use super::{ALL, SOON, equal, lvsctl, open, start, weighs};
+
+const CHECK: &str = ", check: { kind: tcp, interval: 1s }";
+
+/// New connections are served, and the router has a route, until no director is ready any more.
+fn serves_until_all_are_spare(fleet: &RoutedFleet) {
+    eventually("no director is ready", SOON, || {
+        assert!(!fleet.network.next_hops(VIP).is_empty(), "the route went");
+        open(fleet, 5);
+        (!fleet.network.router.birdc("show route all").contains("BGP.med: 100")).then_some(())
+    });
+    fleet.network.routes_to(&[1, 2, 3]);
+    open(fleet, 30);
+}
+
+#[test]
+fn the_route_stays_when_every_agent_the_majority_or_a_tracked_file_fails() {
+    let mut fleet = start(3, "[track.file.well]\npath = \"NAME/well\"\n");
+    let write = |fleet: &RoutedFleet, names: &[&str], value: &str| {
+        names.iter().for_each(|name| {
+            std::fs::write(fleet.network.lab.directory(name).join("well"), value).unwrap()
+        });
+    };
+    write(&fleet, &ALL, "0");
+    fleet.apply(&document("", "", CHECK, equal(3)));
+    fleet.all_ready();
+    let (mut connections, servers) = open(&fleet, 60);
+
+    write(&fleet, &["lvs-2"], "1");
+    fleet.network.routes_to(&[1, 3]);
+    write(&fleet, &ALL, "1");
+    serves_until_all_are_spare(&fleet);
+    write(&fleet, &ALL, "0");
+    fleet.all_ready();
+
+    fleet.agent(3).process().signal(Signal::SIGSTOP);
+    fleet.network.routes_to(&[1, 2]);
+    assert_eq!(connections.survivors(&servers), 60, "with a stopped agent");
+    fleet.agent(3).end(Signal::SIGKILL);
+    fleet.agent(2).end(Signal::SIGKILL);
+    serves_until_all_are_spare(&fleet);
+    assert_eq!(connections.survivors(&servers), 60, "without a majority");
+
+    // Without the log, the last agent goes by its own checks, and keeps the real server's place in the hash.
+    fleet.network.lab.cut("rs-2");
+    weighs(&fleet, &["lvs-1"], 2, 0);
+    fleet.network.lab.restore("rs-2");
+    weighs(&fleet, &["lvs-1"], 2, 1);
+
+    fleet.agent(1).end(Signal::SIGKILL);
+    pace::throughout("the route stays", Duration::from_secs(7), || {
+        (fleet.network.next_hops(VIP).len() != 3).then(|| "a next hop went".to_owned())
+    });
+    open(&fleet, 30);
+    (1..=3).for_each(|number| fleet.agent(number).start());
+    fleet.all_ready();
+    assert_eq!(connections.survivors(&servers), 60, "after everything");
+}
+
+#[test]
+fn a_leader_that_is_cut_off_from_the_real_servers_hands_over_and_becomes_spare() {
+    let fleet = start(2, "");
+    fleet.apply(&document("", "", CHECK, equal(2)));
+    fleet.all_ready();
+    lvsctl(&fleet, "failover --to lvs-1");
+    let (first, second) = (real_server(1).1, real_server(2).1);
+    fleet.network.lab.on("lvs-1", &format!("nft 'add table ip cut; add chain ip cut in {{ type filter hook input priority 0; }}; add rule ip cut in ip saddr {{ {first}, {second} }} drop'"));
+    fleet.network.routes_to(&[2, 3]);
+    weighs(&fleet, &["lvs-2", "lvs-3"], 1, 1);
+    open(&fleet, 30);
+}
+
+#[test]
+fn a_drain_loses_nothing_and_outlasts_a_reboot_and_unserved_addresses_are_withdrawn() {
+    let mut fleet = start(2, "");
+    fleet.apply(&document("", ", routed: { unserved: withdraw }", CHECK, equal(2)));
+    fleet.all_ready();
+    let (mut connections, servers) = open(&fleet, 90);
+    let mut drain = fleet.ctl.start(&["drain", "--director", "lvs-2", "--wait"]);
+    let ended = eventually("the drain ends", SOON, || {
+        assert_eq!(connections.survivors(&servers), 90);
+        drain.ended()
+    });
+    assert!(ended.success(), "{}", drain.output());
+    let packets = fleet.network.packets("lvs-2", VIP);
+    assert_eq!(connections.survivors(&servers), 90);
+    assert!(
+        packets > 0 && fleet.network.packets("lvs-2", VIP) == packets,
+        "packets have not ceased"
+    );
+
+    fleet.power_off(2);
+    fleet.power_on(2);
+    fleet.reports(&["ready", "withdrawn", "ready"]);
+    assert!(!fleet.network.output("lvs-2", "ip address show lvs-spare").contains(&VIP.to_string()));
+    lvsctl(&fleet, "undrain --director lvs-2");
+    fleet.all_ready();
+    assert_eq!(connections.survivors(&servers), 90);
+
+    ["rs-1", "rs-2"].iter().for_each(|name| fleet.network.lab.cut(name));
+    fleet.network.routes_to(&[]);
+    fleet.network.lab.restore("rs-1");
+    fleet.network.routes_to(&[1, 2, 3]);
+    open(&fleet, 30);
+}

@@ -1,0 +1,129 @@
+//! Connections that the router moves to another director reach the same real server.
+
+use std::net::{Ipv4Addr, UdpSocket};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use lvsmesh_tests::routed::{CLIENT, RoutedFleet, SERVICE, VIP, director, document, real_server};
+use lvsmesh_tests::{eventually, pace, scaled};
+
+use super::{ALL, SOON, equal, lvsctl, open, start, weighs};
+
+#[test]
+fn connections_survive_a_death_and_a_return_without_sync() {
+    let mut fleet = start(20, "");
+    let weighted = |count| (1..=count).map(|number| (number, 10 + u32::from(number) * 7 % 31));
+    // In two steps, so that the order in the kernel is not that of a fresh table.
+    fleet.apply(&document("", "", "", weighted(20).skip(8)));
+    fleet.apply(&document("", "", "", weighted(20)));
+    lvsctl(&fleet, &format!("drain {}", real_server(5).1));
+    weighs(&fleet, &ALL, 5, 0);
+    fleet.all_ready();
+    let (mut connections, servers) = open(&fleet, 300);
+    for name in ALL {
+        eventually(&format!("{name} carries traffic"), SOON, || {
+            (fleet.network.packets(name, VIP) > 0).then_some(())
+        });
+    }
+
+    fleet.power_off(1);
+    fleet.network.routes_to(&[2, 3]);
+    assert_eq!(connections.survivors(&servers), 300, "after the death");
+    fleet.power_on(1);
+    fleet.network.routes_to(&[1, 2, 3]);
+    assert_eq!(connections.survivors(&servers), 300, "after the return");
+}
+
+#[test]
+fn with_sync_they_also_survive_a_pool_change() {
+    let mut fleet = start(7, "");
+    let settings =
+        ", ipvs: { sync: { interface: eth0, id: 7 }, sysctls: { profile: recommended } }";
+    fleet.apply(&document(settings, "", "", equal(6)));
+    fleet.all_ready();
+    let (mut connections, servers) = open(&fleet, 300);
+    let over = AtomicBool::new(false);
+    let fewest = std::thread::scope(|scope| {
+        let talk = scope.spawn(|| {
+            let mut fewest = 300;
+            while !over.load(Ordering::Relaxed) && fewest == 300 {
+                std::thread::sleep(Duration::from_secs(2));
+                fewest = connections.survivors(&servers);
+            }
+            fewest
+        });
+        let steps = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            fleet.apply(&document(settings, "", "", equal(7)));
+            lvsctl(&fleet, &format!("drain {}", real_server(2).1));
+            weighs(&fleet, &ALL, 2, 0);
+            fleet.power_off(3);
+            fleet.network.routes_to(&[1, 2]);
+            fleet.power_on(3);
+            fleet.reports(&["ready", "ready", "spare"]);
+            fleet.all_ready();
+        }));
+        over.store(true, Ordering::Relaxed);
+        steps.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        talk.join().unwrap()
+    });
+    assert_eq!((fewest, connections.survivors(&servers)), (300, 300));
+}
+
+/// The real server of each of 3,000 flows through that director.
+fn choices(fleet: &RoutedFleet, number: u8) -> Vec<u8> {
+    fleet.network.lab.on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(number).1));
+    let ask = |port: u16| {
+        let (socket, mut name) = (UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).unwrap(), [0]);
+        socket.set_read_timeout(Some(scaled(Duration::from_secs(1)))).unwrap();
+        socket.send_to(b"?", SERVICE).unwrap();
+        socket.recv(&mut name).unwrap();
+        name[0]
+    };
+    fleet.network.client().namespace.inside(|| (20_000..23_000).map(ask).collect())
+}
+
+#[test]
+fn directors_choose_alike_after_random_changes_and_a_reboot() {
+    let mut fleet = start(12, "");
+    let mut seed: u32 = 33;
+    let mut random = |below: u32| {
+        seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        (seed >> 16) % below
+    };
+    // One-packet scheduling keeps no entry, so every datagram is hashed.
+    let udp = format!(
+        "- {{ name: udp, vip: web, addresses: [{VIP}], protocol: udp, port: 80, one_packet: true, pool: web }}\n"
+    );
+    let mut servers = Vec::new();
+    for step in 0..8 {
+        match step {
+            3 => fleet.power_off(3),
+            6 => fleet.power_on(3),
+            _ => {}
+        }
+        servers = (1..=12)
+            .filter_map(|number| Some((number, 10 + random(30))).filter(|_| random(4) > 0))
+            .collect();
+        fleet.apply(
+            &(document(
+                "",
+                "",
+                ", check: { kind: tcp, interval: 2s }, slow_start: 5s",
+                servers.clone(),
+            ) + &udp),
+        );
+        if step % 3 == 1 {
+            let (drained, _) = servers[random(3) as usize];
+            lvsctl(&fleet, &format!("drain {}", real_server(drained).1));
+        }
+    }
+    fleet.all_ready();
+    // Slow starts end, and the last change may have reached the directors in different batches.
+    let agreed = pace::within(SOON, || {
+        let first = choices(&fleet, 1);
+        [2, 3].iter().all(|number| choices(&fleet, *number) == first).then_some(first)
+    });
+    let used: std::collections::BTreeSet<u8> =
+        agreed.expect("the directors choose alike").into_iter().collect();
+    assert!(used.len() + 3 >= servers.len(), "{used:?}");
+}

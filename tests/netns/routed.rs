@@ -1,0 +1,190 @@
+//! How directors announce a routed VIP group to a real router. No service is needed for that, and so no IPVS: `lab/ipvs_routed.rs` has the traffic.
+
+use std::time::Duration;
+
+use lvsmesh_tests::peers::bgp::{BIRD_CONF, Speaker};
+use lvsmesh_tests::routed::Daemon::{Bird, Frr};
+use lvsmesh_tests::routed::{Daemon, Network, RoutedFleet, VIP, VIP6, document};
+use lvsmesh_tests::{eventually, pace};
+use nix::sys::signal::Signal;
+
+const SOON: Duration = Duration::from_secs(30);
+
+/// Three ready directors.
+fn start(daemons: [Daemon; 3], more: &str) -> RoutedFleet {
+    let fleet = RoutedFleet::start(Network::start(&daemons, 0), more);
+    for name in fleet.network.directors() {
+        // On a kernel without dummy devices, empty bridges do the same.
+        let devices = "for it in quiet spare ready; do ip link add lvs-$it type bridge; done";
+        fleet.network.lab.on(
+            &name,
+            &format!("if ip link add probe type dummy; then ip link del probe; else {devices}; fi"),
+        );
+    }
+    fleet.apply(&document("", "", "", []));
+    fleet.all_ready();
+    fleet
+}
+
+/// Waits until a command prints that; returns its exit code.
+fn prints(fleet: &RoutedFleet, command: &str, text: &str) -> i32 {
+    let run = || fleet.ctl.run(&command.split(' ').collect::<Vec<_>>());
+    let found = pace::within(SOON, || Some(run()).filter(|it| it.out.contains(text)));
+    found.unwrap_or_else(|| panic!("lvsctl {command} does not print {text:?}: {:?}", run())).code
+}
+
+fn healthy(fleet: &RoutedFleet) {
+    let found = pace::within(SOON, || {
+        Some(fleet.ctl.run(&["status"])).filter(|it| it.code == 0 && !it.out.contains("WARNINGS"))
+    });
+    assert!(found.is_some(), "{:?}", fleet.ctl.run(&["status"]));
+}
+
+#[test]
+fn status_and_doctor_show_the_sessions_of_bird_and_frr() {
+    let mut fleet = start([Bird, Frr, Bird], "");
+    eventually("IPv6 has three next hops", SOON, || {
+        (fleet.network.next_hops(VIP6).len() == 3).then_some(())
+    });
+    eventually("every session exports, with BFD", SOON, || {
+        let directors = fleet.status()["vips"][0]["routed"]["directors"].as_array()?.clone();
+        let good = |it: &&serde_json::Value| {
+            it["state"] == "Established" && it["bfd"] == "up" && it["exports"] == true
+        };
+        directors
+            .iter()
+            .all(|it| {
+                it["exported"] == "yes"
+                    && it["sessions"]
+                        .as_array()
+                        .is_some_and(|all| all.iter().filter(good).count() == 2)
+            })
+            .then_some(())
+    });
+    healthy(&fleet);
+    pace::note(&fleet.ctl.run(&["status"]).out);
+    assert!(!fleet.ctl.run(&["doctor", "--all"]).out.contains("bgp"));
+
+    for (director, protocol, session) in
+        [("lvs-1", "ipv4_0", "router4"), ("lvs-2", "ipv4_1", "192.168.3.254")]
+    {
+        let _done = fleet.network.router.birdc(&format!("disable {protocol}"));
+        prints(&fleet, "status", &format!("{director}: BGP session {session} is down"));
+        assert_eq!(
+            prints(
+                &fleet,
+                "status",
+                &format!("the route of {director} is withdrawn: no BGP session exports")
+            ),
+            3
+        );
+        prints(&fleet, "events", &format!("director {director} does not announce VIP group web"));
+    }
+    assert_eq!(
+        prints(&fleet, "node can-stop lvs-3", "no other director announces VIP group web"),
+        3
+    );
+    let _done = fleet.network.router.birdc("enable all");
+    healthy(&fleet);
+
+    fleet.network.stop_daemon("lvs-3");
+    prints(&fleet, "status", "lvs-3: its BGP sessions are unknown: cannot query BIRD");
+    fleet.reports(&["ready"; 3]);
+    let without = Speaker::bird(fleet.network.lab.node("lvs-3"), &BIRD_CONF.replace("bfd on;", ""));
+    fleet.network.install("lvs-3", without);
+    prints(&fleet, "doctor lvs-3", "BGP session router4 has no BFD");
+}
+
+#[test]
+fn an_agent_that_is_killed_stopped_or_cut_off_leaves_the_next_hops_and_a_restart_is_not_noticed() {
+    let mut fleet = start([Bird, Bird, Frr], "");
+    eventually("IPv6 has three next hops", SOON, || {
+        (fleet.network.next_hops(VIP6).len() == 3).then_some(())
+    });
+    healthy(&fleet);
+    let updates = fleet.network.router.updates();
+    (1..=3).for_each(|number| fleet.agent(number).restart());
+    pace::throughout("the router hears nothing", Duration::from_secs(12), || {
+        let now = fleet.network.router.updates();
+        (now != updates).then(|| format!("{updates} updates became {now}"))
+    });
+
+    fleet.agent(3).end(Signal::SIGKILL);
+    fleet.network.routes_to(&[1, 2]);
+    assert_eq!(prints(&fleet, "status", "it announces its last addresses as spare"), 3);
+    fleet.agent(3).start();
+    fleet.all_ready();
+
+    fleet.agent(2).process().signal(Signal::SIGSTOP);
+    fleet.network.routes_to(&[1, 3]);
+    fleet.agent(2).process().signal(Signal::SIGCONT);
+    fleet.agent(2).start_again_if_ended();
+    fleet.all_ready();
+
+    let cut = "nft 'add table ip cut; add chain ip cut in { type filter hook input priority 0; }; \
+               add rule ip cut in th dport 7400-7401 drop; add rule ip cut in th sport 7400-7401 drop'";
+    fleet.network.lab.on("lvs-3", cut);
+    fleet.network.routes_to(&[1, 2]);
+    fleet.network.lab.on("lvs-3", "nft delete table ip cut");
+    fleet.all_ready();
+    let events = fleet.ctl.run(&["events", "-o", "json"]).succeeded();
+    assert!(events.contains("route-ready") && !events.contains("vips-lost"), "{events}");
+}
+
+#[test]
+fn a_drained_director_withdraws_and_one_that_leaves_has_no_devices() {
+    let mut fleet = start([Bird; 3], "");
+    let _printed =
+        fleet.ctl.run(&["drain", "--director", "lvs-3", "-m", "new kernel", "--wait"]).succeeded();
+    fleet.network.routes_to(&[1, 2]);
+    assert_eq!(prints(&fleet, "status", "drained by operator/ops: new kernel"), 0);
+    let _printed = fleet.ctl.run(&["drain", "--director", "lvs-2", "--wait"]).succeeded();
+    let last = fleet.ctl.run(&["drain", "--director", "lvs-1"]);
+    assert!(
+        last.code != 0 && last.err.contains("lvs-1 is the last director of VIP group web"),
+        "{last:?}"
+    );
+
+    // A drain does not outweigh an outage.
+    fleet.network.stop_daemon("lvs-1");
+    fleet.network.routes_to(&[2, 3]);
+    fleet.network.start_daemon("lvs-1");
+    fleet.network.routes_to(&[1]);
+    for name in ["lvs-2", "lvs-3"] {
+        let _printed = fleet.ctl.run(&["undrain", "--director", name]).succeeded();
+    }
+    fleet.all_ready();
+
+    let _printed = fleet.ctl.run(&["node", "remove", "lvs-3", "--yes"]).succeeded();
+    eventually("a removed node withdraws", SOON, || {
+        (!fleet.network.output("lvs-3", "ip address show lvs-spare").contains(&VIP.to_string()))
+            .then_some(())
+    });
+    fleet.agent(3).end(Signal::SIGTERM);
+    fleet.agent(3).succeed(&["leave"]);
+    assert!(!fleet.network.output("lvs-3", "ip link").contains("lvs-"));
+
+    let _printed = fleet.ctl.apply("fleet: { name: routed }", &["--yes"]).succeeded();
+    fleet.network.routes_to(&[]);
+    eventually("the devices go with the last group", SOON, || {
+        (!fleet.network.output("lvs-1", "ip link").contains("lvs-")).then_some(())
+    });
+}
+
+#[test]
+fn a_director_that_is_a_real_server_is_refused_and_none_announces_without_its_table() {
+    let fleet = start([Bird; 3], "");
+    let own = document("", "", "", [(1, 1)]).replace("192.168.3.21", "192.168.3.12");
+    let refused = fleet.ctl.apply(&own, &[]);
+    assert!(
+        refused.code != 0
+            && refused.err.contains("pools[0].real_servers[0].address")
+            && refused.err.contains("lvs-2 announces"),
+        "{refused:?}"
+    );
+    if !lvsmesh_tests::Lab::has_ipvs() {
+        let _printed = fleet.ctl.apply(&document("", "", "", [(1, 1)]), &["--yes"]).succeeded();
+        fleet.network.routes_to(&[]);
+        assert_ne!(prints(&fleet, "status", "down: no director announces the VIP"), 0);
+    }
+}

@@ -1,0 +1,161 @@
+//! BIRD and FRR as BGP speakers: on a director with the shipped configuration, and BIRD as the router.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+use nix::unistd::{User, chown};
+use tempfile::TempDir;
+
+use super::{frr, start};
+use crate::lab::{Node, v6};
+use crate::pace;
+use crate::process::Process;
+
+/// The shipped configurations.
+pub const BIRD_CONF: &str = include_str!("../../../deploy/routing/bird.conf");
+const FRR_CONF: &str = include_str!("../../../deploy/routing/frr.conf");
+
+/// The router ID in both.
+const EXAMPLE_ID: &str = "192.168.3.11";
+
+/// A routing daemon. It is killed when this is dropped.
+#[derive(Debug)]
+pub struct Speaker {
+    processes: Vec<Process>,
+    directory: TempDir,
+    /// Where the daemon's control socket is, below `directory`.
+    socket: &'static str,
+}
+
+/// BFD's interval in milliseconds: a busy or emulated machine cannot keep the examples' 300.
+fn interval() -> u32 {
+    if pace::slow() > 2 { 2000 } else { 1000 }
+}
+
+impl Speaker {
+    /// BIRD with `config`, a variant of [`BIRD_CONF`].
+    ///
+    /// # Panics
+    ///
+    /// If it cannot be started.
+    #[must_use]
+    pub fn bird(node: &Node, config: &str) -> Self {
+        let directory = TempDir::with_prefix("lvsmesh-bird-").expect("/tmp is writable");
+        let (file, socket) = (directory.path().join("bird.conf"), "bird.ctl");
+        let config = config
+            .replace(&format!("id {EXAMPLE_ID}"), &format!("id {}", node.address))
+            .replace("300 ms", &format!("{} ms", interval()));
+        std::fs::write(&file, config).expect("/tmp is writable");
+        let mut command = Command::new("/usr/sbin/bird");
+        command.arg("-f").arg("-c").arg(file).arg("-s").arg(directory.path().join(socket));
+        let process = start(node, "bird", &mut command, directory.path().join("bird.log"));
+        Self { processes: vec![process], directory, socket }.listening()
+    }
+
+    /// BIRD as a router that spreads flows over these directors.
+    #[must_use]
+    pub fn router(node: &Node, directors: &[&Node]) -> Self {
+        let mut config = format!(
+            "router id {};\nprotocol device {{}}\n\
+             protocol kernel {{ ipv4 {{ export all; }}; merge paths on; }}\nprotocol kernel {{ ipv6 {{ export all; }}; merge paths on; }}\n\
+             protocol bfd {{ interface \"*\" {{ interval 300 ms; multiplier 3; }}; }}\n\
+             template bgp director {{ local as 65000; bfd on; passive on; graceful restart off; error wait time 1, 2; }}\n",
+            node.address
+        );
+        for (index, director) in directors.iter().enumerate() {
+            for (family, address) in
+                [("ipv4", director.address.to_string()), ("ipv6", v6(director.address).to_string())]
+            {
+                config += &format!(
+                    "protocol bgp {family}_{index} from director {{ neighbor {address} as 65001; {family} {{ import all; export none; }}; }}\n"
+                );
+            }
+        }
+        Self::bird(node, &config)
+    }
+
+    /// FRR with the shipped configuration.
+    ///
+    /// # Panics
+    ///
+    /// If it cannot be started.
+    #[must_use]
+    pub fn frr(node: &Node) -> Self {
+        let directory = TempDir::with_prefix("lvsmesh-frr-").expect("/tmp is writable");
+        let path = directory.path();
+        let user = User::from_name("frr").ok().flatten().expect("FRR's package makes its user");
+        chown(path, Some(user.uid), Some(user.gid)).expect("root may give files away");
+        let config = FRR_CONF
+            .replace(EXAMPLE_ID, &node.address.to_string())
+            .replace("-interval 300", &format!("-interval {}", interval()));
+        std::fs::write(path.join("frr.conf"), config).expect("/tmp is writable");
+        std::fs::write(path.join("vtysh.conf"), "").expect("/tmp is writable");
+        let processes = ["zebra", "bfdd", "bgpd"].map(|name| {
+            let process = frr::daemon(node, path, name, "/dev/null".as_ref());
+            pace::eventually(&format!("{name} listens"), Duration::from_secs(20), || {
+                path.join(format!("{name}.vty")).exists().then_some(())
+            });
+            process
+        });
+        let mut vtysh = Command::new("vtysh");
+        let output = vtysh
+            .arg("--vty_socket")
+            .arg(path)
+            .arg("--config_dir")
+            .arg(path)
+            .arg("--boot")
+            .output()
+            .expect("vtysh is installed");
+        assert!(output.status.success(), "vtysh: {output:?}");
+        Self { processes: processes.into(), directory, socket: "bgpd.vty" }
+    }
+
+    fn listening(mut self) -> Self {
+        pace::eventually("BIRD listens", Duration::from_secs(20), || {
+            assert!(self.processes[0].ended().is_none(), "BIRD: {}", self.processes[0].output());
+            self.socket().exists().then_some(())
+        });
+        self
+    }
+
+    /// Its control socket.
+    #[must_use]
+    pub fn socket(&self) -> PathBuf {
+        self.directory.path().join(self.socket)
+    }
+
+    /// Stops it cleanly.
+    pub fn stop(mut self) {
+        self.processes.iter_mut().rev().for_each(|process| _ = process.end(Signal::SIGTERM));
+    }
+
+    /// Runs a command of BIRD's.
+    ///
+    /// # Panics
+    ///
+    /// If birdc cannot be started.
+    #[must_use]
+    pub fn birdc(&self, command: &str) -> String {
+        let output = Command::new("/usr/sbin/birdc")
+            .arg("-s")
+            .arg(self.socket())
+            .arg(command)
+            .output()
+            .expect("birdc is installed");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    }
+
+    /// How many updates and withdrawals BIRD has received.
+    #[must_use]
+    pub fn updates(&self) -> u64 {
+        let text = self.birdc("show protocols all");
+        let counts = text.lines().filter_map(|line| {
+            line.trim()
+                .strip_prefix("Import updates:")
+                .or(line.trim().strip_prefix("Import withdraws:"))
+        });
+        counts.filter_map(|counts| counts.split_whitespace().next()?.parse::<u64>().ok()).sum()
+    }
+}
