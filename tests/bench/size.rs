@@ -19,6 +19,7 @@ use lvsmesh_tests::agent::{Agent, Settings};
 use lvsmesh_tests::ctl::{Lvsctl, Status};
 use lvsmesh_tests::lab::Node;
 use lvsmesh_tests::pki::Authority;
+use lvsmesh_tests::process::cpu_time;
 use lvsmesh_tests::{Lab, eventually};
 
 /// The fleet is left alone for this long, before and while it is looked at.
@@ -146,7 +147,7 @@ impl Fleet {
         let mut used = Used::default();
         for (index, agent) in self.agents.iter().enumerate() {
             let process = format!("/proc/{}", agent.process().pid());
-            let time = cpu_time(&process);
+            let time = cpu_time(agent.process().pid());
             used.processor += time;
             used.real_servers += if index < 3 { Duration::ZERO } else { time };
             let open = std::fs::read_dir(format!("{process}/fd")).map_or(0, Iterator::count);
@@ -189,20 +190,6 @@ fn ready(status: &Status, machines: u8) -> bool {
     status.nodes.len() == usize::from(machines)
         && status.services.iter().all(|service| service.ready == u32::from(machines) - 2)
         && !status.services.is_empty()
-}
-
-/// CPU time of a process's threads, from the scheduler. The ticks in `stat` are too coarse for an idle agent.
-fn cpu_time(process: &str) -> Duration {
-    let threads = std::fs::read_dir(format!("{process}/task")).into_iter().flatten().flatten();
-    let times = threads.filter_map(|thread| {
-        std::fs::read_to_string(thread.path().join("schedstat"))
-            .ok()?
-            .split(' ')
-            .next()?
-            .parse()
-            .ok()
-    });
-    times.map(Duration::from_nanos).sum()
 }
 
 /// Packets that went out of a machine.

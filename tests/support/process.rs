@@ -103,10 +103,7 @@ impl Process {
     /// KiB of its memory that are resident now.
     #[must_use]
     pub fn resident_kib(&self) -> u32 {
-        let status =
-            std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap_or_default();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-        line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0)
+        memory_kib(self.pid(), "VmRSS")
     }
 
     /// Everything it has printed since its log was made.
@@ -146,4 +143,27 @@ pub fn program(name: &str) -> PathBuf {
         .unwrap_or_else(|| {
             panic!("{name} is not beside {}: run `cargo build --workspace` first", here.display())
         })
+}
+
+/// CPU time of a process's threads, from the scheduler. The ticks in `stat` are too coarse for an idle agent.
+#[must_use]
+pub fn cpu_time(pid: Pid) -> Duration {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let times = threads.filter_map(|thread| {
+        std::fs::read_to_string(thread.path().join("schedstat"))
+            .ok()?
+            .split(' ')
+            .next()?
+            .parse()
+            .ok()
+    });
+    times.map(Duration::from_nanos).sum()
+}
+
+/// A figure of `/proc/PID/status` in KiB, such as `VmRSS`.
+#[must_use]
+pub fn memory_kib(pid: Pid, name: &str) -> u32 {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let line = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    line.and_then(|line| line.split_whitespace().next()?.parse().ok()).unwrap_or(0)
 }

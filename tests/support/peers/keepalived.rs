@@ -143,6 +143,45 @@ impl Keepalived {
         Self { process: start(node, "keepalived", &mut command, log), directory }
     }
 
+    /// Starts it with a whole configuration, IPVS included.
+    ///
+    /// # Panics
+    ///
+    /// As for [`start`](Self::start).
+    #[must_use]
+    pub fn with_config(lab: &Lab, node: &Node, config: &str) -> Self {
+        let directory = lab.directory(&node.name);
+        std::fs::write(directory.join("keepalived.conf"), config)
+            .expect("the lab's directory is writable");
+        let mut command = Command::new("keepalived");
+        command
+            .args(["--dont-fork", "--log-console", "--use-file"])
+            .arg(directory.join("keepalived.conf"));
+        for (option, file) in [
+            ("--pid", "keepalived.pid"),
+            ("--vrrp_pid", "vrrp.pid"),
+            ("--checkers_pid", "checkers.pid"),
+        ] {
+            let _absent = std::fs::remove_file(directory.join(file));
+            command.arg(option).arg(directory.join(file));
+        }
+        Self {
+            process: start(node, "keepalived", &mut command, directory.join("keepalived.log")),
+            directory,
+        }
+    }
+
+    /// Gives it another configuration, as `systemctl reload` does.
+    ///
+    /// # Panics
+    ///
+    /// If the file cannot be written.
+    pub fn reload(&self, config: &str) {
+        std::fs::write(self.directory.join("keepalived.conf"), config)
+            .expect("the lab's directory is writable");
+        self.process.signal(Signal::SIGHUP);
+    }
+
     /// Stops it cleanly, as `systemctl stop` does.
     pub fn stop(mut self) -> ExitStatus {
         self.process.end(Signal::SIGTERM)

@@ -1,0 +1,74 @@
+//! What the eBPF egress filter adds to each forwarded packet.
+//!
+//! ```text
+//! target/debug/gate      # as root
+//! ```
+//!
+//! A datagram crosses veth pairs inside the sender's system call, so the sender's time covers its whole path. Three paths take turns: the middle machine
+//! drops the datagram, forwards it, or forwards it through the filter. The differences within one round are the costs of forwarding and of the filter.
+//! IPVS adds to the cost of forwarding, and nothing to the filter's.
+
+#![expect(clippy::print_stdout, reason = "a benchmark reports")]
+
+use std::net::{Ipv4Addr, UdpSocket};
+use std::time::Instant;
+
+use lvsmesh_kernel::egress_filter::{Gate, Program};
+use lvsmesh_kernel::route_socket::RouteSocket;
+use lvsmesh_tests::Lab;
+use nix::net::if_::if_nametoindex;
+
+const ROUNDS: usize = 301;
+const PACKETS: u32 = 10_000;
+
+fn main() -> anyhow::Result<()> {
+    let lab = Lab::new(&[
+        ("sender", Ipv4Addr::new(192, 168, 3, 1)),
+        ("middle", Ipv4Addr::new(192, 168, 3, 2)),
+        ("sink", Ipv4Addr::new(192, 168, 3, 3)),
+    ]);
+    // Straight links: a switch would count as forwarding.
+    let sink = lab.node("sink").namespace.with_descriptor(|file| {
+        format!("/proc/{}/fd/{}", std::process::id(), std::os::fd::AsRawFd::as_raw_fd(file))
+    });
+    lab.on("middle", &format!("echo 1 >/proc/sys/net/ipv4/ip_forward; ip link add out up type veth peer name in netns {sink}; ip address add 10.1.0.1/24 dev out
+        ip neighbour add 10.1.0.2 lladdr 02:00:00:00:00:02 dev out; ip route add 10.2.0.2 via 10.1.0.2"));
+    // The sink drops frames for another MAC address at once, and the middle machine those for the neighbour that does not exist.
+    lab.on("sink", "ip link set in up");
+    lab.on("sender", "ip route add 10.2.0.2 via 192.168.3.2; ip neighbour add 192.168.3.9 lladdr 02:00:00:00:00:09 dev eth0; ip route add 10.2.0.1 via 192.168.3.9");
+    lab.at_switch("bridge fdb add 02:00:00:00:00:09 dev port1 master static");
+
+    let gate = Gate::load()?;
+    let (mut routes, index) = lab
+        .node("middle")
+        .namespace
+        .inside(|| anyhow::Ok((RouteSocket::open()?, if_nametoindex("out")?)))?;
+    let socket =
+        lab.node("sender").namespace.inside(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)))?;
+    let time = |last: u8| -> std::io::Result<f64> {
+        socket.connect((Ipv4Addr::new(10, 2, 0, last), 9))?;
+        let began = Instant::now();
+        (0..PACKETS).try_for_each(|_| socket.send(&[0; 18]).map(drop))?;
+        Ok(began.elapsed().as_secs_f64() * 1e9 / f64::from(PACKETS))
+    };
+    let (mut forwarding, mut filter) = (Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        let (dropped, forwarded) = (time(1)?, time(2)?);
+        gate.program().attach(&mut routes, index)?;
+        filter.push(time(2)? - forwarded);
+        forwarding.push(forwarded - dropped);
+        Program::detach(&mut routes, index)?;
+        lab.on("middle", "tc qdisc del dev out clsact");
+    }
+    println!("| per packet | median | quartiles |\n|---|---|---|");
+    for (what, mut times) in [("forwarding", forwarding), ("the filter", filter)] {
+        times.sort_by(f64::total_cmp);
+        println!(
+            "| {what} | {:.0} ns | {:.0} to {:.0} ns |",
+            times[ROUNDS / 2],
+            times[ROUNDS / 4],
+            times[ROUNDS * 3 / 4]
+        );
+    }
+    Ok(())
+}
