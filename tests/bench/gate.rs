@@ -18,8 +18,8 @@ use lvsmesh_kernel::route_socket::RouteSocket;
 use lvsmesh_tests::Lab;
 use nix::net::if_::if_nametoindex;
 
-const ROUNDS: usize = 301;
-const PACKETS: u32 = 10_000;
+const ROUNDS: usize = 601;
+const PACKETS: u32 = 2_500;
 
 fn main() -> anyhow::Result<()> {
     let lab = Lab::new(&[
@@ -47,21 +47,26 @@ fn main() -> anyhow::Result<()> {
         lab.node("sender").namespace.inside(|| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)))?;
     let time = |last: u8| -> std::io::Result<f64> {
         socket.connect((Ipv4Addr::new(10, 2, 0, last), 9))?;
+        // Attaching and detaching leave the kernel with work, and the caches cold.
+        (0..PACKETS / 5).try_for_each(|_| socket.send(&[0; 18]).map(drop))?;
         let began = Instant::now();
         (0..PACKETS).try_for_each(|_| socket.send(&[0; 18]).map(drop))?;
         Ok(began.elapsed().as_secs_f64() * 1e9 / f64::from(PACKETS))
     };
-    let (mut forwarding, mut filter) = (Vec::new(), Vec::new());
+    let (mut forwarding, mut filter, mut hook) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         let (dropped, forwarded) = (time(1)?, time(2)?);
         gate.program().attach(&mut routes, index)?;
         filter.push(time(2)? - forwarded);
         forwarding.push(forwarded - dropped);
         Program::detach(&mut routes, index)?;
+        hook.push(time(2)? - forwarded);
         lab.on("middle", "tc qdisc del dev out clsact");
     }
     println!("| per packet | median | quartiles |\n|---|---|---|");
-    for (what, mut times) in [("forwarding", forwarding), ("the filter", filter)] {
+    for (what, mut times) in
+        [("forwarding", forwarding), ("the filter", filter), ("an empty `clsact` hook", hook)]
+    {
         times.sort_by(f64::total_cmp);
         println!(
             "| {what} | {:.0} ns | {:.0} to {:.0} ns |",

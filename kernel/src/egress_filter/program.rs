@@ -81,6 +81,7 @@ const FROM_NETWORK_HEADER: i32 = 1;
 
 // Fields of `struct __sk_buff`.
 const SKB_PROTOCOL: i16 = 16;
+const SKB_INGRESS_IFINDEX: i16 = 36;
 const SKB_IFINDEX: i16 = 40;
 
 // What becomes of the packet, <linux/pkt_cls.h>: `TC_ACT_UNSPEC` leaves it to the filters that follow.
@@ -193,6 +194,9 @@ fn protocol(number: u16) -> i32 {
 pub(super) fn program(guarded: BorrowedFd<'_>, slots: BorrowedFd<'_>) -> Vec<Instruction> {
     let mut to = Assembler::default();
     to.push(COPY, PACKET, 1, 0, 0);
+    // A forwarded packet is no claim of this machine's. Nearly all packets are such, and pass without a call.
+    to.push(LOAD_WORD, 1, PACKET, SKB_INGRESS_IFINDEX, 0);
+    to.jump(IF_OTHER, (1, 0), 0, Label::Pass);
     to.push(LOAD_WORD, KEPT, PACKET, SKB_PROTOCOL, 0);
 
     // In a frame from a packet socket the kernel takes the network header to begin after `hard_header_len` (`packet_snd`), which is 18 on a VLAN interface whose
