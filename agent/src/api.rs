@@ -4,9 +4,9 @@ mod apply;
 pub mod authorization;
 mod backup;
 mod ca;
-mod confirm;
-pub mod control;
-mod dependencies;
+mod change_trace;
+mod confirm_change;
+pub mod control_service;
 mod diagnostics;
 mod drain;
 mod drain_director;
@@ -16,22 +16,28 @@ mod events;
 mod explain_weights;
 mod failover;
 mod grpc_health;
+mod handler_state;
 mod interface_check;
 mod ipvs;
-mod operators;
+mod operator_certificates;
 mod overrides;
-pub mod peer;
+pub mod peer_service;
 mod pending_change;
 mod plan;
-mod read_state;
-mod readiness;
+mod push_pool_members;
+mod read_desired_state;
+mod real_server_readiness;
 mod reflection;
 mod rejoin;
 mod remove_node;
-mod sync_pool;
 mod tokens;
-mod trace;
 mod upgrade;
+
+#[doc(hidden)]
+pub use peer_service as peer;
+
+#[doc(hidden)]
+pub use control_service as control;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -45,16 +51,16 @@ use tonic::transport::Server;
 use tonic_health::pb::health_server::HealthServer;
 
 use authorization::Authorization;
-use control::ControlService;
-pub use dependencies::Handles;
+pub(crate) use change_trace::Traces;
+use control_service::ControlService;
 use grpc_health::HealthService;
-use peer::PeerService;
+pub use handler_state::Handles;
+use peer_service::PeerService;
 pub(crate) use pending_change::Changes;
-pub(crate) use sync_pool::PoolSync;
-pub(crate) use trace::Traces;
+pub(crate) use push_pool_members::PoolSync;
 
 use crate::raft::transport::MAX_BATCH_BYTES;
-use crate::transport::incoming;
+use crate::transport::incoming_connections;
 use crate::transport::unix_socket::LocalSocket;
 
 // Paths of earlier releases.
@@ -173,11 +179,12 @@ impl Api {
             let stopping = shutdown.cancelled();
             match credentials {
                 Some(credentials) => {
-                    let incoming = incoming::certified(self.listener, credentials.clone());
+                    let incoming =
+                        incoming_connections::certified(self.listener, credentials.clone());
                     server.serve_with_incoming_shutdown(incoming, stopping).await
                 }
                 None => {
-                    let incoming = incoming::connections(self.listener);
+                    let incoming = incoming_connections::connections(self.listener);
                     server.serve_with_incoming_shutdown(incoming, stopping).await
                 }
             }

@@ -34,20 +34,20 @@ use tasks::{Ended, Spawner, why_ended};
 use wiring::Wiring;
 
 use crate::api::Api;
-use crate::clients::failures::DeliveryFailures;
 use crate::config::Config;
-use crate::controllers::handover;
-use crate::controllers::handover::Handover;
+use crate::controllers::vip_handover;
+use crate::controllers::vip_handover::Handover;
 use crate::discovery::warnings::SourceWarnings;
+use crate::external_clients::delivery_failures::DeliveryFailures;
 use crate::fleet::clone_detection::CloneDetector;
 use crate::fleet::failback_handle::FailbackHandle;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::Leader;
-use crate::fleet::membership_check::{self, MembershipState};
+use crate::fleet::leader_forwarding::Leader;
+use crate::fleet::local_service_health::Observer;
+use crate::fleet::removal_detection::{self, MembershipState};
 use crate::fleet::served_state::ServedState;
 use crate::fleet::status_report_store::StatusReports;
 use crate::fleet::timeouts::Timeouts;
-use crate::fleet::verdict_inputs::Observer;
 use crate::guard::{self, Guard};
 use crate::health::track::results::Tracked;
 use crate::lease::{self, Demotion, LeaseThreadConfig, Order};
@@ -175,7 +175,7 @@ impl Parts {
         let state = raft.state.borrow().state.clone();
         credentials.iter().for_each(|credentials| credentials.know_members(state.doors()));
         let place = config.advertise.grpc;
-        let copy = membership_check::precheck(
+        let copy = removal_detection::precheck(
             &channels,
             &identity,
             incarnation,
@@ -316,7 +316,7 @@ impl Parts {
     async fn stop(mut self) -> Result<(), AppError> {
         self.stopping.send_replace(true);
         let fleet = &self.handover.fleet;
-        handover::before_stop(&self.handover, Instant::now() + HANDOVER).await;
+        vip_handover::before_stop(&self.handover, Instant::now() + HANDOVER).await;
         fleet.resign(Instant::now() + HANDOVER).await;
         fleet.lease.inputs.order(Order::Stop);
         let let_go = join("the lease thread", self.lease).await.is_some();

@@ -2,17 +2,17 @@
 //!
 //! *In*: the file. *Out*: a [`Config`] in which every value is usable as it stands, or every fault of the file with its key and its limit.
 
-mod checks;
+mod check_programs;
 mod interfaces;
 mod lease_timing;
 mod log;
 mod notify;
-mod parsers;
-mod routing;
+mod routing_daemon;
 mod script;
 mod telemetry;
 mod toml_reader;
 mod track;
+mod value_parsers;
 mod web_ui;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,16 +24,16 @@ use lvsmesh_common::text::{NOT_UTF_8, Text, Unreadable, file};
 use lvsmesh_core::model::{NodeName, Role, text as words};
 use lvsmesh_core::placement::Interfaces;
 
-pub use checks::Checks;
+pub use check_programs::Checks;
 pub use lease_timing::Beat;
 pub use notify::NotifyScript;
-use parsers::{absolute, command, list, name};
-pub use routing::RoutingDaemon;
+pub use routing_daemon::RoutingDaemon;
 pub use script::Script;
 pub use telemetry::{LogFormat, Telemetry};
 pub use toml_reader::Fault;
 use toml_reader::{Section, boolean, text};
 pub use track::{Process, Target, Track, Tracker};
+use value_parsers::{absolute, command, list, name};
 pub use web_ui::PageNames;
 
 /// The commented file that `--print-default-config` prints.
@@ -303,7 +303,7 @@ impl Config {
         let notify_scripts = script::each(&mut section, "script", notify::read_script);
         section.finish();
 
-        let checks = checks::read(root.section("checks"));
+        let checks = check_programs::read(root.section("checks"));
         let track = track::read(root.section("track"));
         let tracks = !track.items.is_empty();
         if tracks && roles.as_ref().is_some_and(|roles| !roles.contains(&Role::Director)) {
@@ -314,7 +314,7 @@ impl Config {
         }
 
         let director = roles.as_ref().is_none_or(|roles| roles.contains(&Role::Director));
-        let routing = routing::read(root.section("routing"), director);
+        let routing = routing_daemon::read(root.section("routing"), director);
         let telemetry = telemetry::read(root.section("telemetry"));
         root.finish();
 

@@ -2,24 +2,24 @@
 //!
 //! | runs on | tasks |
 //! |---|---|
-//! | the leader | [`membership`], [`event_monitor`], [`auto_rollback`], [`override_expiry`] |
-//! | the holder | [`failback`], [`ranking`], [`failover_trace`] |
-//! | directors | [`uplinks`], [`hash_order`] |
-//! | every node | [`election_priority`], [`readiness`], [`failover_readiness`], [`local_changes`] |
+//! | the leader | [`membership`], [`cluster_event_recorder`], [`auto_rollback`], [`override_expiry`] |
+//! | the holder | [`failback`], [`director_ranking`], [`failover_trace`] |
+//! | directors | [`uplinks`], [`real_server_order_sync`] |
+//! | every node | [`election_priority`], [`real_server_readiness`], [`failover_readiness`], [`local_journal_commit`] |
 //!
-//! [`handover`] is a planned failover: for an operator, for [`failback`] and [`ranking`], and when the holder's agent stops.
+//! [`vip_handover`] is a planned failover: for an operator, for [`failback`] and [`director_ranking`], and when the holder's agent stops.
 
 pub mod auto_rollback;
+pub mod cluster_event_recorder;
+pub mod director_ranking;
 pub mod election_priority;
-pub mod event_monitor;
 pub mod failback;
 pub mod failover_readiness;
 pub mod failover_trace;
-pub mod handover;
-pub mod hash_order;
-pub mod local_changes;
+pub mod local_journal_commit;
 pub mod membership;
 pub mod override_expiry;
-pub mod ranking;
-pub mod readiness;
+pub mod real_server_order_sync;
+pub mod real_server_readiness;
 pub mod uplinks;
+pub mod vip_handover;

@@ -11,8 +11,8 @@ mod http;
 mod kubernetes;
 mod nacos;
 mod open_connections;
-mod push;
 pub mod push_queue;
+mod push_source;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -35,9 +35,9 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::fleet::leader_task::{self, Proposer};
-use crate::clients::secret_files::Secrets;
 use crate::discovery::push_queue::PushQueues;
 use crate::discovery::warnings::SourceWarnings;
+use crate::external_clients::secret_files::Secrets;
 use crate::fleet::handle::FleetHandle;
 use crate::raft::Applied;
 use consul::Consul;
@@ -48,7 +48,7 @@ use http::Http;
 use kubernetes::Kubernetes;
 use nacos::Nacos;
 use open_connections::Usage;
-use push::Push;
+use push_source::Push;
 use source::Source;
 
 /// After a proposal that was not accepted. Then the source is asked again, because its answer may have changed.

@@ -3,15 +3,18 @@
 //! *In*: the agent's configuration, and what the machine is for. *Out*: what was read; what cannot be read is left out. `own.rs` is for the running agent,
 //! `lvs-agent doctor` ([`crate::setup::doctor`]) for a machine without one.
 
+mod agent_self_check;
 mod capabilities;
 pub mod disk;
-pub mod listen;
-pub(crate) mod replicas;
+pub mod listen_addresses;
 mod routes;
-mod running_agent;
+pub(crate) mod state_consistency;
 mod sysctl_files;
 
-pub use running_agent::Doctor;
+#[doc(hidden)]
+pub use listen_addresses as listen;
+
+pub use agent_self_check::Doctor;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +24,7 @@ use lvsmesh_core::doctor::network::{Interface, Program};
 use lvsmesh_kernel::address::{Addresses, Link};
 use lvsmesh_kernel::gateway::{Way, ways};
 use lvsmesh_kernel::ipvs::Ipvs;
-use lvsmesh_kernel::{KernelError, modules, sockets, sysctl};
+use lvsmesh_kernel::{KernelError, modules, socket_listing, sysctl};
 
 use crate::config::Config;
 
@@ -67,7 +70,7 @@ pub async fn read(config: &Config, needed: BTreeSet<String>, now: bool) -> Machi
         interfaces,
         addresses,
         settings: sysctl_files::read(),
-        programs: sockets::vrrp_speakers().into_iter().map(|who| Program { who }).collect(),
+        programs: socket_listing::vrrp_speakers().into_iter().map(|who| Program { who }).collect(),
         process: capabilities::read(),
         disk: disk.unwrap_or_default(),
         ..Machine::default()

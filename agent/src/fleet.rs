@@ -4,35 +4,38 @@ pub mod audit;
 pub mod call_error;
 pub mod clone_detection;
 pub(crate) mod cluster_version;
+mod demote_on_shutdown;
 pub(crate) mod drains_and_overrides;
 pub mod failback_handle;
 pub mod failover_readiness;
 pub mod failure_impact;
+pub mod fleet_service_health;
 pub mod handle;
-pub mod leader;
+pub mod leader_forwarding;
 pub(crate) mod leader_task;
-pub mod membership_check;
-mod node_call;
+pub mod local_service_health;
+mod node_request_dispatch;
 pub mod node_status;
-pub mod peer_check;
-pub mod resignations;
-pub(crate) mod route_status;
+pub mod peer_authentication;
+pub mod removal_detection;
+pub(crate) mod route_announcement_status;
 pub mod served_state;
 pub mod status_report_store;
 pub mod status_reports;
 pub mod timeouts;
-pub mod verdict_facts;
-pub mod verdict_inputs;
-mod vote_resignation;
+pub mod voter_shutdown_notices;
+
+#[doc(hidden)]
+pub use leader_forwarding as leader;
 
 // Paths of earlier releases.
 #[doc(hidden)]
 pub use {
-    crate::clients::failures as undelivered, crate::discovery::push_queue as pushed,
-    crate::discovery::warnings as remarks, crate::fleet::audit as acts,
-    crate::fleet::clone_detection as roster, crate::fleet::membership_check as belonging,
-    crate::fleet::node_status as answers, crate::fleet::peer_check as judge,
-    crate::fleet::timeouts as pace, crate::pki::new_ca as authorities,
+    crate::discovery::push_queue as pushed, crate::discovery::warnings as remarks,
+    crate::external_clients::delivery_failures as undelivered, crate::fleet::audit as acts,
+    crate::fleet::clone_detection as roster, crate::fleet::node_status as answers,
+    crate::fleet::peer_authentication as judge, crate::fleet::removal_detection as belonging,
+    crate::fleet::timeouts as pace, crate::pki::ca_replacement as authorities,
     crate::status::diagnostics as portrait, crate::transport::rate_limit as tries,
     crate::ui::sessions as door,
 };

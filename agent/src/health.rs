@@ -7,15 +7,15 @@
 mod checks;
 mod command;
 mod connect;
-mod in_flight;
 mod pending_results;
 mod probe;
 pub mod probe_server;
 mod remote_probe;
+mod running_probes;
 pub mod slow_start;
 mod source_address;
-pub mod standby;
-mod tcp_connect;
+pub mod standby_probing;
+mod tcp_probe;
 #[cfg(test)]
 mod tests;
 pub mod track;
@@ -30,18 +30,18 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::fleet::leader_task::{self, Proposer};
+use crate::fleet::local_service_health::CheckProgress;
 use crate::fleet::served_state::ServedState;
-use crate::fleet::verdict_inputs::CheckProgress;
 use crate::raft::Applied;
 pub use checks::CheckResources;
 use checks::Checks;
 pub use command::AllowedPrograms;
-use in_flight::InFlight;
 use pending_results::Progress;
+use running_probes::InFlight;
 
 // Paths of earlier releases.
 #[doc(hidden)]
-pub use {crate::health::probe_server as agent, crate::health::standby as opinion};
+pub use {crate::health::probe_server as agent, crate::health::standby_probing as opinion};
 
 /// Changes are gathered for this long: real servers of one machine fail together.
 const GATHER: Duration = Duration::from_millis(20);

@@ -6,7 +6,7 @@
 //! | file | what |
 //! |---|---|
 //! | `thread.rs`, `thread/` | the loop, and the lease machine ([`lvsmesh_core::lease`]) with its effects |
-//! | `group.rs`, `group/` | one VIP group: claimed or not, beside foreign masters, without a quorum |
+//! | `vip_group.rs`, `vip_group/` | one VIP group: claimed or not, beside foreign masters, without a quorum |
 //! | `segment.rs`, `interface.rs`, `responder.rs` | a group's sockets, and its packets |
 //! | `gate.rs` | the deadline in the packet path |
 //! | `takeover.rs` | the moments of a failover, for its trace |
@@ -21,10 +21,9 @@ mod config;
 mod counters;
 mod egress_filter;
 mod failover_timing;
-mod group;
 mod handle;
 mod interface;
-mod promise_record;
+mod persisted_lease_promise;
 mod realtime;
 mod sockets;
 mod status;
@@ -32,6 +31,7 @@ mod status;
 #[cfg(feature = "privileged")]
 mod tests;
 mod thread;
+mod vip_group;
 
 pub use advert_mismatch::Reason;
 pub use commands::{LeaseInputs, LeaseReceiver, Order, WithoutQuorum, queue};

@@ -25,11 +25,11 @@
 //! | [`api`] | the gRPC server: authorization, and one file for each request |
 //! | [`ui`] | the web UI |
 //! | [`status`] | the status of this node and of the fleet |
-//! | `routed` | announces routed VIP groups |
+//! | `routed_vips` | announces routed VIP groups |
 //! | [`controllers`] | background tasks: failover, failback, membership, rollback |
 //! | [`doctor`] | diagnoses this machine |
 //! | [`notify`] | mail, webhooks and notify scripts |
-//! | [`publishing`] | publishes services in Consul, DNS and etcd |
+//! | [`service_registration`] | publishes services in Consul, DNS and etcd |
 //! | [`discovery`] | service discovery |
 //! | [`health`] | health checks and tracking |
 //! | [`pki`] | the built-in CA, join tokens, renewal and rotation |
@@ -39,7 +39,7 @@
 //! | [`guard`] | the process that cleans up after a crashed agent |
 //! | [`raft`] | the replicated log |
 //! | [`node`] | this machine's identity, and the record of what lvsmesh created in its kernel |
-//! | [`clients`] | HTTP and TLS clients for servers outside the fleet |
+//! | [`external_clients`] | HTTP and TLS clients for servers outside the fleet |
 //! | [`transport`] | connections between agents |
 //! | [`tls`] | mTLS credentials and peer identities |
 //! | [`scripts`] | runs scripts |
@@ -49,27 +49,27 @@
 pub mod api;
 pub mod app;
 pub mod arguments;
-pub mod clients;
 pub mod config;
 pub mod controllers;
 pub mod discovery;
 pub mod doctor;
+pub mod external_clients;
 #[cfg(test)]
 mod fixtures;
 pub mod fleet;
 pub mod guard;
 pub mod health;
 pub mod lease;
+mod legacy_module_paths;
 pub mod metrics;
 pub mod node;
 pub mod notify;
 pub mod pki;
-pub mod publishing;
 pub mod raft;
 pub mod reconcile;
-mod released_paths;
-mod routed;
+mod routed_vips;
 pub mod scripts;
+pub mod service_registration;
 pub mod setup;
 pub mod status;
 pub mod telemetry;
@@ -79,4 +79,4 @@ pub mod ui;
 
 // Paths of earlier releases.
 #[doc(hidden)]
-pub use released_paths::{duties, wire};
+pub use legacy_module_paths::{duties, wire};

@@ -4,10 +4,13 @@
 
 pub mod endpoint;
 mod fleet_state;
-mod routed;
+mod routed_vips;
 mod sample;
-pub mod targets;
+pub mod scrape_targets;
 mod traffic;
+
+#[doc(hidden)]
+pub use scrape_targets as targets;
 
 use std::sync::{Arc, Once};
 use std::time::Duration;
@@ -19,10 +22,10 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use crate::clients::failures::DeliveryFailures;
+use crate::external_clients::delivery_failures::DeliveryFailures;
 use crate::fleet::failover_readiness::FailoverReadiness;
-use crate::fleet::membership_check::MembershipState;
-use crate::fleet::verdict_inputs::Observer;
+use crate::fleet::local_service_health::Observer;
+use crate::fleet::removal_detection::MembershipState;
 use crate::lease::{LeaseHandle, Reason, Tenure, Unleased};
 use crate::raft::{RaftHandle, RaftStatus};
 use crate::reconcile::NodeReport;
@@ -137,11 +140,11 @@ const MEASURES: &[Measure] = &[
     gauge("holding", "1 if this node holds the VIPs", |s| {
         flag(matches!(*s.lease.tenure.borrow(), Tenure::Holding { .. }))
     }),
-    gauge("vip.groups", "VIP groups in the document, by `attach`", |s| routed::groups(&s.served.borrow().state)),
-    gauge("route.state", "1 for this director's announcement of a routed VIP group: ready, spare or withdrawn", |s| routed::states(&s.observer.routes.borrow())),
-    gauge("route.wanted", "1 if this director is to announce the routed VIP group: it is one of its directors and is not drained", |s| routed::wanted(&s.served.borrow().state, &s.node)),
-    gauge("route.exported", "1 if a BGP session exports this director's announcement, 0 if none does or the routing daemon cannot be queried; absent without `[routing]`", |s| routed::exported(&s.observer.routes.borrow())),
-    gauge("bgp.session_up", "1 if the routing daemon's BGP session is established", |s| routed::sessions(&s.observer.routes.borrow())),
+    gauge("vip.groups", "VIP groups in the document, by `attach`", |s| routed_vips::groups(&s.served.borrow().state)),
+    gauge("route.state", "1 for this director's announcement of a routed VIP group: ready, spare or withdrawn", |s| routed_vips::states(&s.observer.routes.borrow())),
+    gauge("route.wanted", "1 if this director is to announce the routed VIP group: it is one of its directors and is not drained", |s| routed_vips::wanted(&s.served.borrow().state, &s.node)),
+    gauge("route.exported", "1 if a BGP session exports this director's announcement, 0 if none does or the routing daemon cannot be queried; absent without `[routing]`", |s| routed_vips::exported(&s.observer.routes.borrow())),
+    gauge("bgp.session_up", "1 if the routing daemon's BGP session is established", |s| routed_vips::sessions(&s.observer.routes.borrow())),
     gauge("vip.authority", "1 for the basis on which this node holds the VIPs: `lease`, or without a quorum `sticky` or `vrrp-fallback`", authority),
     Measure {
         name: "lease.remaining",

@@ -2,7 +2,7 @@
 
 pub mod identity;
 pub mod listening_sockets;
-pub mod owner_record;
+pub mod owned_kernel_objects;
 pub mod private_file;
 pub mod sandbox_paths;
 
@@ -10,6 +10,6 @@ pub mod sandbox_paths;
 #[doc(hidden)]
 pub use {
     crate::health::track::results as tracked, crate::node::listening_sockets as listeners,
-    crate::node::owner_record as owned, crate::node::sandbox_paths as hidden,
+    crate::node::owned_kernel_objects as owned, crate::node::sandbox_paths as hidden,
     crate::pki::key_store as keys, crate::pki::lease_keyring as lease_ring,
 };

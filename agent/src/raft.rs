@@ -14,7 +14,7 @@ mod driver;
 mod error;
 mod handle;
 mod inbox;
-pub mod new_log;
+pub mod initial_log;
 pub mod node;
 mod state_machine;
 mod status;
@@ -34,12 +34,12 @@ pub use status::{Applied, RaftStatus};
 
 // Paths of earlier releases.
 #[doc(hidden)]
-pub use crate::raft::new_log as start;
+pub use crate::raft::initial_log as start;
 
 /// What Raft needs to start.
 #[derive(Clone, Debug)]
 pub struct RaftConfig {
-    /// The log, made by [`new_log::found`] or [`new_log::join`].
+    /// The log, made by [`initial_log::found`] or [`initial_log::join`].
     pub log: PathBuf,
     /// Voters with a higher priority do not vote for this node unless its log is newer than theirs.
     pub priority: i64,

@@ -4,12 +4,12 @@
 //! [`lvsmesh_core::plan`] decides what to change; this module decides when to look.
 //!
 //! A round observes, plans, records, performs and reads back (`iteration.rs`). `table_cache.rs` says how much of the table it reads, `execute.rs` carries out the
-//! operations, `monitor.rs` follows the kernel's events, and `applied_index.rs` keeps a restarted agent from acting on an older state.
+//! operations, `interface_monitor.rs` follows the kernel's events, and `applied_index.rs` keeps a restarted agent from acting on an older state.
 
 pub mod applied_index;
 mod execute;
+mod interface_monitor;
 mod iteration;
-mod monitor;
 mod report;
 pub mod routing;
 mod table_cache;
@@ -17,6 +17,7 @@ mod teardown;
 #[cfg(test)]
 mod tests;
 
+pub use interface_monitor::{Links, monitor};
 pub use iteration::PutBack;
 use iteration::Rounds;
 use lvsmesh_core::lease::Input;
@@ -24,7 +25,6 @@ use lvsmesh_core::model::NodeId;
 use lvsmesh_core::placement::Interfaces;
 use lvsmesh_kernel::Kernel;
 use lvsmesh_kernel::address::Event;
-pub use monitor::{Links, monitor};
 pub use report::{NodeReport, RoutedRound};
 use table_cache::Look;
 pub use teardown::{TeardownError, teardown};
@@ -35,7 +35,7 @@ use tracing::Instrument as _;
 
 use crate::guard::Guard;
 use crate::lease::{LeaseHandle, Order, Tenure};
-use crate::node::owner_record::{OwnedError, OwnerRecord};
+use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 use crate::raft::Applied;
 use crate::telemetry::propagate::set_parent;
 

@@ -4,12 +4,12 @@ pub mod bootstrap;
 pub mod doctor;
 pub mod enrol;
 mod error;
+pub mod initial_ca;
 pub mod leave;
 pub mod machine_config;
-pub mod new_ca;
 pub mod recover;
 pub(crate) mod rejoin;
 
 // Paths of earlier releases.
 #[doc(hidden)]
-pub use {crate::setup::machine_config as machine, crate::setup::new_ca as authority};
+pub use {crate::setup::initial_ca as authority, crate::setup::machine_config as machine};

@@ -5,10 +5,10 @@
 
 pub mod diagnostics;
 mod directors;
+mod historical_status;
 pub mod ipvs_table;
 pub(crate) mod local_node;
-mod point_in_time;
-pub(crate) mod routed;
+pub(crate) mod routed_vips;
 mod services;
 pub(crate) mod traffic;
 mod warnings;
@@ -17,11 +17,11 @@ pub(crate) mod watch;
 use std::collections::BTreeMap;
 
 use lvsmesh_core::command::{Drain, Override, Place, SourceStatus, Verdict};
+use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::document::advice_on_voters;
 use lvsmesh_core::fault_tolerance::Loss;
 use lvsmesh_core::model::{Document, Member, NodeId, PoolSource};
 use lvsmesh_core::placement::{self, ServiceView};
-use lvsmesh_core::ranking::Fitness;
 use lvsmesh_core::state::State;
 use lvsmesh_core::verdict::Facts;
 use lvsmesh_core::version::Feature;
@@ -29,13 +29,13 @@ use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
 
 use crate::fleet::failure_impact::{Risks, indispensable};
-use crate::fleet::membership_check::NonMember;
+use crate::fleet::fleet_service_health::facts;
 use crate::fleet::node_status::NodeError;
 use crate::fleet::node_status::{Answers, heard, holder, node_status};
-use crate::fleet::verdict_facts::facts;
+use crate::fleet::removal_detection::NonMember;
 use crate::node::identity::Identity;
 use crate::raft::RaftStatus;
-pub(crate) use point_in_time::past_status;
+pub(crate) use historical_status::past_status;
 use services::{of_services, pending_checks, service};
 use warnings::{Warnings, Weight};
 
@@ -153,7 +153,7 @@ fn vips(state: &State, answers: &Answers) -> Vec<v1::VipStatus> {
     let name = |id: NodeId| state.member(id).map(|member| member.name.clone());
     let status = |vip: &lvsmesh_core::model::Vip| {
         if vip.is_routed() {
-            return routed::status(state, vip, answers);
+            return routed_vips::status(state, vip, answers);
         }
         let addresses = vip.addresses.iter().map(ToString::to_string).collect::<Vec<_>>();
         let has =
@@ -303,7 +303,7 @@ fn all_warnings(
         }
     }
     directors::of_groups(&mut lines, state, answers, &status.vips);
-    routed::warn(&mut lines, state, facts, &status.vips);
+    routed_vips::warn(&mut lines, state, facts, &status.vips);
     for member in state.members() {
         let (name, address) = (&member.name, member.grpc);
         // A silent one is asked on the spot.
@@ -390,7 +390,7 @@ pub(crate) fn on_voters(document: &Document, state: &State, raft: &RaftStatus) -
 /// Keys that are to be replaced, and members that this waits for, because they do not answer or are of a version that cannot do it.
 fn replacing(state: &State, answers: &Answers) -> Vec<String> {
     let mut lines = Vec::new();
-    let rotation = crate::pki::new_ca::progress(state, answers);
+    let rotation = crate::pki::ca_replacement::progress(state, answers);
     let awaited = rotation.iter().flat_map(|rotation| &rotation.waits_for);
     let silent = awaited.filter(|awaited| {
         let member = state.member_by_name(&awaited.node);

@@ -2,7 +2,7 @@
 
 pub mod channels;
 pub mod dial;
-pub mod incoming;
+pub mod incoming_connections;
 pub mod lease_hmac;
 pub mod rate_limit;
 pub mod trailers;

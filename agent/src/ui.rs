@@ -7,7 +7,7 @@
 //! | `/stream` | who has a pass | The fleet, its traffic and what happens, as server-sent events |
 //! | `/then?at=MS` | who has a pass | The fleet as it was |
 
-mod access;
+mod access_control;
 pub mod certificate;
 mod event_stream;
 mod listener;
@@ -32,8 +32,8 @@ use axum::{Extension, Json, Router};
 use lvsmesh_kernel::clock::unix_ms;
 use serde::Deserialize;
 
-pub use access::WebUi;
-use access::{PASS, Site};
+pub use access_control::WebUi;
+use access_control::{PASS, Site};
 pub use listener::{ListenError, UiListener};
 
 use super::status::{self, traffic, watch};

@@ -1,25 +1,25 @@
 //! Everything that a log entry can ask of the replicated state, and every answer.
 
 mod audit;
-mod confirmation;
+mod change_confirmation;
 mod drain;
 mod dynamic_weight;
 mod overrides;
-mod route;
+mod route_report;
 mod slow_start;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 pub use audit::Act;
-pub use confirmation::Fate;
+pub use change_confirmation::Fate;
 pub use drain::{Drain, Place};
 pub use dynamic_weight::Rating;
 pub use overrides::{Override, Verdict};
-pub use route::{Announcement, Export, Route, RouteReport};
+pub use route_report::{Announcement, Export, Route, RouteReport};
 pub use slow_start::{Share, WHOLE};
 
-use crate::document::level::level;
+use crate::document::feature_level::level;
 use crate::events::Fact;
 use crate::health::Unhealthy;
 use crate::model::{Amendment, Document, NodeId, NodeName, RealServer, Role};

@@ -10,9 +10,12 @@ pub mod modules;
 pub mod network;
 mod node_roles;
 pub mod ports;
-pub mod process;
-pub mod replicas;
+pub mod process_privileges;
+pub mod state_consistency;
 pub mod sysctls;
+
+#[doc(hidden)]
+pub use process_privileges as process;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +28,7 @@ use disk::Disk;
 use modules::Presence;
 use network::{Foreign, Interface, Program};
 use ports::Port;
-use process::Process;
+use process_privileges::Process;
 use sysctls::Setting;
 
 // Paths of earlier releases.

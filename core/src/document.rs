@@ -9,31 +9,34 @@
 //! Each file here is one thing that a document names, with all that there is to say about it: its keys, their ranges and defaults, how it is
 //! read, written and checked, and what is said of a change. `grammar/` is what they have in common.
 
-mod check;
 mod discovery;
-mod fleet;
+pub mod feature_level;
+mod fleet_settings;
 mod forwarding;
 mod grammar;
+mod health_check;
 mod ipvs;
-pub mod level;
 mod notifications;
 mod pool;
-mod publishing;
 mod real_server;
-mod routed;
-mod routing;
+mod routed_vips;
+mod routes_and_rules;
 mod service;
+mod service_registration;
 mod sorry_pool;
 mod tls;
 mod vip;
 mod vrrp;
 mod warnings;
 
+#[doc(hidden)]
+pub use feature_level as level;
+
 pub use discovery::is_url;
 use grammar::{At, Difference, Faults, Findings, Map, object, values};
 pub use grammar::{Change, Detail, Effect, Enumeration, Fault, Key, Kind, Object, Value};
-pub(crate) use routed::routing_loop;
-pub use routed::routing_loops;
+pub(crate) use routed_vips::routing_loop;
+pub use routed_vips::routing_loops;
 pub use warnings::{STRICT_PAIR, advice, advice_on_voters, refused_by_dh};
 
 use crate::model::Document;
@@ -46,8 +49,8 @@ pub mod reading {
 
 /// Ranges that values keep, for whoever fits foreign ones into a document.
 pub mod limits {
-    pub use super::check::{RETRIES, RETRY_DELAY, TIMEOUT};
     pub use super::grammar::limits::{INTERVAL, NAME, WEIGHT};
+    pub use super::health_check::{RETRIES, RETRY_DELAY, TIMEOUT};
     pub use super::ipvs::{IPVS_TIMEOUT, SYNC_MAXLEN};
     pub use super::pool::CHECKS;
     pub use super::vip::{EXCLUDED, GARP_INTERVAL, GARP_REFRESH, GARP_REPEAT, VIP_ADDRESSES};
@@ -59,7 +62,7 @@ pub mod limits {
 #[rustfmt::skip]
 /// The top-level map.
 pub const DOCUMENT: Object = Object { name: "Document", planned: &[], keys: &[
-    Key::new("fleet", Kind::Map(&fleet::FLEET), "Fleet-wide settings").required(),
+    Key::new("fleet", Kind::Map(&fleet_settings::FLEET), "Fleet-wide settings").required(),
     Key::new("vips", Kind::List(&Kind::Map(&vip::VIP)), "VIP groups"),
     Key::new("pools", Kind::List(&Kind::Map(&pool::POOL)), "Pools of real servers"),
     Key::new("services", Kind::List(&Kind::Map(&service::SERVICE)), "Virtual services"),
@@ -117,7 +120,7 @@ pub fn encode(document: &Document) -> Value {
     object(
         &DOCUMENT,
         [
-            Some(fleet::write(&document.fleet)),
+            Some(fleet_settings::write(&document.fleet)),
             Some(values(&document.vips, vip::write)),
             Some(values(&document.pools, pool::write)),
             Some(values(&document.services, service::write)),
@@ -138,7 +141,7 @@ pub fn faults(document: &Document) -> Vec<Fault> {
 pub fn changes(old: &Document, new: &Document) -> Vec<String> {
     let mut lines = Vec::new();
     let mut fleet = Difference::default();
-    fleet::differences(&old.fleet, &new.fleet, &mut fleet);
+    fleet_settings::differences(&old.fleet, &new.fleet, &mut fleet);
     fleet.into_line("fleet", None, &mut lines);
 
     let (pools, services) = (&old.pools, &old.services);
@@ -153,7 +156,7 @@ pub fn changes(old: &Document, new: &Document) -> Vec<String> {
 fn read(value: &Value) -> (Document, Vec<Fault>) {
     let mut faults = Faults::default();
     let mut map = Map::open(At { path: String::new(), value }, &DOCUMENT, &mut faults);
-    let fleet = map.required("fleet", fleet::read).unwrap_or_default();
+    let fleet = map.required("fleet", fleet_settings::read).unwrap_or_default();
     let vips = map.list("vips", vip::read);
     let pools = map.list("pools", pool::read);
     let mut document = Document { fleet, vips, pools, services: Vec::new() };
@@ -164,14 +167,14 @@ fn read(value: &Value) -> (Document, Vec<Fault>) {
 /// Every broken rule, with what else it is about.
 fn findings(document: &Document) -> Findings {
     let mut found = Findings(Vec::new());
-    fleet::rules(&document.fleet, &mut found);
+    fleet_settings::rules(&document.fleet, &mut found);
     vip::rules(document, &mut found);
     vrrp::no_quorum(document, &mut found);
     ipvs::rules(&document.fleet.ipvs, &mut found);
-    publishing::rules(document, &mut found);
+    service_registration::rules(document, &mut found);
     pool::rules(document, &mut found);
     service::rules(document, &mut found);
-    routed::rules(document, &mut found);
+    routed_vips::rules(document, &mut found);
     found
 }
 

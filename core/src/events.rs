@@ -4,14 +4,14 @@
 //! puts [`Fact`]s into the log for them. [`crate::state::Events`] remembers them all.
 
 mod integration_failures;
+mod leader_observation;
 mod node_monitor;
-mod observation;
 
 use std::fmt;
 
 pub use integration_failures::Partners;
+pub use leader_observation::{Fact, Partner};
 pub use node_monitor::{Leads, Look, NodeMonitor};
-pub use observation::{Fact, Partner};
 
 // Paths of earlier releases.
 #[doc(hidden)]

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::model::NodeId;
-use crate::vrrp::fallback::Policy;
+use crate::vrrp::no_quorum_fallback::Policy;
 
 /// A node that answers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

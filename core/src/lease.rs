@@ -16,7 +16,7 @@ mod campaign_timing;
 mod config;
 mod effects;
 mod holder;
-mod promise_requests;
+mod requested_lease_durations;
 mod state;
 mod state_machine;
 pub mod timing;

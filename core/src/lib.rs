@@ -5,15 +5,18 @@
 //! 1. [`model`] has the types of the desired state, and [`document`] reads them from YAML.
 //! 2. [`command`] defines log entries, and [`state`] applies them.
 //! 3. [`placement`] computes one node's desired kernel state.
-//! 4. [`plan`] compares that with the kernel and orders the operations. [`preview`] does steps 2 to 4 as a dry run.
+//! 4. [`plan`] compares that with the kernel and orders the operations. [`change_preview`] does steps 2 to 4 as a dry run.
 //! 5. [`verdict`] and [`fault_tolerance`] judge the result, and [`doctor`] judges a machine.
 //!
-//! State machines that take `(now, input)` and return effects: [`lease`], [`vrrp`], [`health`], [`probing`], [`discovery`], [`failback`], [`ranking`],
-//! [`auto_rollback`], [`events`], [`notify`], [`publishing`] and [`pki`]. [`packet`] has ARP and NDP, and [`version`] the feature levels.
+//! State machines that take `(now, input)` and return effects: [`lease`], [`vrrp`], [`health`], [`probing`], [`discovery`], [`failback`], [`director_ranking`],
+//! [`auto_rollback`], [`events`], [`notify`], [`service_registration`] and [`pki`]. [`packet`] has ARP and NDP, and [`version`] the feature levels.
 #![warn(missing_docs)]
 
 pub mod auto_rollback;
+pub mod change_preview;
+pub mod change_trace;
 pub mod command;
+pub mod director_ranking;
 pub mod discovery;
 pub mod doctor;
 pub mod document;
@@ -29,23 +32,26 @@ pub mod packet;
 pub mod pki;
 pub mod placement;
 pub mod plan;
-pub mod preview;
 pub mod probing;
-pub mod publishing;
-pub mod ranking;
-pub mod routed;
+pub mod routed_vips;
+pub mod service_registration;
 pub mod state;
 pub mod time;
-pub mod trace;
 pub mod verdict;
 pub mod version;
 pub mod vrrp;
 
+#[doc(hidden)]
+pub use change_trace as trace;
+
+#[doc(hidden)]
+pub use service_registration as publishing;
+
 // Paths of earlier releases.
 #[doc(hidden)]
 pub use {
-    crate::auto_rollback as trial, crate::notify::hooks as notices,
-    crate::notify::mail_text as letter, crate::packet::arp, crate::packet::ndp,
-    crate::pki::ca_rotation as authorities, crate::pki::join_tokens as tokens,
-    crate::pki::lease_keys, crate::pki::operators, crate::preview as foresight,
+    crate::auto_rollback as trial, crate::change_preview as foresight,
+    crate::notify::hooks as notices, crate::notify::mail_text as letter, crate::packet::arp,
+    crate::packet::ndp, crate::pki::ca_rotation as authorities, crate::pki::join_tokens as tokens,
+    crate::pki::lease_keys, crate::pki::operators,
 };

@@ -1,38 +1,38 @@
 //! The nouns of the desired state, as validated values: a [`Document`] that exists satisfies every rule that can be checked without
 //! knowing the fleet.
 
-mod check;
-mod delta;
 mod discovery;
+mod document_delta;
 mod forwarding;
+mod health_check;
 pub mod ipvs;
 mod node;
 mod notifications;
 mod pool;
-mod publishing;
-mod routed;
-mod routing;
+mod routed_vips;
+mod routes_and_rules;
 mod secret;
 mod service;
+mod service_registration;
 pub mod text;
 mod tls;
 mod vip;
 
 use std::time::Duration;
 
-pub use check::*;
-pub use delta::*;
 pub use discovery::*;
+pub use document_delta::*;
 pub use forwarding::*;
+pub use health_check::*;
 pub use ipvs::{Connections, Ipvs, Sync, SysctlProfile, Sysctls, Timeouts};
 pub use node::*;
 pub use notifications::*;
 pub use pool::*;
-pub use publishing::*;
-pub use routed::{Routed, Unserved};
-pub use routing::{MAIN_TABLE, VipRoute, VipRule};
+pub use routed_vips::{Routed, Unserved};
+pub use routes_and_rules::{MAIN_TABLE, VipRoute, VipRule};
 pub use secret::Secret;
 pub use service::*;
+pub use service_registration::*;
 pub use tls::TlsFiles;
 pub use vip::*;
 

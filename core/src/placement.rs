@@ -10,12 +10,12 @@ mod eligibility;
 mod explain;
 mod forwarding_setup;
 mod full_plan;
+mod holder_preference;
 mod incremental;
 mod interfaces;
 mod ipvs_table;
 mod listen_addresses;
 mod lookup_cache;
-mod preference;
 mod real_server_setup;
 mod sorry_pools;
 #[cfg(test)]
@@ -29,10 +29,10 @@ pub use explain::{
     standings,
 };
 pub use full_plan::{needs_table, place};
+pub use holder_preference::{preferred, standing};
 pub use incremental::{Change, Placer};
 pub use interfaces::Interfaces;
 pub use listen_addresses::{ListenAddress, doors, takes};
-pub use preference::{preferred, standing};
 pub use weight_explanation::{Chain, Link, PoolChains, chains, listens, named, wanted};
 
 // Names of earlier releases.

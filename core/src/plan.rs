@@ -9,13 +9,19 @@ pub mod action;
 mod addresses_and_sysctls;
 mod desired_kernel_state;
 mod diff;
+pub mod firewall_marks;
 pub mod forwarding;
 pub mod hash_schedulers;
 pub mod ipvs_settings;
-pub mod marks;
-mod observed;
-pub mod restore;
-mod table;
+mod ipvs_table;
+mod observed_kernel_state;
+pub mod restore_ipvs_table;
+
+#[doc(hidden)]
+pub use restore_ipvs_table as restore;
+
+#[doc(hidden)]
+pub use firewall_marks as marks;
 
 pub use action::{Action, GlobalsAction, HostAction, MarksAction, Op, PathAction, TableAction};
 pub(crate) use addresses_and_sysctls::arp_sysctls;
@@ -25,10 +31,10 @@ pub use diff::{
     Failed, Plan, batches, blocks, diff, diff_within, director_fault, real_server_fault, teardown,
 };
 pub use ipvs_settings::{Globals, SyncDaemon, SyncRole, Timeout};
-pub use observed::{Observed, Owned};
-pub use table::{
+pub use ipvs_table::{
     Counters, Destination, Extent, Method, ServiceKey, ServiceSpec, Table, VirtualService,
 };
+pub use observed_kernel_state::{Observed, Owned};
 
 // Paths of earlier releases.
 #[doc(hidden)]

@@ -4,51 +4,51 @@
 
 mod apply;
 mod audit_log;
-mod below_quorum;
-mod confirmation;
+mod change_confirmation;
 mod derive_events;
 mod detached_view;
+mod discovery_reported_health;
 mod document_diff;
 mod drains_and_overrides;
 mod dynamic_weights;
 mod events;
+mod historical_state;
 mod history;
 mod idempotency;
 mod initial_health;
 mod local_journal;
 mod override_map;
 mod pending_change;
-mod point_in_time;
+mod pool_quorum_hysteresis;
 mod queries;
-mod registry_health;
 mod removed_nodes;
-mod routes;
+mod route_reports;
 mod slow_start;
 mod snapshot;
+mod snapshot_contents;
 mod snapshot_error;
-mod snapshot_parts;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 pub use audit_log::{ACTS, AuditLog};
-use below_quorum::Short;
 pub(crate) use document_diff::Step;
 use drains_and_overrides::DrainsAndOverrides;
 use dynamic_weights::Ratings;
 pub use events::{EVENTS, Events, Known, Told};
+pub use historical_state::Past;
 pub use history::{Earlier, HISTORY, History, Revision};
 pub use idempotency::{Answer, IdempotencyCache};
 use initial_health::{Before, waits};
 pub use local_journal::{Journal, Pending, is_operators};
 pub use pending_change::Trial;
-pub use point_in_time::Past;
+use pool_quorum_hysteresis::Short;
 use removed_nodes::Left;
-pub use routes::{RecordedRoute, Routes};
+pub use route_reports::{RecordedRoute, Routes};
 use slow_start::Shares;
+pub use snapshot_contents::Parts;
 pub use snapshot_error::Inconsistent;
-pub use snapshot_parts::Parts;
 
 use crate::command::{
     Amend, Apply, Candidate, Discovered, Enrol, HealthChange, Outcome, Place, Rating, Readiness,
@@ -440,7 +440,7 @@ impl State {
     #[must_use]
     pub fn fault(&self, pool: &str, real_server: SocketAddr) -> Option<&Unhealthy> {
         self.health_fault(pool, real_server)
-            .or_else(|| registry_health::fault(self.discovered(pool)?, real_server))
+            .or_else(|| discovery_reported_health::fault(self.discovered(pool)?, real_server))
     }
 
     /// Takes a source's answer. A real server that changes its health gets its event and its slow start.
@@ -448,7 +448,7 @@ impl State {
         let pool = next.pool.clone();
         let mut changed = self
             .discovered(&pool)
-            .map(|last| registry_health::changed(last, &next))
+            .map(|last| discovery_reported_health::changed(last, &next))
             .unwrap_or_default();
         changed.retain(|at| self.health_fault(&pool, *at).is_none());
         let rested: Vec<_> = changed.iter().map(|at| self.rests_at(&(pool.clone(), *at))).collect();

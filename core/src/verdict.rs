@@ -11,7 +11,7 @@ use std::fmt;
 use crate::command::{Announcement, Export, Route};
 use crate::model::Vip;
 use crate::placement::{RealServerView, ServiceView};
-use crate::routed::directors;
+use crate::routed_vips::directors;
 use crate::state::State;
 
 /// How a service's clients fare; the worst last.

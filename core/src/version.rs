@@ -9,7 +9,7 @@
 //! | 3 | 0.1.0, commit 501dff6 |
 //! | 4 | 0.2.0 |
 //!
-//! Document keys have their levels in [`crate::document::level`], everything else in [`Feature`].
+//! Document keys have their levels in [`crate::document::feature_level`], everything else in [`Feature`].
 
 /// The feature level of this release, and the cluster version of a fleet that it creates.
 pub const LEVEL: u32 = 4;

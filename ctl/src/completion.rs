@@ -4,7 +4,7 @@
 //! Exit code 1: a file's name can stand there, which the shell knows better. Nothing goes to standard error, whatever happens.
 
 mod command_line;
-mod names;
+mod object_names;
 
 use std::ffi::{OsStr, OsString};
 use std::process::ExitCode;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use clap::{Arg, Command, ValueHint};
 use clap_complete::engine::{ArgValueCandidates, ArgValueCompleter, CompletionCandidate, complete};
 
-use crate::completion_kinds::Names;
+use crate::completion_argument_kinds::Names;
 use crate::output::write;
 use command_line::Line;
 
@@ -69,7 +69,7 @@ fn with_values(command: Command, line: &Arc<Line>) -> Command {
     let say = |arg: Arg| match (arg.get::<Names>().copied(), arg.get_value_hint()) {
         (Some(names), _) => {
             let line = Arc::clone(line);
-            arg.add(ArgValueCandidates::new(move || names::there(names, &line)))
+            arg.add(ArgValueCandidates::new(move || object_names::there(names, &line)))
         }
         (None, ValueHint::AnyPath) => {
             arg.add(ArgValueCompleter::new(|_: &OsStr| vec![FILE.into()]))

@@ -12,7 +12,7 @@ use std::time::Duration;
 use contexts::Contexts;
 use file::File;
 
-use crate::completion_kinds::Names;
+use crate::completion_argument_kinds::Names;
 use crate::failure::Failure;
 use crate::tls::Pem;
 

@@ -13,7 +13,8 @@ mod args;
 mod client;
 mod command;
 mod completion;
-mod completion_kinds;
+mod completion_argument_kinds;
+mod completion_shells;
 mod config;
 mod failure;
 mod manifest;
@@ -21,7 +22,6 @@ mod options;
 mod output;
 mod private_file;
 mod render;
-mod shell;
 mod telemetry;
 mod tls;
 
@@ -34,7 +34,7 @@ use crate::args::Args;
 use crate::failure::{Exit, Failure};
 use crate::output::Done;
 
-pub use crate::shell::Shell;
+pub use crate::completion_shells::Shell;
 
 /// The command line, of which the manual is made.
 #[must_use]

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::client::Client;
-use crate::completion_kinds::Names;
+use crate::completion_argument_kinds::Names;
 use crate::config::{self, Config, Connection, Security};
 use crate::failure::Failure;
 use crate::output::{Done, Format, Output, output};

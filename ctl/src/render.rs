@@ -8,12 +8,11 @@ pub(crate) mod doctor;
 pub(crate) mod events;
 pub(crate) mod explain;
 pub(crate) mod history;
-mod holder;
 pub(crate) mod node;
 pub(crate) mod operator;
 pub(crate) mod pending_change;
 pub(crate) mod plan;
-pub(crate) mod routed;
+pub(crate) mod routed_vips;
 pub(crate) mod simulation;
 pub(crate) mod snapshot;
 pub(crate) mod status;
@@ -23,6 +22,7 @@ pub(crate) mod trace;
 pub(crate) mod upgrade;
 pub(crate) mod verdict;
 pub(crate) mod vip;
+mod vip_holder;
 
 pub(crate) use lvsmesh_core::model::text::time;
 

@@ -8,7 +8,7 @@ use lvsmesh_core::model::Document;
 
 use super::export;
 use super::import::Import;
-use super::import::assemble::Names;
+use super::import::build_document::Names;
 use super::import::keepalived::{Files, Source, Text};
 
 /// The result of an import.

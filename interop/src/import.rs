@@ -12,13 +12,13 @@
 #[cfg(test)]
 #[path = "../../core/src/document/arbitrary.rs"]
 pub(crate) mod arbitrary;
-pub mod assemble;
-mod differences;
+mod behaviour_differences;
+pub mod build_document;
 mod intermediate_model;
 pub(crate) mod ipvs_table;
 pub mod ipvsadm;
 pub mod keepalived;
-pub mod live_table;
+pub mod live_ipvs_table;
 mod object_names;
 pub mod report;
 mod statement_results;

@@ -8,7 +8,7 @@
 //! It stays when the process ends: an address may have stayed, too. Whoever takes that away takes the program away as well ([`Program::detach`]).
 //! Needs CAP_BPF beside CAP_NET_ADMIN, Linux 5.8 and its `cls_bpf` and `sch_ingress`.
 
-mod program;
+mod bpf_program;
 mod tc;
 
 use std::net::IpAddr;
@@ -24,7 +24,7 @@ use crate::error::KernelError;
 use crate::raw::{
     KEY_LEN, MapKind, SLOT_LEN, bpf_map, bpf_map_delete, bpf_map_update, bpf_program, share_map,
 };
-use crate::route_socket::RouteSocket;
+use crate::vip_netlink_socket::RouteSocket;
 
 /// So many slots there are: a page of memory.
 const SLOTS: u32 = 256;
@@ -175,9 +175,9 @@ impl Gate {
         };
         let guarded = map(MapKind::Guarded, MOST_GUARDED, "lvsmesh_guarded")?;
         let slots = map(MapKind::Slots, SLOTS, "lvsmesh_slots")?;
-        let code: Vec<[u8; 8]> = program::program(guarded.as_fd(), slots.as_fd())
+        let code: Vec<[u8; 8]> = bpf_program::program(guarded.as_fd(), slots.as_fd())
             .into_iter()
-            .map(program::Instruction::bytes)
+            .map(bpf_program::Instruction::bytes)
             .collect();
         let program =
             bpf_program(&code, "lvsmesh_gate").map_err(refused("the eBPF filter's program"))?;

@@ -4,9 +4,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use lvsmesh_core::doctor::modules;
-use lvsmesh_core::doctor::process::PRIVILEGES;
+use lvsmesh_core::doctor::process_privileges::PRIVILEGES;
+use lvsmesh_core::plan::firewall_marks::TABLE;
 use lvsmesh_core::plan::forwarding::TunnelKind;
-use lvsmesh_core::plan::marks::TABLE;
 use lvsmesh_core::plan::{
     Action, GlobalsAction, HostAction, MarksAction, PathAction, ServiceKey, TableAction,
 };

@@ -12,7 +12,7 @@ use lvsmesh_core::plan::{
     Action, Address, Destination, Globals, GlobalsAction, HostAction, MarksAction, Method,
     Observed, ServiceKey, ServiceSpec, SyncDaemon, Sysctl, Table, TableAction, VirtualService,
 };
-use lvsmesh_core::plan::{forwarding, marks};
+use lvsmesh_core::plan::{firewall_marks, forwarding};
 
 use crate::error::{Errno, KernelError, describe};
 use crate::{Kernel, Scope};
@@ -39,7 +39,7 @@ pub struct FakeState {
     /// Tunnels' ends and ways back.
     pub paths: forwarding::Seen,
     /// Firewall marks; absent at first.
-    pub marks: marks::Seen,
+    pub marks: firewall_marks::Seen,
     /// Operations that succeeded, in order.
     pub performed: Vec<Action>,
     /// Operations to come before one fails (0: the next), and with which error; then it is `None` again.
@@ -84,7 +84,7 @@ impl FakeKernel {
             addresses: BTreeSet::new(),
             sysctls: BTreeMap::new(),
             paths: forwarding::Seen { ports: Some(BTreeMap::new()), ..forwarding::Seen::default() },
-            marks: marks::Seen::Absent,
+            marks: firewall_marks::Seen::Absent,
             performed: Vec::new(),
             fail_after: None,
             missing_schedulers: BTreeSet::new(),
@@ -158,7 +158,7 @@ impl Kernel for FakeKernel {
                 .iter()
                 .filter_map(|name| Some((name.clone(), *state.sysctls.get(name)?)))
                 .collect(),
-            marks: if what.marks { state.marks.clone() } else { marks::Seen::Unasked },
+            marks: if what.marks { state.marks.clone() } else { firewall_marks::Seen::Unasked },
             paths: forwarding::Seen {
                 ports: state.paths.ports.clone().filter(|_| what.gue),
                 ..if what.paths { state.paths.clone() } else { forwarding::Seen::default() }
@@ -280,15 +280,15 @@ impl FakeState {
             },
             Action::Path(action) => self.path(action),
             Action::Marks(MarksAction::Set(rules)) => {
-                self.marks = marks::Seen::Present { rules: Some(rules.clone()) };
+                self.marks = firewall_marks::Seen::Present { rules: Some(rules.clone()) };
                 Ok(())
             }
             Action::Marks(MarksAction::Clear) => {
-                match std::mem::replace(&mut self.marks, marks::Seen::Absent) {
-                    marks::Seen::Present { .. } => Ok(()),
-                    marks::Seen::Absent | marks::Seen::Unable(_) | marks::Seen::Unasked => {
-                        Err(Errno::ENOENT.into())
-                    }
+                match std::mem::replace(&mut self.marks, firewall_marks::Seen::Absent) {
+                    firewall_marks::Seen::Present { .. } => Ok(()),
+                    firewall_marks::Seen::Absent
+                    | firewall_marks::Seen::Unable(_)
+                    | firewall_marks::Seen::Unasked => Err(Errno::ENOENT.into()),
                 }
             }
         }

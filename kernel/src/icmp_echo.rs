@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 
-use crate::datagram::{hear_errors, receive};
+use crate::datagram_error_queue::{hear_errors, receive};
 
 /// Type, code, checksum, id and sequence number.
 const HEADER: usize = 8;

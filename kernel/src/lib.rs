@@ -5,18 +5,18 @@
 //!
 //! - the reconciler, through the trait [`Kernel`]: [`Linux`] is the real one, [`fake::FakeKernel`] keeps everything in memory and refuses
 //!   what the real one refuses, with the same error numbers; one suite of tests runs against both;
-//! - the lease thread, through [`route_socket`], [`egress_filter`] and [`raw`]: blocking, pre-encoded, without allocation on the way out.
+//! - the lease thread, through [`vip_netlink_socket`], [`egress_filter`] and [`raw`]: blocking, pre-encoded, without allocation on the way out.
 //!
 //! Network namespaces: every socket, and `/proc/sys/net`, belongs to the namespace of the *thread* that opened it.
 #![warn(missing_docs)]
 
 pub mod address;
 pub mod clock;
-pub mod datagram;
+pub mod datagram_error_queue;
+pub mod dummy_devices;
 pub mod egress_filter;
 mod error;
 pub mod fake;
-mod forwarding;
 mod fou;
 pub mod gateway;
 mod genl;
@@ -30,13 +30,22 @@ mod netlink_backend;
 mod nft;
 pub mod poll;
 pub mod raw;
-pub mod route_devices;
-pub mod route_socket;
 pub mod routing;
 pub mod runtime_state_file;
-pub mod sockets;
+pub mod socket_listing;
 pub mod sysctl;
+mod tunnels_and_routes;
+pub mod vip_netlink_socket;
 pub mod vip_probe;
+
+#[doc(hidden)]
+pub use socket_listing as sockets;
+
+#[doc(hidden)]
+pub use vip_netlink_socket as route_socket;
+
+#[doc(hidden)]
+pub use datagram_error_queue as datagram;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;

@@ -9,7 +9,7 @@ use lvsmesh_core::plan::{
 use crate::address::Addresses;
 use crate::error::{Errno, KernelError};
 use crate::ipvs::Ipvs;
-use crate::{Kernel, Scope, forwarding, fou, nft, sysctl};
+use crate::{Kernel, Scope, fou, nft, sysctl, tunnels_and_routes};
 
 /// The Linux kernel of this machine, in the network namespace of the thread that opened it.
 #[derive(Debug)]
@@ -85,7 +85,7 @@ impl Kernel for Linux {
         let addresses = self.addresses.addresses().await?;
         let mut observed = Observed { table, addresses, globals, ..Observed::default() };
         if what.paths {
-            observed.paths = forwarding::observe(&self.addresses).await?;
+            observed.paths = tunnels_and_routes::observe(&self.addresses).await?;
         }
         if what.gue {
             observed.paths.ports = fou::list().await?;
@@ -113,7 +113,7 @@ impl Kernel for Linux {
                 }
                 HostAction::SetSysctl { name, value } => sysctl::write(name, *value),
             },
-            Action::Path(action) => forwarding::perform(&self.addresses, action).await,
+            Action::Path(action) => tunnels_and_routes::perform(&self.addresses, action).await,
             Action::Marks(MarksAction::Set(rules)) => nft::set(rules).await,
             Action::Marks(MarksAction::Clear) => nft::clear().await,
         }

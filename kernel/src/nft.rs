@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use std::process::{Output, Stdio};
 
 use lvsmesh_core::model::{PortRange, Protocol};
-use lvsmesh_core::plan::marks::{MarkRule, Marks, Seen, TABLE};
+use lvsmesh_core::plan::firewall_marks::{MarkRule, Marks, Seen, TABLE};
 use serde_json::Value;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;

@@ -4,16 +4,16 @@
 //! core's alone ([`lvsmesh_core::document`]): its wire form is turned into the same tree as a YAML document, and read by the same code.
 
 mod director_health;
+mod doctor_finding;
 mod document;
-mod finding;
 mod ipvs;
-mod log;
+mod raft_log;
 mod status;
 
 pub use document::Refused;
 pub use ipvs::Impossible;
-pub(crate) use log::encode_excerpt;
-pub use log::{
+pub(crate) use raft_log::encode_excerpt;
+pub use raft_log::{
     DecodeError, Entry, decode_entry, decode_snapshot, encode_entry, encode_entry_at,
     encode_snapshot, hash_state, is_amended,
 };

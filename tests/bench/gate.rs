@@ -14,7 +14,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Instant;
 
 use lvsmesh_kernel::egress_filter::{Gate, Program};
-use lvsmesh_kernel::route_socket::RouteSocket;
+use lvsmesh_kernel::vip_netlink_socket::RouteSocket;
 use lvsmesh_tests::Lab;
 use nix::net::if_::if_nametoindex;
 

@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use lvsmesh_agent::lease::{Favoured, LeaseHandle, LeaseStatus, Tenure, queue};
-use lvsmesh_agent::node::owner_record::OwnerRecord;
+use lvsmesh_agent::node::owned_kernel_objects::OwnerRecord;
 use lvsmesh_agent::raft::Applied;
 use lvsmesh_agent::reconcile::{self, NEWS, NodeReport, Reconciler};
 use lvsmesh_core::command::{Apply, Candidate, Command};

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::thread::sleep;
 use std::time::Duration;
 
-use lvsmesh_core::vrrp::fallback::PATIENCE;
+use lvsmesh_core::vrrp::no_quorum_fallback::PATIENCE;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options, machines};
 use lvsmesh_tests::probe::Echo;

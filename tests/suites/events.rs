@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lvsmesh_core::plan::{Address, HostAction};
 use lvsmesh_kernel::address::{Addresses, Event, Events};
-use lvsmesh_kernel::route_socket::{PreparedAddress, RouteSocket};
+use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
 use lvsmesh_kernel::{Errno, Kernel, Linux, Scope};
 use rtnetlink::LinkVeth;
 

@@ -13,7 +13,7 @@ use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::egress_filter::{Gate, Guarded, Program, Slot};
 use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use lvsmesh_kernel::raw::{FrameSender, LinkTarget, VrrpSocket, VrrpSocketV6};
-use lvsmesh_kernel::route_socket::RouteSocket;
+use lvsmesh_kernel::vip_netlink_socket::RouteSocket;
 use lvsmesh_tests::{eventually, link};
 use socket2::{Domain, Protocol, Socket, Type};
 

@@ -177,7 +177,7 @@ fn linux_adverts_keep_their_source_while_vips_come_and_go() {
     let here = pair.here.inside(|| VrrpSocket::open("eth0", index_of("eth0"), Some(HERE)).unwrap());
     let there = pair.there.inside(|| VrrpSocket::open("eth0", index_of("eth0"), None).unwrap());
     pair.here.inside(|| {
-        use lvsmesh_kernel::route_socket::{PreparedAddress, RouteSocket};
+        use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
         let mut vip = PreparedAddress::new(index_of("eth0"), VIP, Duration::from_secs(60));
         RouteSocket::open().unwrap().claim(&mut vip).unwrap();
     });
@@ -265,7 +265,7 @@ fn linux_an_advert_to_one_router_comes_from_the_socket_s_own_address_with_the_wh
     let here = pair.here.inside(|| VrrpSocket::open("eth0", index_of("eth0"), Some(HERE)).unwrap());
     let there = pair.there.inside(|| VrrpSocket::open("eth0", index_of("eth0"), None).unwrap());
     pair.here.inside(|| {
-        use lvsmesh_kernel::route_socket::{PreparedAddress, RouteSocket};
+        use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
         let mut vip = PreparedAddress::new(index_of("eth0"), VIP, Duration::from_secs(60));
         RouteSocket::open().unwrap().claim(&mut vip).unwrap();
     });

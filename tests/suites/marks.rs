@@ -4,7 +4,7 @@ use std::process::Command;
 
 use lvsmesh_core::model::{PortRange, Protocol};
 use lvsmesh_core::plan::MarksAction;
-use lvsmesh_core::plan::marks::{MarkRule, Marks, Seen};
+use lvsmesh_core::plan::firewall_marks::{MarkRule, Marks, Seen};
 use lvsmesh_kernel::fake::FakeKernel;
 use lvsmesh_kernel::{Kernel, Linux, Scope};
 

@@ -12,20 +12,20 @@ use source::{Files, Imports, imports};
 #[rustfmt::skip]
 const ROOMS: [(&str, &[&str]); 6] = [
     ("core", &[
-        "lib", "doctor", "notify", "trace", "auto_rollback", "preview", "publishing", "verdict", "fault_tolerance", "routed", "placement", "plan", "discovery",
-        "ranking", "probing", "failback", "state", "membership", "command", "events", "pki", "document", "health", "lease", "vrrp", "packet", "model",
+        "lib", "doctor", "notify", "change_trace", "auto_rollback", "change_preview", "service_registration", "verdict", "fault_tolerance", "routed_vips", "placement", "plan", "discovery",
+        "director_ranking", "probing", "failback", "state", "membership", "command", "events", "pki", "document", "health", "lease", "vrrp", "packet", "model",
         "time", "version",
     ]),
     ("common", &["lib", "otlp", "text", "tree"]),
     ("proto", &["lib", "backup", "convert", "json", "version"]),
     ("agent", &[
-        "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status", "routed", "controllers", "doctor", "notify", "publishing", "discovery", "health", "pki",
-        "fleet", "reconcile", "lease", "guard", "raft", "node", "clients", "transport", "tls", "scripts", "telemetry", "config",
+        "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status", "routed_vips", "controllers", "doctor", "notify", "service_registration", "discovery", "health", "pki",
+        "fleet", "reconcile", "lease", "guard", "raft", "node", "external_clients", "transport", "tls", "scripts", "telemetry", "config",
     ]),
     ("interop", &["lib", "fuzzing", "export", "import", "agent_config", "ipvsadm"]),
     ("ctl", &[
         "lib", "completion", "args", "command", "options", "client", "config", "manifest", "output", "telemetry", "tls", "private_file", "failure",
-        "render", "completion_kinds", "shell",
+        "render", "completion_argument_kinds", "completion_shells",
     ]),
 ];
 

@@ -2,10 +2,10 @@
 
 use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection};
 use lvsmesh_core::document;
-use lvsmesh_core::document::level::{Need, beyond, keep_hidden};
+use lvsmesh_core::document::feature_level::{Need, beyond, keep_hidden};
 use lvsmesh_core::model::{Amendment, Document};
 use lvsmesh_core::placement::implied_sysctls;
-use lvsmesh_core::routed::directors;
+use lvsmesh_core::routed_vips::directors;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::{Feature, OLDEST, UNDECLARED};
 use lvsmesh_kernel::clock::unix_ms;
@@ -18,7 +18,7 @@ use super::{interface_check, pending_change};
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::CallContext;
+use crate::fleet::leader_forwarding::CallContext;
 use crate::status::on_voters;
 
 /// Of a revision's message, in bytes.

@@ -24,8 +24,8 @@ use Access::{Anybody, Node, Role, RoleOrOwn};
 use OperatorRole::{Admin, Editor, Operator, Viewer};
 
 use crate::fleet::call_error::CallError;
-use crate::fleet::leader::Behalf;
-use crate::fleet::membership_check::NonMember;
+use crate::fleet::leader_forwarding::Behalf;
+use crate::fleet::removal_detection::NonMember;
 use crate::raft::Applied;
 use crate::telemetry::propagate;
 use crate::tls::fingerprint::fingerprint_of;

@@ -11,7 +11,7 @@ use tonic::Status;
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::CallContext;
+use crate::fleet::leader_forwarding::CallContext;
 
 /// Bytes of one message.
 const PIECE: usize = 256 << 10;

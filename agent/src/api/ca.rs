@@ -10,10 +10,10 @@ use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use crate::fleet::call_error::CallError;
-use crate::fleet::leader::CallContext;
+use crate::fleet::leader_forwarding::CallContext;
+use crate::pki::ca_replacement::begin;
+use crate::pki::ca_replacement::progress;
 use crate::pki::handle::Pki;
-use crate::pki::new_ca::begin;
-use crate::pki::new_ca::progress;
 use crate::tls::fingerprint::Pin;
 
 pub(super) async fn list(pki: &Pki) -> v1::ListCertificatesResponse {
@@ -99,7 +99,7 @@ async fn rotate_here(
         state.operators().all().filter(|it| it.end_ms > unix_ms() && it.ahead_by != Some(to));
     let signs = state.authorities().rotation.as_ref().is_some_and(|rotation| rotation.signs);
     let ending = ending.filter(|it| it.outgoing || !signs).map(Into::into).collect();
-    let renewed = super::operators::renew(pki, context, &message.renewal, to).await?;
+    let renewed = super::operator_certificates::renew(pki, context, &message.renewal, to).await?;
     let to = Pin::from(to).to_string();
     if !under_way {
         pki.fleet.remember(context, "ca rotate".to_owned()).await?;

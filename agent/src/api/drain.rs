@@ -19,7 +19,7 @@ use super::explain_weights;
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::CallContext;
+use crate::fleet::leader_forwarding::CallContext;
 
 pub(super) async fn drain(
     fleet: &FleetHandle,

@@ -2,7 +2,7 @@
 
 use lvsmesh_core::command::{Command, Drain};
 use lvsmesh_core::model::Vip;
-use lvsmesh_core::routed::{directors, is_relieved};
+use lvsmesh_core::routed_vips::{directors, is_relieved};
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
@@ -10,7 +10,7 @@ use tonic::{Request, Response};
 use super::apply::check_message;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::CallContext;
+use crate::fleet::leader_forwarding::CallContext;
 
 pub(super) async fn drain(
     fleet: &FleetHandle,

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use lvsmesh_core::change_preview::{Ahead, cut, foresee};
 use lvsmesh_core::command::Command;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::placement::place;
 use lvsmesh_core::plan::NodePlan;
 use lvsmesh_core::plan::{Counters, Observed, Op, ServiceKey};
-use lvsmesh_core::preview::{Ahead, cut, foresee};
 use lvsmesh_kernel::ipvs::Ipvs;
 use lvsmesh_kernel::{Kernel as _, KernelError, Linux, Scope, chain, ipvs_missing};
 use lvsmesh_proto::convert::decode_entry;

@@ -17,8 +17,8 @@ use tonic::{Request, Response};
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::CallContext;
-use crate::fleet::membership_check::whoever_answers;
+use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::removal_detection::whoever_answers;
 use crate::pki::handle::Pki;
 use crate::pki::issuer::{self, Issuer, Subject};
 use crate::pki::join_token::Secret;

@@ -16,13 +16,13 @@ use tonic::Request;
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::drains_and_overrides::served;
-use crate::fleet::leader::CallContext;
+use crate::fleet::fleet_service_health::facts;
+use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::node_status::listing;
-use crate::fleet::verdict_facts::facts;
 use crate::status::ipvs_table;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::quorum;
-use crate::status::routed;
+use crate::status::routed_vips;
 
 /// As many names are told where none is near the one asked for.
 const NAMES: usize = 10;
@@ -66,7 +66,7 @@ pub(super) async fn explain(
     let quorum = quorum(&kernel.fleet.raft.status.borrow(), &answers).is_some();
     if let Some(view) = placement::explain(&state).iter().find(|view| view.name == service) {
         if let Some(vip) = state.document().routed().find(|vip| vip.name == view.vip) {
-            let status = routed::status(&state, vip, &answers);
+            let status = routed_vips::status(&state, vip, &answers);
             (answer.holder, answer.routed) = (status.holder, status.routed);
         }
         let verdict = facts(&state, &answers, quorum).verdict(view);

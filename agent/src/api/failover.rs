@@ -3,10 +3,10 @@
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
-use crate::controllers::handover::Handover;
-use crate::controllers::handover::{self, Trigger};
+use crate::controllers::vip_handover::Handover;
+use crate::controllers::vip_handover::{self, Trigger};
 use crate::fleet::call_error::CallError;
-use crate::fleet::leader::CallContext;
+use crate::fleet::leader_forwarding::CallContext;
 
 pub(super) async fn failover(
     handover: &Handover,
@@ -22,7 +22,7 @@ pub(super) async fn failover(
             || async {
                 tracing::info!(to = message.to, author = context.author, "failover requested");
                 let wish = Trigger::Operator(&context);
-                let moved = handover::to(handover, &message.to, context.deadline, wish).await?;
+                let moved = vip_handover::to(handover, &message.to, context.deadline, wish).await?;
                 let only_leadership = handover.fleet.applied().document().is_all_routed();
                 Ok(v1::FailoverResponse {
                     from: moved.from,

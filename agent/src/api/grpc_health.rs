@@ -14,10 +14,10 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::Health;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-use super::control::ControlService;
+use super::control_service::ControlService;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::membership_check::NonMember;
+use crate::fleet::removal_detection::NonMember;
 use crate::raft::RaftStatus;
 use crate::status::watch::withdrawn;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt as _};
 use lvsmesh_core::placement;
-use lvsmesh_core::plan::restore::restore;
+use lvsmesh_core::plan::restore_ipvs_table::restore;
 use lvsmesh_core::plan::{ServiceKey, Table, TableAction, VirtualService};
 use lvsmesh_kernel::ipvs::{Connection, Connections, Ipvs};
 use lvsmesh_kernel::{Errno, KernelError, chain};
@@ -20,7 +20,7 @@ use tonic::Status;
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::CallContext;
+use crate::fleet::leader_forwarding::CallContext;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::ipvs_table::failed;
 

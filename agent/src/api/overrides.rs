@@ -16,7 +16,7 @@ use super::drain::{places, there};
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::CallContext;
+use crate::fleet::leader_forwarding::CallContext;
 
 /// What is to stand for longer belongs into the document.
 const LONGEST: Duration = Duration::from_secs(366 * 24 * 3600);

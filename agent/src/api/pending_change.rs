@@ -6,8 +6,8 @@ use lvsmesh_core::model::Amendment;
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::CallContext;
-use crate::fleet::verdict_inputs::Observer;
+use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::local_service_health::Observer;
 
 /// Other changes may come first so often.
 const ATTEMPTS: u32 = 5;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use lvsmesh_core::auto_rollback::{broken, well};
+use lvsmesh_core::change_preview::Ahead;
 use lvsmesh_core::command::{Amend, Apply, Command};
 use lvsmesh_core::model::{Amendment, Document, Member};
-use lvsmesh_core::preview::Ahead;
 use lvsmesh_core::verdict::{Facts, Holder, Holding};
 use lvsmesh_proto::convert::{Refused, encode_entry};
 use lvsmesh_proto::internal::v1::ForeseeRequest;
@@ -19,7 +19,7 @@ use super::dry_run;
 use super::interface_check;
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
-use crate::fleet::leader::CallContext;
+use crate::fleet::leader_forwarding::CallContext;
 use crate::status::ipvs_table::KernelReader;
 use crate::transport::channels::one_line;
 

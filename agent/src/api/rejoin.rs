@@ -5,7 +5,7 @@ use tonic::{Request, Status};
 
 use super::{enrolment, remove_node, tokens};
 use crate::fleet::call_error::CallError;
-use crate::fleet::leader::CallContext;
+use crate::fleet::leader_forwarding::CallContext;
 use crate::pki::handle::Pki;
 use crate::tls::peer_identity::Caller;
 

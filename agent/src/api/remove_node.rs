@@ -10,12 +10,12 @@ use lvsmesh_proto::v1;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Request, Response};
 
-use crate::controllers::handover;
-use crate::controllers::handover::Handover;
+use crate::controllers::vip_handover;
+use crate::controllers::vip_handover::Handover;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::CallContext;
-use crate::fleet::membership_check::whoever_answers;
+use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::removal_detection::whoever_answers;
 use crate::raft::RaftStatus;
 
 /// Before a removal, the leader waits this long to hear from the voters that would be left.
@@ -147,7 +147,7 @@ async fn before_removal(
     if status.voters.len() < 2 || member.id != status.id {
         return Ok(());
     }
-    handover::before_stop(handover, deadline.min(Instant::now() + HANDOVER)).await;
+    vip_handover::before_stop(handover, deadline.min(Instant::now() + HANDOVER)).await;
     Err(CallError::NotLeader)
 }
 

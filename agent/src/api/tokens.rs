@@ -12,10 +12,10 @@ use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
-use super::read_state;
+use super::read_desired_state;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::CallContext;
+use crate::fleet::leader_forwarding::CallContext;
 use crate::pki::handle::Pki;
 use crate::pki::issuer::pin_of;
 use crate::pki::join_token::JoinToken;
@@ -204,7 +204,7 @@ pub(super) async fn list(
     if pki.keys.is_none() {
         return Err(CallError::NoAuthority);
     }
-    let (answer, stale) = read_state::read(
+    let (answer, stale) = read_desired_state::read(
         &pki.fleet,
         CallContext::from_call(&request, "", true),
         |state| {

@@ -1,6 +1,6 @@
 //! `lvsctl upgrade status` and `lvsctl upgrade finalize`.
 
-use lvsmesh_core::document::level::Need;
+use lvsmesh_core::document::feature_level::Need;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::version::{Feature, LEVEL};
 use lvsmesh_proto::v1;
@@ -8,7 +8,7 @@ use tonic::{Request, Response};
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::CallContext;
+use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::node_status::NodeError;
 
 pub(super) async fn status(fleet: &FleetHandle) -> v1::GetUpgradeResponse {

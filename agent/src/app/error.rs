@@ -10,7 +10,7 @@ use crate::api::ServerError;
 use crate::lease::LeaseStartError;
 use crate::metrics::endpoint::EndpointError;
 use crate::node::identity::IdentityError;
-use crate::node::owner_record::OwnedError;
+use crate::node::owned_kernel_objects::OwnedError;
 use crate::raft::RaftError;
 use crate::setup::bootstrap::BootstrapError;
 use crate::ui::certificate::CertificateError;

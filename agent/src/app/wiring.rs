@@ -11,22 +11,23 @@ use super::preflight::open_files;
 use super::tasks::Spawner;
 use crate::api::Api;
 use crate::api::{Changes, Handles, PoolSync, Traces};
-use crate::clients::secret_files::Secrets;
 use crate::controllers::failover_readiness;
 use crate::controllers::{
-    auto_rollback, election_priority, event_monitor, failback, failover_trace, handover,
-    hash_order, local_changes, membership, override_expiry, ranking, readiness, uplinks,
+    auto_rollback, cluster_event_recorder, director_ranking, election_priority, failback,
+    failover_trace, local_journal_commit, membership, override_expiry, real_server_order_sync,
+    real_server_readiness, uplinks, vip_handover,
 };
 use crate::discovery::push_queue::PushQueues;
 use crate::doctor::Doctor;
+use crate::external_clients::secret_files::Secrets;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::membership_check::{self, MembershipCheck};
+use crate::fleet::removal_detection::{self, MembershipCheck};
 use crate::fleet::status_reports;
 use crate::guard::Guard;
 use crate::health::{self, slow_start};
 use crate::metrics::endpoint::Endpoint;
 use crate::metrics::{self, Sources, Traffic};
-use crate::node::owner_record::OwnerRecord;
+use crate::node::owned_kernel_objects::OwnerRecord;
 use crate::notify::{delivery, hooks};
 use crate::pki::handle::Pki;
 use crate::pki::{lease_key_sync, renewal, rotation};
@@ -40,7 +41,7 @@ use crate::telemetry::Telemetry;
 use crate::transport::rate_limit::RateLimiter;
 use crate::ui::WebUi;
 use crate::ui::sessions::Sessions;
-use crate::{discovery, publishing, routed};
+use crate::{discovery, routed_vips, service_registration};
 
 pub(super) struct Wiring {
     pub(super) handles: Handles,
@@ -91,13 +92,13 @@ impl Wiring {
                 rate_limit: rate_limit.clone(),
             },
             changes: Changes { fleet: fleet.clone(), observer: local.observer.clone() },
-            handover: handover::Handover {
+            handover: vip_handover::Handover {
                 fleet: fleet.clone(),
                 report: local.report.clone(),
                 tracked: local.tracked.clone(),
                 failback: local.failback.clone(),
             },
-            hash_order: hash_order::HashOrder {
+            hash_order: real_server_order_sync::HashOrder {
                 fleet: fleet.clone(),
                 rounds: rounds.subscribe(),
                 report: local.report.clone(),
@@ -184,7 +185,7 @@ impl Wiring {
                 faults,
             };
             spawn.part("VIP routes", routing.run(self.stop()));
-            let routed = routed::RoutedVips {
+            let routed = routed_vips::RoutedVips {
                 fleet: self.fleet(),
                 rounds: self.rounds.subscribe(),
                 tracked: self.local.tracked.clone(),
@@ -193,7 +194,7 @@ impl Wiring {
                 put_back: unordered.clone(),
                 routes: self.local.observer.routes.clone(),
             };
-            spawn.part("routed VIPs", routed::run(routed, self.stop()));
+            spawn.part("routed VIPs", routed_vips::run(routed, self.stop()));
         }
         let reconciler = Reconciler {
             routing: routing_faults,
@@ -218,7 +219,7 @@ impl Wiring {
         spawn.fallible("reconciler", reconcile::run(reconciler, self.stop()));
         spawn.part(
             "hash order",
-            self.once_needed(hash_order::run(
+            self.once_needed(real_server_order_sync::run(
                 self.handles.hash_order.clone(),
                 unordered,
                 self.stop(),
@@ -239,8 +240,12 @@ impl Wiring {
             programs: Arc::new(health::AllowedPrograms::with_scripts(config)),
             channels: self.handles.fleet.channels.clone(),
         };
-        let standby =
-            health::standby::run(serving.clone(), means.clone(), Arc::clone(opinion), self.stop());
+        let standby = health::standby_probing::run(
+            serving.clone(),
+            means.clone(),
+            Arc::clone(opinion),
+            self.stop(),
+        );
         let probes = health::run(serving.clone(), means, observer.checks.clone(), self.stop());
         spawn.apart("health checks", async { ((), ()) = tokio::join!(probes, standby) });
         spawn.part("slow start", slow_start::run(serving.clone(), self.stop()));
@@ -262,7 +267,7 @@ impl Wiring {
         );
         spawn.part(
             "publishing",
-            publishing::run(
+            service_registration::run(
                 self.fleet(),
                 observer.clone(),
                 unpublished.clone(),
@@ -341,8 +346,8 @@ impl Wiring {
         };
         spawn.part("status reports", status_reports::collect(self.fleet(), stop()));
         spawn.part("idle channels", handles.fleet.channels.clone().close_idle(stop()));
-        spawn.part("membership check", membership_check::run(inquiry, stop()));
-        spawn.part("commit of local changes", local_changes::run(self.fleet(), stop()));
+        spawn.part("membership check", removal_detection::run(inquiry, stop()));
+        spawn.part("commit of local changes", local_journal_commit::run(self.fleet(), stop()));
         spawn.part("override expiry", override_expiry::run(serving.clone(), name.clone(), stop()));
         spawn.part(
             "automatic rollback",
@@ -353,18 +358,25 @@ impl Wiring {
                 stop(),
             )),
         );
-        let reporter = readiness::ReadinessReporter { fleet: self.fleet(), report: report.clone() };
-        spawn.part("readiness report", readiness::run(reporter, stop()));
-        let monitor = event_monitor::EventMonitor {
+        let reporter = real_server_readiness::ReadinessReporter {
+            fleet: self.fleet(),
+            report: report.clone(),
+        };
+        spawn.part("readiness report", real_server_readiness::run(reporter, stop()));
+        let monitor = cluster_event_recorder::EventMonitor {
             fleet: self.fleet(),
             undelivered: self.local.undelivered.clone(),
             unpublished: self.local.unpublished.clone(),
         };
-        spawn.part("event monitor", self.once_needed(event_monitor::run(monitor, stop())));
+        spawn.part("event monitor", self.once_needed(cluster_event_recorder::run(monitor, stop())));
         spawn.part("failback", self.once_needed(failback::run(handles.handover.clone(), stop())));
         spawn.part(
             "ranking",
-            self.once_needed(ranking::run(handles.handover.clone(), config.track.interval, stop())),
+            self.once_needed(director_ranking::run(
+                handles.handover.clone(),
+                config.track.interval,
+                stop(),
+            )),
         );
         spawn.part(
             "failover traces",
@@ -404,7 +416,7 @@ impl Wiring {
             spawn.part("web UI", ui.serve(self.handles.ui.clone()));
         }
         spawn.part("metrics endpoint", endpoint.serve(sources(), self.stop()));
-        let targets = metrics::targets::router(self.handles.fleet.raft.clone());
+        let targets = metrics::scrape_targets::router(self.handles.fleet.raft.clone());
         let routes = metrics::endpoint::router(sources()).merge(targets);
         spawn.fallible("gRPC server", api.serve(self.handles.clone(), routes));
     }

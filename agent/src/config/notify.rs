@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::parsers::{list, name};
 use super::script::{self, Script};
 use super::toml_reader::{Section, text};
+use super::value_parsers::{list, name};
 
 /// The states of a VIP group, as scripts are told them.
 const VIP_STATES: &[&str] = &["MASTER", "BACKUP", "FAULT", "STOP", "DELETED"];

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::parsers::{list, name};
 use super::toml_reader::{Section, text};
+use super::value_parsers::{list, name};
 
 /// Programs that read the argument after `-c` as shell text.
 const SHELLS: [&str; 8] = ["sh", "bash", "dash", "ash", "ksh", "zsh", "su", "runuser"];

@@ -1,8 +1,8 @@
 //! `telemetry`: what the agent says about itself, and to whom.
 
 use super::log::directives;
-use super::parsers::word;
 use super::toml_reader::{Section, text};
+use super::value_parsers::word;
 
 /// For a metric with two ways that makes as many series as OpenTelemetry's SDK tells apart unless asked for more.
 const REAL_SERVERS: usize = 1000;

@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use lvsmesh_core::model::text::parse_duration;
 
-use super::checks::{self, Checks};
-use super::parsers::{absolute, list, word};
+use super::check_programs::{self, Checks};
 use super::script::{self, Script};
 use super::toml_reader::{Section, boolean, text};
+use super::value_parsers::{absolute, list, word};
 
 /// What keepalived has in `track_script`, `track_process`, `track_file` and `track_interface`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,7 +92,7 @@ pub(super) fn read(mut section: Section<'_>) -> Track {
     let fall = section.optional("fall", within(1..=100)).unwrap_or(2);
     let rise = section.optional("rise", within(1..=100)).unwrap_or(2);
     let priority = section.optional("priority", within(1..=255));
-    let programs = checks::programs(&mut section);
+    let programs = check_programs::programs(&mut section);
     let usual = Tracker { target: Target::Command, interval, timeout, fall, rise, weight: 0 };
     let mut items: BTreeMap<String, Tracker> =
         programs.commands.keys().map(|name| (name.clone(), usual.clone())).collect();

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use super::parsers::absolute;
 use super::toml_reader::{Section, text};
+use super::value_parsers::absolute;
 
 /// The name and the certificate of the page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

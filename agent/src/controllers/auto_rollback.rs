@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::fleet::leader_task::Proposer;
-use crate::fleet::verdict_inputs::Observer;
+use crate::fleet::local_service_health::Observer;
 use crate::raft::{Applied, RaftHandle};
 
 /// Between two looks at a change on trial.

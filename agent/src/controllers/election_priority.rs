@@ -9,7 +9,7 @@ use lvsmesh_core::lease::{Input, Standing};
 use lvsmesh_core::model::{Member, NodeId, Vip};
 use lvsmesh_core::placement::{Interfaces, standing};
 use lvsmesh_core::state::State;
-use lvsmesh_core::vrrp::fallback::Policy;
+use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

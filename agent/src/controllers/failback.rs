@@ -20,8 +20,8 @@ use lvsmesh_proto::v1::FailbackStatus;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::handover::Handover;
-use super::handover::{self, Trigger};
+use super::vip_handover::Handover;
+use super::vip_handover::{self, Trigger};
 use crate::fleet::handle::FleetHandle;
 use crate::lease::Tenure;
 use crate::transport::channels::one_line;
@@ -96,7 +96,8 @@ impl Guide {
         };
         let commit = handover.fleet.raft.status.borrow().commit;
         let answers =
-            join_all(preferred.iter().map(|member| handover::fit(&handover.fleet, member))).await;
+            join_all(preferred.iter().map(|member| vip_handover::fit(&handover.fleet, member)))
+                .await;
         let seen: Vec<Seen> = preferred
             .into_iter()
             .zip(answers)
@@ -146,7 +147,7 @@ impl Guide {
         let moving =
             FailbackStatus { to: name.clone(), waits_for: "move".into(), ..Default::default() };
         handover.failback.show(Some(moving));
-        match handover::to(handover, name, Instant::now() + MOVE, Trigger::Failback).await {
+        match vip_handover::to(handover, name, Instant::now() + MOVE, Trigger::Failback).await {
             Ok(moved) => {
                 tracing::info!(to = name, epoch = moved.epoch, "failback complete");
                 self.machine.moved(to.id, raw_now());
@@ -188,7 +189,7 @@ impl Seen {
                 .answer
                 .as_ref()
                 .map_err(Clone::clone)
-                .and_then(|answer| handover::sound(fleet, answer)),
+                .and_then(|answer| vip_handover::sound(fleet, answer)),
         }
     }
 

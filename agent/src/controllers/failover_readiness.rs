@@ -3,7 +3,7 @@
 //! *In*: the voters, the document, this machine. *Out*: [`crate::fleet::failover_readiness::FailoverReadiness`].
 
 mod prerequisites;
-mod voter_links;
+mod voter_connectivity;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::fleet::failover_readiness::FailoverReadiness;
 use crate::fleet::failure_impact::Risks;
 use crate::fleet::handle::FleetHandle;
 use crate::scripts::Runner;
-use voter_links::Tester;
+use voter_connectivity::Tester;
 
 /// Between two tests of the links.
 const ROUND: Duration = Duration::from_secs(1);

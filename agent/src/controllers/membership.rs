@@ -9,9 +9,9 @@ use lvsmesh_kernel::chain;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::handover;
+use super::vip_handover;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::resignations::Resignations;
+use crate::fleet::voter_shutdown_notices::Resignations;
 use crate::raft::RaftStatus;
 
 /// After a refused change, and while a learner catches up without the status changing.
@@ -104,7 +104,7 @@ async fn perform(fleet: &FleetHandle, change: Change) -> bool {
     tracing::info!(%change, "changing the Raft membership");
     if let Change::HandOver(successor) = change {
         // A leader that is to be removed gives up the lease first.
-        handover::stand_down(fleet, successor).await;
+        vip_handover::stand_down(fleet, successor).await;
         return false;
     }
     match fleet.raft.change(change).await {

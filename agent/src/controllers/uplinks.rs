@@ -1,7 +1,7 @@
 //! Finds out whether this director reaches the client networks: a link can have carrier and still be in the wrong VLAN.
 //!
 //! *In*: the VIP groups, and ARP and neighbour discovery replies of their `arbiters`, or else of their interfaces' default gateways. *Out*: by group,
-//! whether any of those answers. [`lvsmesh_core::ranking`] compares that with the other directors.
+//! whether any of those answers. [`lvsmesh_core::director_ranking`] compares that with the other directors.
 
 mod probe;
 
@@ -16,11 +16,11 @@ use lvsmesh_kernel::gateway::gateways;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use crate::fleet::verdict_inputs::Observer;
+use crate::fleet::local_service_health::Observer;
 use crate::raft::RaftHandle;
 use probe::{Probe, Target};
 
-/// Between two requests. Shorter than [`lvsmesh_core::ranking::CONFIRM`], so that all directors notice a dead gateway before one of them acts.
+/// Between two requests. Shorter than [`lvsmesh_core::director_ranking::CONFIRM`], so that all directors notice a dead gateway before one of them acts.
 const INTERVAL: Duration = Duration::from_millis(400);
 
 /// Between two looks at routes and addresses.

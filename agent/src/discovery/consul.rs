@@ -12,9 +12,9 @@ use serde::Deserialize;
 use tokio::time::sleep;
 
 use super::source::Source;
-use crate::clients::consul as wire;
-use crate::clients::http_exchange::encoded;
-use crate::clients::secret_files::Secrets;
+use crate::external_clients::consul as wire;
+use crate::external_clients::http_exchange::encoded;
+use crate::external_clients::secret_files::Secrets;
 
 /// An answer that is not there by then is taken for a failure.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -2,7 +2,7 @@
 //!
 //! If the address of one target cannot be resolved, the whole snapshot fails. Leaving the target out would remove it from the pool.
 
-mod servers;
+mod name_servers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -16,8 +16,8 @@ use lvsmesh_core::model::{DnsRecord, DnsSource, RealServer};
 use tokio::time::{sleep, timeout};
 
 use super::source::Source;
-use servers::Servers;
-pub(super) use servers::System;
+use name_servers::Servers;
+pub(super) use name_servers::System;
 
 /// For a whole snapshot; after that it has failed.
 const SNAPSHOT: Duration = Duration::from_secs(10);

@@ -10,8 +10,8 @@ use lvsmesh_core::model::EtcdSource;
 use tokio::time::{sleep, timeout};
 
 use super::source::Source;
-use crate::clients::etcd::{Members, Pair};
-use crate::clients::secret_files::Secrets;
+use crate::external_clients::etcd::{Members, Pair};
+use crate::external_clients::secret_files::Secrets;
 
 /// The keys are read again after so long although no change was heard of: a machine that vanishes closes no connection.
 const WATCH: Duration = Duration::from_secs(60);

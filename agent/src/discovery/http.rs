@@ -9,9 +9,9 @@ use lvsmesh_core::model::HttpSource;
 use tokio::time::{sleep, timeout};
 
 use super::source::Source;
-use crate::clients::http::Request;
-use crate::clients::http_exchange::HttpResponse;
-use crate::clients::secret_files::Secrets;
+use crate::external_clients::http::Request;
+use crate::external_clients::http_exchange::HttpResponse;
+use crate::external_clients::secret_files::Secrets;
 
 /// A page that is not there by then is taken for a failure.
 const PATIENCE: Duration = Duration::from_secs(10);

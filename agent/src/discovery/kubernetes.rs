@@ -1,7 +1,7 @@
 //! Real servers from a Kubernetes: the endpoints of a service, listed once and then watched, so that its API server has next to nothing to do.
 
 mod api;
-mod slices;
+mod endpoint_slices;
 #[cfg(test)]
 mod tests;
 
@@ -12,10 +12,10 @@ use lvsmesh_core::model::KubernetesSource;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::source::Source;
-use crate::clients::http::Lines;
-use crate::clients::secret_files::Secrets;
+use crate::external_clients::http::Lines;
+use crate::external_clients::secret_files::Secrets;
 use api::{Api, InCluster, Lost};
-use slices::{Slices, WatchEvent};
+use endpoint_slices::{Slices, WatchEvent};
 
 /// The server ends a watch after so long, and the next one goes on from there.
 const WATCH: Duration = Duration::from_secs(60);

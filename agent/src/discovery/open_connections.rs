@@ -9,14 +9,14 @@ use lvsmesh_core::command::Announcement;
 use lvsmesh_core::model::Protocol;
 use lvsmesh_core::placement::listened;
 use lvsmesh_core::plan::ServiceKey;
-use lvsmesh_core::routed::{Director, directors};
+use lvsmesh_core::routed_vips::{Director, directors};
 use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::ipvs::Ipvs;
 use lvsmesh_proto::v1;
 use tokio::time::timeout;
 
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::leader::CallContext;
+use crate::fleet::leader_forwarding::CallContext;
 use crate::lease::Tenure;
 
 /// Knows who has connections.

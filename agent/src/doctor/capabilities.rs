@@ -1,6 +1,6 @@
 //! What this process may do.
 
-use lvsmesh_core::doctor::process::Process;
+use lvsmesh_core::doctor::process_privileges::Process;
 use nix::sys::resource::{Resource, getrlimit};
 
 /// Capabilities(7).

@@ -2,10 +2,10 @@
 
 use lvsmesh_core::command::{Announcement, Export, RouteReport};
 use lvsmesh_core::doctor::{Check, Finding};
-use lvsmesh_core::routed::{Bfd, directors};
+use lvsmesh_core::routed_vips::{Bfd, directors};
 use lvsmesh_core::state::State;
 
-use crate::fleet::route_status::OwnRoutes;
+use crate::fleet::route_announcement_status::OwnRoutes;
 
 pub(super) fn examine(state: &State, node: &str, routes: &OwnRoutes) -> Vec<Finding> {
     let own = state

@@ -6,14 +6,14 @@ use lvsmesh_kernel::clock::unix_ms;
 
 use super::call_error::CallError;
 use super::handle::FleetHandle;
-use super::leader::CallContext;
+use super::leader_forwarding::CallContext;
 
 impl FleetHandle {
     /// Proposes what an operator asked for. `what`: the command of `lvsctl` that does it, without `lvsctl`.
     ///
     /// # Errors
     ///
-    /// As [`super::leader::Leader::propose`].
+    /// As [`super::leader_forwarding::Leader::propose`].
     pub(crate) async fn propose_for(
         &self,
         context: &CallContext,
@@ -27,7 +27,7 @@ impl FleetHandle {
     ///
     /// # Errors
     ///
-    /// As [`super::leader::Leader::propose`].
+    /// As [`super::leader_forwarding::Leader::propose`].
     pub(crate) async fn propose_once(
         &self,
         context: &CallContext,
@@ -49,7 +49,7 @@ impl FleetHandle {
     ///
     /// # Errors
     ///
-    /// As [`super::leader::Leader::propose`].
+    /// As [`super::leader_forwarding::Leader::propose`].
     pub(crate) async fn remember(
         &self,
         context: &CallContext,

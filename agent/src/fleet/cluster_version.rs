@@ -3,7 +3,7 @@
 //! A node that meets an entry above its feature level exits, because its state would differ from that of the others.
 
 use lvsmesh_core::command::Command;
-use lvsmesh_core::document::level::Need;
+use lvsmesh_core::document::feature_level::Need;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use tokio::sync::RwLockReadGuard;
@@ -11,7 +11,7 @@ use tokio::sync::RwLockReadGuard;
 use super::audit::act;
 use super::call_error::CallError;
 use super::handle::FleetHandle;
-use super::leader::CallContext;
+use super::leader_forwarding::CallContext;
 use super::node_status::Answers;
 
 /// What a command of `lvsctl` needs.
@@ -37,7 +37,7 @@ impl FleetHandle {
     ///
     /// # Errors
     ///
-    /// As [`Self::check_members`] and [`super::leader::Leader::propose`].
+    /// As [`Self::check_members`] and [`super::leader_forwarding::Leader::propose`].
     pub(crate) async fn raise(
         &self,
         context: &CallContext,

@@ -10,12 +10,12 @@ use tonic::Status;
 use super::audit::act;
 use super::call_error::CallError;
 use super::handle::FleetHandle;
-use super::leader::{CallContext, refusal};
+use super::leader_forwarding::{CallContext, refusal};
 use super::node_status::{Answers, uncommitted};
 use crate::transport::channels::Channels;
 
 impl FleetHandle {
-    /// As [`super::leader::Leader::call`], but while the log commits nothing the holder takes the call.
+    /// As [`super::leader_forwarding::Leader::call`], but while the log commits nothing the holder takes the call.
     pub(crate) async fn call_steering<T, L, R>(
         &self,
         context: &CallContext,

@@ -2,7 +2,7 @@
 
 use lvsmesh_proto::internal::v1::Links;
 
-use super::verdict_inputs::CheckProgress;
+use super::local_service_health::CheckProgress;
 
 /// [`crate::controllers::failover_readiness`] keeps it up to date.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,17 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::command::Announcement;
+use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::fault_tolerance::{Fleet, Loss, Node};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::placement::ServiceView;
-use lvsmesh_core::ranking::Fitness;
 use lvsmesh_core::state::State;
-use lvsmesh_core::vrrp::fallback::Policy;
+use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::v1::{Links, SelfResponse};
 use lvsmesh_proto::v1::DirectorRoute;
 
 use super::node_status::{Answers, heard, holder};
-use super::route_status::routes;
+use super::route_announcement_status::routes;
 
 /// The fleet, for asking what a loss would do.
 pub(crate) struct Risks<'a> {

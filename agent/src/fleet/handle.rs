@@ -3,13 +3,13 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use lvsmesh_core::ranking::Fitness;
+use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::SelfResponse;
 use tokio::sync::RwLock;
 
-use super::leader::Leader;
-use super::membership_check::MembershipState;
+use super::leader_forwarding::Leader;
+use super::removal_detection::MembershipState;
 use super::served_state::ServedState;
 use super::status_report_store::StatusReports;
 use super::timeouts::Timeouts;

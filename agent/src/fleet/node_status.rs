@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use lvsmesh_core::director_ranking::{self, Fitness};
 use lvsmesh_core::model::{Member, NodeId, Role};
 use lvsmesh_core::placement::ListenAddress;
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::probing::Opinion;
-use lvsmesh_core::ranking::{self, Fitness};
 use lvsmesh_core::{placement, state::State};
 use lvsmesh_proto::convert::{Entry, decode_entry};
 use lvsmesh_proto::internal::v1::{SelfRequest, SelfResponse};
@@ -180,6 +180,6 @@ pub(crate) fn ranked<'a, 'b>(
     let mut directors: Vec<_> =
         answers.map(|(member, answer)| (member, Fitness::from(answer))).collect();
     directors.sort_by_key(|(member, _)| placement::standing(state, member.id).0);
-    ranking::rank(&mut directors, state.document().held().count());
+    director_ranking::rank(&mut directors, state.document().held().count());
     directors
 }

@@ -1,7 +1,7 @@
 //! The state that this node serves: the replicated one, plus what the holder has decided while the log could not commit it.
 //!
 //! *In*: commands that affect serving and not the configuration, the applied state, and the tenure. *Out*: a view for the reconciler and the duties.
-//! A command goes to the log if that takes it promptly, and otherwise into a [`Journal`], which [`crate::controllers::local_changes`] commits later.
+//! A command goes to the log if that takes it promptly, and otherwise into a [`Journal`], which [`crate::controllers::local_journal_commit`] commits later.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

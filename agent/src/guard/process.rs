@@ -20,7 +20,7 @@ use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use lvsmesh_kernel::raw::{
     ProcessHandle, VrrpSocket, VrrpSocketV6, favour, lock_memory, real_time,
 };
-use lvsmesh_kernel::route_socket::{PreparedAddress, RouteSocket};
+use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
 use lvsmesh_kernel::{Errno, Kernel, KernelError, Linux, chain};
 use nix::sys::signal::{SigSet, Signal};
 

@@ -11,8 +11,8 @@ use lvsmesh_kernel::chain;
 use nix::unistd::{User, geteuid};
 
 use super::connect::ProbeResult;
-use crate::clients::secret_files::Secrets;
 use crate::config::{Checks, Config};
+use crate::external_clients::secret_files::Secrets;
 use crate::scripts::program::{finish, prepare};
 use crate::scripts::{Ended, Request, Runner};
 

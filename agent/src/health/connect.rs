@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use lvsmesh_core::probing::ForwardingPath;
-use lvsmesh_kernel::datagram::hear_errors;
+use lvsmesh_kernel::datagram_error_queue::hear_errors;
 use lvsmesh_kernel::vip_probe::{Passages, Stream};
 use nix::errno::Errno;
 use socket2::{Domain, Socket, Type};
@@ -14,7 +14,7 @@ use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio_rustls::client::TlsStream;
 
 use super::source_address::ProbeSource;
-use crate::clients::tls::{Encryption, Unencrypted};
+use crate::external_clients::tls::{Encryption, Unencrypted};
 
 /// What a probe has found, with the reason in a few words that are the same for the same trouble.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use lvsmesh_core::probing::{ProbeScheduler, Query};
 use tokio::sync::watch;
 
-use crate::fleet::verdict_inputs::CheckProgress;
+use crate::fleet::local_service_health::CheckProgress;
 
 /// Keeps a [`CheckProgress`] up to date, and clears it when this node stops checking.
 #[derive(Debug, Default)]

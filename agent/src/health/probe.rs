@@ -19,8 +19,8 @@ use tokio::time::{Instant, timeout};
 use super::command::AllowedPrograms;
 use super::connect::{ProbeResult, Target, open};
 use super::remote_probe::RemoteProbe;
-use super::tcp_connect::TcpConnect;
-use crate::clients::tls::Encryption;
+use super::tcp_probe::TcpConnect;
+use crate::external_clients::tls::Encryption;
 use http_get::Question;
 
 /// What is to be probed, and how.

@@ -7,7 +7,7 @@ use std::sync::mpsc;
 
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::{NodeId, Vip};
-use lvsmesh_core::vrrp::fallback::Policy;
+use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
 use crate::transport::lease_hmac::LeaseKey;

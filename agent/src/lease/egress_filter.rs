@@ -11,10 +11,10 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Sender};
 use std::thread::JoinHandle;
 
-use lvsmesh_core::doctor::process::GATE;
+use lvsmesh_core::doctor::process_privileges::GATE;
 use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::egress_filter::{Gate, Guarded, Program, Slot};
-use lvsmesh_kernel::route_socket::RouteSocket;
+use lvsmesh_kernel::vip_netlink_socket::RouteSocket;
 use lvsmesh_kernel::{Errno, chain};
 
 use super::commands::{LeaseInputs, Order};

@@ -7,7 +7,7 @@ use lvsmesh_core::model::{Peers, Vip};
 use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::plan::Sysctl;
 use lvsmesh_core::plan::forwarding::DUMMY;
-use lvsmesh_core::vrrp::fallback::Policy;
+use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_kernel::gateway::gateways;
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::sysctl;

@@ -6,7 +6,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use lvsmesh_core::doctor::process::PRIORITY as PRIORITY_REMEDY;
+use lvsmesh_core::doctor::process_privileges::PRIORITY as PRIORITY_REMEDY;
 use lvsmesh_kernel::raw::{RealTimeThread, favour, lock_memory, real_time};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;

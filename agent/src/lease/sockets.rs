@@ -13,7 +13,7 @@ use lvsmesh_kernel::egress_filter::Guarded;
 use lvsmesh_kernel::raw::{
     FrameListener, FrameSender, LinkTarget, Received, VrrpSocket, VrrpSocketV6,
 };
-use lvsmesh_kernel::route_socket::PreparedAddress;
+use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 use lvsmesh_kernel::{Errno, KernelError, chain};
 
 use super::advert_schedule::LIFETIME;

@@ -15,7 +15,7 @@ use lvsmesh_core::lease::{GateRequest, Input, Message, Profile, RaftView, Standi
 use lvsmesh_core::model::{Coexist, Garp, NodeId, Peers, Vip};
 use lvsmesh_core::packet::arp::{BROADCAST, Operation, Packet, gratuitous};
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vrrp::fallback::Policy;
+use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_core::vrrp::{Advert, GROUP};
 use lvsmesh_kernel::raw::{FrameListener, FrameSender, LinkTarget, VrrpSocket};
 use nix::net::if_::if_nametoindex;

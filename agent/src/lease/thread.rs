@@ -23,17 +23,17 @@ use std::time::Duration;
 use lvsmesh_core::lease::wire::MAX_LEN;
 use lvsmesh_core::lease::{Input, Message};
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vrrp::fallback::Input as FallbackInput;
+use lvsmesh_core::vrrp::no_quorum_fallback::Input as FallbackInput;
 use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use tokio::sync::watch;
 
 use self::state::{Tell, Thread};
 use super::commands::{LeaseReceiver, Order};
 use super::config::{LeaseStartError, LeaseThreadConfig};
-use super::group::Group;
 use super::handle::LeaseHandle;
 use super::realtime::{self, Favoured};
 use super::status::{LeaseStatus, Tenure};
+use super::vip_group::Group;
 use crate::raft::RaftHandle;
 use crate::transport::lease_hmac::Refusal;
 

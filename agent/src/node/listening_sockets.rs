@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use lvsmesh_core::model::{NodeId, Protocol};
 use lvsmesh_core::placement::{ListenAddress, doors, takes};
 use lvsmesh_core::state::State;
-use lvsmesh_kernel::sockets::listening;
+use lvsmesh_kernel::socket_listing::listening;
 
 /// What was found stands for so long: a leader that moves the VIPs asks many times a second.
 const FRESH: Duration = Duration::from_secs(1);

@@ -19,11 +19,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::message::{Delivery, Message};
 use super::{mail, webhook};
-use crate::clients::failures::{DeliveryFailures, Forgetful};
-use crate::clients::secret_files::Secrets;
+use crate::external_clients::delivery_failures::{DeliveryFailures, Forgetful};
+use crate::external_clients::secret_files::Secrets;
 use crate::fleet::leader_task::{self, Proposer};
+use crate::fleet::local_service_health::Observer;
 use crate::fleet::served_state::ServedState;
-use crate::fleet::verdict_inputs::Observer;
 use crate::raft::Applied;
 
 /// After a proposal that was not accepted.

@@ -13,7 +13,7 @@ use lvsmesh_kernel::chain;
 use tokio::time::timeout;
 
 use super::message::Message;
-use crate::clients::secret_files::Secrets;
+use crate::external_clients::secret_files::Secrets;
 
 /// Delivers it to all whom the server takes.
 pub(crate) async fn send(secrets: &Secrets, mail: &Mail, message: &Message) -> Result<(), String> {

@@ -12,9 +12,9 @@ use serde_json::Value;
 use tokio::time::timeout;
 
 use super::message::{Delivery, Message};
-use crate::clients::http::Request;
-use crate::clients::http_exchange::HttpResponse;
-use crate::clients::secret_files::Secrets;
+use crate::external_clients::http::Request;
+use crate::external_clients::http_exchange::HttpResponse;
+use crate::external_clients::secret_files::Secrets;
 use format::{Size, body};
 
 /// A server that has not answered by then has failed.

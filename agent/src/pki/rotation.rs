@@ -15,9 +15,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::ca_replacement::{begin, said};
 use super::handle::Pki;
 use super::lease_keyring::digest;
-use super::new_ca::{begin, said};
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_task;
 use crate::fleet::node_status::Answers;

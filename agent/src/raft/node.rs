@@ -14,7 +14,6 @@
 //! What happens to one `Ready`, in this order: the leader's messages go out; snapshot, entries and hard state become durable in one write; only
 //! then a follower's or candidate's messages go out (they are promises about what is durable); committed entries become effects.
 
-mod candidacy;
 mod election_backoff;
 mod force_remove_voter;
 mod inputs_and_effects;
@@ -22,6 +21,7 @@ mod logging;
 mod message_kind;
 mod pending_proposals;
 mod replay;
+mod slow_vote_handling;
 #[cfg(test)]
 mod tests;
 mod vote_withholding;
@@ -317,7 +317,7 @@ impl<S: LogStore> Node<S> {
         if self.regressed || rival {
             return;
         }
-        let unanswered = candidacy::is_unanswered(&self.raw.raft, &message);
+        let unanswered = slow_vote_handling::is_unanswered(&self.raw.raft, &message);
         if self.raw.raft.prs().get(from).is_some() {
             self.answered.insert(from, self.ticks);
             if kind == MessageType::MsgAppendResponse && !message.reject {
@@ -360,7 +360,7 @@ impl<S: LogStore> Node<S> {
         if self.raw.raft.prs().is_singleton() {
             self.campaign_through_gate(effects);
         } else if self.raw.raft.state == StateRole::Candidate {
-            candidacy::probe(&mut self.raw.raft);
+            slow_vote_handling::probe(&mut self.raw.raft);
         } else {
             self.hup();
         }

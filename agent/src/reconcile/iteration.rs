@@ -15,16 +15,16 @@ use lvsmesh_core::plan::{
     Action, Destination, Extent, HostAction, NodePlan, Observed, Op, Owned, Plan, ServiceKey,
     Sysctl, TableAction, diff_within, director_fault, real_server_fault,
 };
-use lvsmesh_core::routed::{self, GroupTable};
+use lvsmesh_core::routed_vips::{self, GroupTable};
 use lvsmesh_kernel::{Kernel, Scope, chain, ipvs_missing};
 
 use super::execute::{AGAIN, Failure, explain, perform};
-use super::monitor::Links;
+use super::interface_monitor::Links;
 use super::report::{NodeReport, shortened};
 use super::table_cache::{Look, TableCache};
 use crate::guard::Guard;
 use crate::lease::Tenure;
-use crate::node::owner_record::{OwnedError, OwnerRecord};
+use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 use crate::raft::Applied;
 
 /// More of what the kernel refuses has the same reason.
@@ -117,7 +117,8 @@ impl<K: Kernel> Rounds<K> {
     /// How long to wait before the next regular look.
     pub(super) fn pause(&self) -> Duration {
         // A director that looks too seldom would count as behind the log.
-        let longest = if self.routed.is_empty() { Duration::MAX } else { routed::PATIENCE / 3 };
+        let longest =
+            if self.routed.is_empty() { Duration::MAX } else { routed_vips::PATIENCE / 3 };
         self.memory.pause().min(longest)
     }
 
@@ -389,7 +390,7 @@ impl<K: Kernel> Rounds<K> {
         for failure in shortened(failures.difference(&known)) {
             tracing::warn!(%failure, "a kernel operation failed; continuing with the others");
         }
-        self.routed = routed::inspect(&observed, plan, &left);
+        self.routed = routed_vips::inspect(&observed, plan, &left);
         let no_ipvs = needs_ipvs && observed.table.is_none();
         let report = &mut self.report;
         report.warnings.extend(shortened(&failures));

@@ -9,7 +9,7 @@ use lvsmesh_core::command::Readiness;
 use lvsmesh_core::doctor::Finding;
 use lvsmesh_core::plan::hash_schedulers::digest;
 use lvsmesh_core::plan::{Extent, NodePlan, Observed, ServiceKey};
-use lvsmesh_core::routed::GroupTable;
+use lvsmesh_core::routed_vips::GroupTable;
 use lvsmesh_core::state::State;
 
 /// Of more lines of one kind, only the first are listed.

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::monitor::Links;
+use super::interface_monitor::Links;
 use crate::guard::Guard;
 use crate::lease::LeaseStatus;
 use crate::raft::Applied;

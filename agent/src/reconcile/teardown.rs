@@ -4,7 +4,7 @@ use lvsmesh_core::plan::{NodePlan, Plan, teardown as undo};
 use lvsmesh_kernel::{Kernel, KernelError, Scope};
 
 use super::execute::perform;
-use crate::node::owner_record::{OwnedError, OwnerRecord};
+use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 
 /// `lvs-agent leave`: removes everything of ours from the kernel and restores the sysctls. Returns what could not be undone, one line each; that stays in
 /// the record.

@@ -16,13 +16,13 @@ use tonic::{Request, Response, Status};
 
 pub use super::error::BootstrapError;
 use super::error::PORT;
+use super::initial_ca::{self, Invitation};
 use super::machine_config::{Machine, MachineError};
-use super::new_ca::{self, Invitation};
 use crate::config::Config;
 use crate::fleet::call_error::CallError;
 use crate::node::identity::{Identity, random_key};
 use crate::pki::key_store::KeyStore;
-use crate::raft::new_log::{self, FIRST_NODE};
+use crate::raft::initial_log::{self, FIRST_NODE};
 use crate::raft::storage::{LogStore, RedbStore, StoreError};
 use crate::tls::credentials::Credentials;
 use crate::transport::channels::{Channels, one_line};
@@ -103,7 +103,8 @@ pub fn init(machine: &Machine, fleet: &str, insecure: bool) -> Result<Started, B
         credentials.check_purpose()?;
     }
     let log = room_for_log(&config.data_dir)?;
-    let (doors, invitations) = if own { new_ca::found(config, fleet)? } else { Default::default() };
+    let (doors, invitations) =
+        if own { initial_ca::found(config, fleet)? } else { Default::default() };
     let identity = Identity {
         id: FIRST_NODE,
         name: config.name.clone(),
@@ -112,7 +113,7 @@ pub fn init(machine: &Machine, fleet: &str, insecure: bool) -> Result<Started, B
         more_lease_keys: Vec::new(),
         epoch: 0,
     };
-    new_log::found(&log, fleet, candidate(config), doors)?;
+    initial_log::found(&log, fleet, candidate(config), doors)?;
     machine.settle()?;
     identity.store(&config.data_dir)?;
     Ok(Started { identity, invitations })
@@ -155,7 +156,7 @@ pub async fn join(
         tracing::warn!("the fleet's lease key was sent unencrypted");
     }
     forget_old_node(machine)?;
-    new_log::join(&log, identity.id, &seed)?;
+    initial_log::join(&log, identity.id, &seed)?;
     machine.settle()?;
     identity.store(&config.data_dir)?;
     Ok(identity)
@@ -305,7 +306,7 @@ pub(super) fn identity(config: &Config, answer: &JoinResponse) -> Result<Identit
 /// The state to start with: the members, whose addresses this node needs until the leader has sent it the whole state.
 pub(super) fn seed(answer: JoinResponse) -> Result<State, String> {
     let members = answer.members.into_iter().map(Member::try_from).collect::<Result<_, _>>();
-    new_log::seed(&answer.fleet, members.map_err(|error| chain(&error))?)
+    initial_log::seed(&answer.fleet, members.map_err(|error| chain(&error))?)
         .map_err(|error| chain(&error))
 }
 

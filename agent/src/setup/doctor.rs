@@ -16,7 +16,7 @@ use super::error::BootstrapError;
 use super::machine_config::{Machine, MachineOptions};
 use super::recover::{self, RecoverError};
 use crate::config::Config;
-use crate::doctor::{listen, read};
+use crate::doctor::{listen_addresses, read};
 use crate::node::identity::IdentityError;
 
 /// A machine that was examined.
@@ -75,7 +75,7 @@ pub async fn examine(path: &Path, said: &MachineOptions) -> Examined {
     }
     let mut machine = read(&config, needed, false).await;
     if !runs {
-        machine.ports = listen::obstacles(&config.listen);
+        machine.ports = listen_addresses::obstacles(&config.listen);
     }
     findings.extend(doctor::examine(&machine, &purpose));
     doctor::sort(&mut findings);

@@ -19,7 +19,7 @@ use crate::pki::anonymous_client;
 use crate::pki::issuer::{IssueError, Request, pins_of};
 use crate::pki::join_token::JoinToken;
 use crate::pki::key_store::{CertificateBundle, KeyStore};
-use crate::raft::new_log;
+use crate::raft::initial_log;
 use crate::transport::channels::Channels;
 use crate::transport::dial::{Connector, JOIN_TIMEOUT, is_by_another_authority, shake_hands};
 
@@ -92,7 +92,7 @@ async fn enter(
     KeyStore::forget(data_dir)?;
     let wire::Papers { certificate, authority } = bundle;
     KeyStore::below(data_dir)?.store(&key, &CertificateBundle { certificate, authority })?;
-    new_log::join(log, identity.id, &seed)?;
+    initial_log::join(log, identity.id, &seed)?;
     machine.settle()?;
     identity.store(data_dir)?;
     Ok(identity)

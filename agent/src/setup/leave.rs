@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lvsmesh_core::command::Readiness;
 use lvsmesh_kernel::address::Addresses;
-use lvsmesh_kernel::{Linux, route_devices};
+use lvsmesh_kernel::{Linux, dummy_devices};
 use lvsmesh_proto::internal::v1::ReportRequest;
 use tokio::time::sleep;
 use tonic::Request;
@@ -17,7 +17,7 @@ use super::recover::{self, Findings};
 use crate::config::Config;
 use crate::lease;
 use crate::node::identity::Identity;
-use crate::node::owner_record::OwnerRecord;
+use crate::node::owned_kernel_objects::OwnerRecord;
 use crate::pki::key_store::KeyStore;
 use crate::raft::storage::{RedbStore, StoreError};
 use crate::reconcile;
@@ -72,12 +72,12 @@ async fn clear(
     };
     // The router has to stop sending packets before the table goes.
     let addresses = Addresses::open()?;
-    let [local, spare, _] = route_devices::read(&addresses).await?;
+    let [local, spare, _] = dummy_devices::read(&addresses).await?;
     if !spare.is_empty() {
-        route_devices::assign(&addresses, &[local, [].into(), [].into()]).await?;
+        dummy_devices::assign(&addresses, &[local, [].into(), [].into()]).await?;
         sleep(SETTLE).await;
     }
-    route_devices::remove(&addresses).await?;
+    dummy_devices::remove(&addresses).await?;
     let mut kernel = Linux::open()?;
     let mut left = reconcile::teardown(
         &mut kernel,

@@ -10,7 +10,7 @@ use lvsmesh_proto::v1;
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
-use crate::node::owner_record::OwnerRecord;
+use crate::node::owned_kernel_objects::OwnerRecord;
 
 /// Reads this node's kernel for requests, and knows which of its objects lvsmesh created.
 #[derive(Clone, Debug)]

@@ -6,8 +6,8 @@ use lvsmesh_core::verdict::{Facts, Level, Reason};
 use lvsmesh_proto::v1;
 
 use super::warnings::{Warnings, Weight};
+use crate::fleet::fleet_service_health::checker;
 use crate::fleet::node_status::{Answers, listing};
-use crate::fleet::verdict_facts::checker;
 
 pub(super) fn service(view: &ServiceView, facts: &Facts) -> v1::ServiceStatus {
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);

@@ -18,7 +18,7 @@ use tonic::Status;
 
 use super::ipvs_table::KernelReader;
 use super::{ipvs_table, watch};
-use crate::fleet::leader::CallContext;
+use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::node_status::listing;
 
 /// The kernel computes its averages as often.

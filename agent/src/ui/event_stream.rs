@@ -14,7 +14,7 @@ use lvsmesh_proto::v1::StatusResponse;
 use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 
-use super::access::Site;
+use super::access_control::Site;
 use super::sessions::Visitor;
 use super::view_model::{self, Told};
 use crate::status::{traffic, watch};

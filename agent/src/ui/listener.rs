@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
-use super::access::WebUi;
+use super::access_control::WebUi;
 use super::{From, router};
 
 /// Browsers at once. Each follows the stream over one connection, and has up to five more for a moment.

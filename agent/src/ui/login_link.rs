@@ -8,11 +8,11 @@ use lvsmesh_proto::v1;
 use tonic::Request;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use super::access::WebUi;
+use super::access_control::WebUi;
 use super::certificate::UiCertificate;
 use super::sessions::{PATIENCE, Visitor};
 use crate::fleet::call_error::CallError;
-use crate::fleet::leader::CallContext;
+use crate::fleet::leader_forwarding::CallContext;
 use crate::tls::fingerprint::fingerprint_of;
 use crate::tls::peer_identity::Caller;
 

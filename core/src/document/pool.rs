@@ -1,20 +1,20 @@
 //! One of `pools`: real servers behind services.
 
-mod checks;
+mod health_check_list;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::grammar::settings::{Field, Setting, Settings, enum_fields, settings};
+use super::grammar::simple_fields::{Field, Setting, Settings, enum_fields, settings};
 use super::grammar::{
     At, Difference, Faults, Findings, Map, Object, Value, Words, list, string, unique_names, values,
 };
-use super::{check, grammar::word};
+use super::{grammar::word, health_check};
 use crate::document::grammar::{Key, Kind};
-pub use checks::CHECKS;
-pub(super) use checks::name as check_name;
+pub use health_check_list::CHECKS;
+pub(super) use health_check_list::name as check_name;
 
 use super::{discovery, real_server, sorry_pool};
 use crate::model::{Document, Guard, NewServers, OnFailure, Pool, PoolSource, text};
@@ -24,7 +24,7 @@ settings! {
     Key::new("name", Kind::Name, "Name of the pool").required();
     Key::new("real_servers", Kind::List(&Kind::Map(&real_server::REAL_SERVER)), "Static real servers. `[]` is an empty pool").default("required, or `discovery`");
     Key::new("discovery", Kind::Map(&discovery::DISCOVERY), "One discovery source");
-    Key::new("check", Kind::OneOrList(&Kind::Map(&check::CHECK)), "Health checks, all of which must pass: up to 16 for a real server and 1024 for a pool. A real server without one counts as up");
+    Key::new("check", Kind::OneOrList(&Kind::Map(&health_check::CHECK)), "Health checks, all of which must pass: up to 16 for a real server and 1024 for a pool. A real server without one counts as up");
     Key::new("min_healthy", Kind::Number(&MIN_HEALTHY), "Health checks never reduce the pool below this many real servers").default("`0`") => min_healthy since 2;
     Key::new("sorry", Kind::Name, "Fallback pool, used while this pool is below `quorum`");
     Key::new("quorum", Kind::Number(&sorry_pool::QUORUM), "Total weight that must be up").default("`1`");
@@ -74,7 +74,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Pool {
             PoolSource::Listed(Vec::new())
         }
     };
-    let checks = map.optional("check", checks::read);
+    let checks = map.optional("check", health_check_list::read);
     for key in ["on_failure", "new_servers"] {
         if checks.is_none() && map.has(key) {
             let why = "has no effect without a health check";
@@ -93,7 +93,7 @@ pub(super) fn write(pool: &Pool) -> Value {
         PoolSource::Discovery(found) => (None, Some(discovery::write(found, pool.guard))),
     };
     let [stand_in, quorum, hysteresis] = sorry_pool::write(pool.sorry.as_ref());
-    let (name, checks) = (Some(pool.name.as_str().into()), checks::write(&pool.checks));
+    let (name, checks) = (Some(pool.name.as_str().into()), health_check_list::write(&pool.checks));
     SETTINGS.write(&POOL, pool, [name, listed, found, checks, stand_in, quorum, hysteresis])
 }
 
@@ -113,7 +113,7 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
                 discovery::rules(&format!("{path}.discovery"), found_by, pool.guard, found);
             }
         }
-        checks::rules(&path, pool, found);
+        health_check_list::rules(&path, pool, found);
         SETTINGS.validate(&path, pool, found);
     }
     sorry_pool::rules(document, found);
@@ -132,7 +132,7 @@ pub(super) fn differences(old: &Pool, new: &Pool, difference: &mut Difference) {
     let ([held, drained], [holds, drains]) = (spans(old.guard), spans(new.guard));
     difference.field("discovery.hold_back", held, holds);
     difference.field("discovery.drain", drained, drains);
-    checks::differences(&old.checks, &new.checks, difference);
+    health_check_list::differences(&old.checks, &new.checks, difference);
     SETTINGS.differences(old, new, difference);
     sorry_pool::differences(old, new, difference);
 }

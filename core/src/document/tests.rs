@@ -553,9 +553,9 @@ proptest! {
     #[test]
     fn get_and_apply_by_an_older_client_change_nothing(document in arbitrary::document()) {
         for client in crate::version::UNDECLARED..=crate::version::LEVEL {
-            let mut seen = level::for_client(&document, client);
-            prop_assert!(level::level(&seen) <= client);
-            level::keep_hidden(&mut seen, &document, client);
+            let mut seen = feature_level::for_client(&document, client);
+            prop_assert!(feature_level::level(&seen) <= client);
+            feature_level::keep_hidden(&mut seen, &document, client);
             prop_assert_eq!(&seen, &document);
         }
     }

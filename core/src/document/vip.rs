@@ -12,7 +12,7 @@ use super::grammar::{
     duration, interface, is_link_local, list, names, number, object, span, string, unique_names,
     values,
 };
-use super::{routed, routing, vrrp};
+use super::{routed_vips, routes_and_rules, vrrp};
 use crate::document::grammar::{Key, Kind};
 use crate::model::{Attach, Document, Garp, Routed, Vip, Vrrp, text};
 
@@ -28,9 +28,9 @@ pub(crate) const VIP: Object = Object { name: "Vip", planned: &[], keys: &[
     Key::new("vrrp", Kind::Map(&vrrp::VRRP), "VRRP adverts").default("required, unless routed"),
     Key::new("arbiters", Kind::List(&Kind::Text("address")), "Up to 8 hosts, such as routers. A director that reaches one of them counts as connected").default("default gateways"),
     Key::new("unnumbered", Kind::Boolean, "Allows an interface without an IPv4 address; adverts use another address of the machine. Use it with `attach: address` and a prefix length").default("`false`"),
-    Key::new("routes", Kind::List(&Kind::Map(&routing::ROUTE)), "Up to 1000 routes that the holder adds"),
-    Key::new("rules", Kind::List(&Kind::Map(&routing::RULE)), "Up to 1000 policy rules that the holder adds"),
-    Key::new("routed", Kind::Map(&routed::ROUTED), "With `attach: routed`, which refuses all other keys but `name` and `addresses`"),
+    Key::new("routes", Kind::List(&Kind::Map(&routes_and_rules::ROUTE)), "Up to 1000 routes that the holder adds"),
+    Key::new("rules", Kind::List(&Kind::Map(&routes_and_rules::RULE)), "Up to 1000 policy rules that the holder adds"),
+    Key::new("routed", Kind::Map(&routed_vips::ROUTED), "With `attach: routed`, which refuses all other keys but `name` and `addresses`"),
 ] };
 
 /// `garp` of a VIP group.
@@ -76,12 +76,12 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
     let prefixes = all.iter().filter(|it| it.prefix_len() < it.max_prefix_len());
     let prefixes = prefixes.map(|it| (it.addr(), it.prefix_len())).collect();
     if attach == Attach::Routed {
-        for (key, why) in routed::REFUSED {
+        for (key, why) in routed_vips::REFUSED {
             if map.has(key) {
                 map.refuse(key, &format!("does not apply to a routed group: {why}"), "remove it");
             }
         }
-        let routed = map.optional("routed", routed::read).unwrap_or_default();
+        let routed = map.optional("routed", routed_vips::read).unwrap_or_default();
         return Vip { prefixes, routed, ..Vip::new_routed(&name, addresses) };
     }
     if map.has("routed") {
@@ -99,8 +99,8 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
         arbiters: map.list("arbiters", address),
         prefixes,
         unnumbered: map.optional("unnumbered", boolean).unwrap_or_default(),
-        routes: map.list("routes", routing::read_route),
-        rules: map.list("rules", routing::read_rule),
+        routes: map.list("routes", routes_and_rules::read_route),
+        rules: map.list("rules", routes_and_rules::read_rule),
         routed: Routed::default(),
     }
 }
@@ -152,9 +152,9 @@ pub(super) fn write(vip: &Vip) -> Value {
             held.then(|| vrrp::write(&vip.vrrp)),
             (!vip.arbiters.is_empty()).then(|| addresses(&vip.arbiters)),
             vip.unnumbered.then_some(Value::Bool(true)),
-            (!vip.routes.is_empty()).then(|| values(&vip.routes, routing::write_route)),
-            (!vip.rules.is_empty()).then(|| values(&vip.rules, routing::write_rule)),
-            (!held).then(|| routed::write(&vip.routed)),
+            (!vip.routes.is_empty()).then(|| values(&vip.routes, routes_and_rules::write_route)),
+            (!vip.rules.is_empty()).then(|| values(&vip.rules, routes_and_rules::write_rule)),
+            (!held).then(|| routed_vips::write(&vip.routed)),
         ],
     )
 }
@@ -175,7 +175,7 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
         address_rules(&path, vip, &mut owners, found);
         if vip.is_routed() {
             directors(&format!("{path}.routed.directors"), &vip.routed.directors, found);
-            routed::group_rules(&path, vip, found);
+            routed_vips::group_rules(&path, vip, found);
             continue;
         }
         interface(&format!("{path}.interface"), &vip.interface, found);
@@ -184,7 +184,7 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
         vrrp::rules(&format!("{path}.vrrp"), &vip.vrrp, found);
         vrrp::unicast_peers(&path, vip, vips, found);
         arbiters(&path, vip, vips, found);
-        routing::rules(&path, vip, found);
+        routes_and_rules::rules(&path, vip, found);
         if vip.vrrp.virtual_mac && vip.attach != Attach::Responder {
             found
                 .add(format!("{path}.vrrp.virtual_mac"), "needs `attach: responder`")
@@ -217,7 +217,7 @@ fn address_rules(
     found: &mut Findings,
 ) {
     let named = vip.advertised().len();
-    let limit = if vip.is_routed() { &routed::ADDRESSES } else { &VIP_ADDRESSES };
+    let limit = if vip.is_routed() { &routed_vips::ADDRESSES } else { &VIP_ADDRESSES };
     found.count(&format!("{path}.addresses"), "addresses", named, limit);
     found.count(&format!("{path}.excluded"), "addresses", vip.excluded, &EXCLUDED);
     for (index, &address) in vip.addresses.iter().enumerate() {
@@ -302,5 +302,5 @@ pub(super) fn differences(old: &Vip, new: &Vip, difference: &mut Difference) {
     if !old.is_routed() && !new.is_routed() {
         vrrp::differences(&old.vrrp, &new.vrrp, difference);
     }
-    routed::differences(&old.routed, &new.routed, difference);
+    routed_vips::differences(&old.routed, &new.routed, difference);
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::observation::{Fact, Partner};
+use super::leader_observation::{Fact, Partner};
 use crate::time::Mono;
 
 /// One failed attempt makes no event.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::observation::Fact;
+use super::leader_observation::Fact;
 use crate::model::NodeId;
 use crate::time::Mono;
 

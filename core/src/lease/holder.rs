@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::adaptive_timing::TOO_LATE_PERCENT;
 use super::campaign_timing::was_away;
-use super::promise_requests::Asked;
+use super::requested_lease_durations::Asked;
 use super::state::{Farewell, Tenure};
 use super::wire::{Message, Speaker};
 use super::{Effect, Effects, Lease, Loss, Phase, Span};

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::adaptive_timing::Adapting;
-use super::promise_requests::{Asked, given};
+use super::requested_lease_durations::{Asked, given};
 use super::voters::Electorate;
 use super::{GateRequest, LeaseConfig, RaftView, Span, Standing, VOTERS_MAX};
 use crate::model::NodeId;

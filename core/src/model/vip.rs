@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
-use super::routed::Routed;
-use super::routing::{VipRoute, VipRule};
+use super::routed_vips::Routed;
+use super::routes_and_rules::{VipRoute, VipRule};
 
 /// Addresses with one VRID, one interface and one holder; or, if the group is routed, with none of these.
 #[derive(Clone, Debug, PartialEq, Eq)]

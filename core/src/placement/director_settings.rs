@@ -8,8 +8,8 @@ use super::ipvs_table::key;
 use crate::model::OnFailure;
 use crate::model::ipvs::setting_named;
 use crate::model::{Attach, Connections, Document, Listen, PortRange, Vip};
+use crate::plan::firewall_marks::{MarkRule, Marks};
 use crate::plan::ipvs_settings::{SyncDaemon, SyncRole, Timeout, WantedGlobals};
-use crate::plan::marks::{MarkRule, Marks};
 use crate::plan::{DirectorSide, RealServerSide, Sysctl, Want, arp_sysctls};
 use crate::state::State;
 

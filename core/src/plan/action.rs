@@ -3,10 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 
 use super::addresses_and_sysctls::Sysctl;
+use super::firewall_marks::{Marks, TABLE};
 use super::forwarding::{GuePort, Route, Rule, Tunnel};
 use super::ipvs_settings::{SyncDaemon, SyncRole, Timeout};
-use super::marks::{Marks, TABLE};
-use super::table::{Destination, ServiceKey, ServiceSpec};
+use super::ipvs_table::{Destination, ServiceKey, ServiceSpec};
 
 /// One operation: what, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]

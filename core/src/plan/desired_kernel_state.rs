@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::addresses_and_sysctls::{Sysctl, Want};
+use super::firewall_marks::Marks;
 use super::forwarding::{GuePort, Paths, Route, Rule, Tunnel};
 use super::ipvs_settings::WantedGlobals;
-use super::marks::Marks;
-use super::table::{ServiceKey, Table};
+use super::ipvs_table::{ServiceKey, Table};
 use crate::model::Vip;
 
 /// What one node's kernel should look like.

@@ -1,12 +1,12 @@
 //! Compares what a kernel has with what it should have: the operations that make the one into the other.
 
 mod addresses_and_sysctls;
+mod firewall_marks;
 mod forwarding;
 mod ipvs_settings;
-mod marks;
+mod ipvs_table;
 mod operation_order;
 mod return_routes;
-mod table;
 #[cfg(test)]
 mod tests;
 mod tunnels;
@@ -15,11 +15,11 @@ pub use addresses_and_sysctls::{director_fault, real_server_fault};
 pub use operation_order::{Failed, Plan, batches, blocks};
 
 use super::desired_kernel_state::NodePlan;
+use super::firewall_marks::Marks;
 use super::forwarding::{Ours, Paths};
 use super::ipvs_settings::WantedGlobals;
-use super::marks::Marks;
-use super::observed::{Observed, Owned};
-use super::table::{Extent, Table};
+use super::ipvs_table::{Extent, Table};
+use super::observed_kernel_state::{Observed, Owned};
 
 /// Lists the operations that turn `observed` into what `plan` wants, touching only what is planned or ours.
 ///
@@ -37,11 +37,11 @@ pub fn diff_within(extent: &Extent, observed: &Observed, plan: &NodePlan, owned:
     let source = format!("revision {}", plan.revision);
     let (table, services) = (observed.table.as_ref(), &owned.services);
     operation_order::assemble(
-        table::diff(extent, table, &plan.table, services, &source),
+        ipvs_table::diff(extent, table, &plan.table, services, &source),
         addresses_and_sysctls::diff(observed, &plan.real_server, &plan.director, owned, &source),
         ipvs_settings::diff(observed.globals.as_ref(), &plan.director.globals, owned, &source),
         paths(observed, &plan.real_server.paths, &owned.paths, &source),
-        marks::diff(&observed.marks, &plan.director.marks, owned.marks, &source),
+        firewall_marks::diff(&observed.marks, &plan.director.marks, owned.marks, &source),
     )
 }
 
@@ -54,11 +54,11 @@ pub fn teardown(observed: &Observed, owned: &Owned) -> Plan {
     let source = "a removed node";
     let (table, services) = (observed.table.as_ref(), &owned.services);
     operation_order::assemble(
-        table::diff(&Extent::All, table, &Table::new(), services, source),
+        ipvs_table::diff(&Extent::All, table, &Table::new(), services, source),
         addresses_and_sysctls::teardown(observed, owned, source),
         ipvs_settings::diff(observed.globals.as_ref(), &WantedGlobals::default(), owned, source),
         paths(observed, &Paths::default(), &owned.paths, source),
-        marks::diff(&observed.marks, &Marks::new(), owned.marks, source),
+        firewall_marks::diff(&observed.marks, &Marks::new(), owned.marks, source),
     )
 }
 

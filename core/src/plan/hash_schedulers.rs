@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use super::desired_kernel_state::Fnv1a;
-use super::table::VirtualService;
+use super::ipvs_table::VirtualService;
 use super::{Destination, ServiceKey, TableAction};
 
 /// Schedulers that choose by a hash of the packet and nothing else that a director learns by itself (`ip_vs_mh.c`, `ip_vs_sh.c`, `ip_vs_dh.c`).

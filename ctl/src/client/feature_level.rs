@@ -1,6 +1,6 @@
 //! An older agent drops the keys of a document that it does not know, and reports success. So it is asked for its feature level first.
 
-use lvsmesh_core::document::level::{Need, beyond};
+use lvsmesh_core::document::feature_level::{Need, beyond};
 use lvsmesh_core::model::Document;
 use lvsmesh_core::version::{Feature, OLDEST};
 use lvsmesh_proto::v1::control_client::ControlClient;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::change::{Change, Consent};
+use super::submit_revision::{Change, Consent};
 use crate::failure::Failure;
 use crate::manifest;
 use crate::options::Options;

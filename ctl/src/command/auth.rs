@@ -1,13 +1,13 @@
 //! `lvsctl auth`: who one is to a fleet, and what one may do there.
 
-mod command_calls;
+mod rpcs_per_command;
 
-use command_calls::{VERBS, Verb};
 use lvsmesh_proto::v1;
+use rpcs_per_command::{VERBS, Verb};
 
-use super::change::author;
+use super::submit_revision::author;
 use crate::client::Repeat;
-use crate::completion_kinds::Names;
+use crate::completion_argument_kinds::Names;
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, present};

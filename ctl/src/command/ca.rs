@@ -8,7 +8,7 @@ use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
 
 use crate::client::{Client, Repeat};
-use crate::completion_kinds::Names;
+use crate::completion_argument_kinds::Names;
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::tell;

@@ -2,10 +2,10 @@
 
 use serde::Serialize;
 
+use crate::completion_shells::Shell;
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};
-use crate::shell::Shell;
 
 const EXAMPLES: &str = "\
 The packages install these scripts. Otherwise:

@@ -3,8 +3,8 @@
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use super::change::{author, request_id};
-use crate::completion_kinds::Names;
+use super::submit_revision::{author, request_id};
+use crate::completion_argument_kinds::Names;
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 
-use crate::completion_kinds::Names;
+use crate::completion_argument_kinds::Names;
 use crate::config::contexts::Contexts;
 use crate::config::file::File;
 use crate::failure::{Exit, Failure};

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use tonic::{Code, Response};
 
 use crate::client::{Client, Repeat};
-use crate::completion_kinds::Names;
+use crate::completion_argument_kinds::Names;
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::PerNode;

@@ -9,9 +9,9 @@ use lvsmesh_core::model::text;
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use super::change::{author, check_message};
+use super::submit_revision::{author, check_message};
 use crate::client::{Client, Repeat};
-use crate::completion_kinds::Names;
+use crate::completion_argument_kinds::Names;
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present};

@@ -8,9 +8,9 @@ use lvsmesh_common::tree::Tree;
 use lvsmesh_core::document;
 use lvsmesh_core::model::Document;
 
-use super::change::{Change, Consent};
 use super::get::{Desired, desired};
 use super::prompt;
+use super::submit_revision::{Change, Consent};
 use crate::failure::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;

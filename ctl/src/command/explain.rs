@@ -4,7 +4,7 @@ use lvsmesh_proto::v1;
 
 use super::watch::Again;
 use crate::client::{Client, Repeat};
-use crate::completion_kinds::Names;
+use crate::completion_argument_kinds::Names;
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::{Done, Format, present};

@@ -7,7 +7,7 @@ use lvsmesh_proto::v1;
 
 use super::get::{Desired, desired};
 use crate::client::Repeat;
-use crate::completion_kinds::Names;
+use crate::completion_argument_kinds::Names;
 use crate::failure::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;

@@ -9,12 +9,12 @@ use lvsmesh_core::document;
 use lvsmesh_proto::v1;
 
 use crate::client::Repeat;
-use crate::completion_kinds;
+use crate::completion_argument_kinds;
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present, yaml};
 use lvsmesh_interop::import;
-use lvsmesh_interop::import::assemble::Names;
+use lvsmesh_interop::import::build_document::Names;
 use lvsmesh_interop::import::keepalived::{Source, Text};
 
 use files::Disk;
@@ -36,7 +36,7 @@ pub(crate) enum Import {
     /// Convert a node's live IPVS table.
     Kernel {
         /// The node's name.
-        #[arg(long, value_name = "NAME", add = completion_kinds::Names::Nodes)]
+        #[arg(long, value_name = "NAME", add = completion_argument_kinds::Names::Nodes)]
         node: String,
 
         #[command(flatten)]
@@ -120,7 +120,7 @@ impl Import {
                         control.list_ipvs(request).await
                     })
                     .await?;
-                print(options.chosen(), import::live_table::import(&answer, &names), &given)
+                print(options.chosen(), import::live_ipvs_table::import(&answer, &names), &given)
             }
         }
     }

@@ -3,7 +3,7 @@
 mod config;
 mod conns;
 mod list;
-mod merge;
+mod merge_director_tables;
 mod node_selection;
 mod save_restore;
 mod zero;

@@ -29,7 +29,7 @@ impl Lint {
     #[expect(clippy::unused_async, reason = "each command is run alike")]
     pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
         let document = manifest::read(&self.file)?;
-        super::change::check_length(&lvsmesh_proto::v1::Document::from(&document))?;
+        super::submit_revision::check_length(&lvsmesh_proto::v1::Document::from(&document))?;
         let warnings = document::advice(&document);
         let json = Json { warnings: &warnings };
         let table = || {

@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::prompt;
 use super::watch::Again;
 use crate::client::{Client, Repeat};
-use crate::completion_kinds::Names;
+use crate::completion_argument_kinds::Names;
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present};
@@ -76,7 +76,7 @@ async fn can_stop(client: &Client, format: Format, name: &str) -> Result<Done, F
     })?;
     let dark = status.vips.iter().find(|vip| vip.holder.is_empty());
     let reason = dark.map_or(outage, |vip| match vip.routed {
-        Some(_) => render::routed::dark(vip),
+        Some(_) => render::routed_vips::dark(vip),
         None => format!("VIP group {} already has no holder", vip.name),
     });
     let json = CanStop { name, can_stop: reason.is_empty(), reason: &reason };

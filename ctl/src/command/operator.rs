@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::get::STALE;
 use crate::client::{Client, Repeat};
-use crate::completion_kinds::Names;
+use crate::completion_argument_kinds::Names;
 use crate::config::file::File;
 use crate::failure::{Exit, Failure};
 use crate::options::Options;

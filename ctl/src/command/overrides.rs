@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use lvsmesh_proto::v1;
 
-use super::change::{author, check_message};
 use super::duration::span;
+use super::submit_revision::{author, check_message};
 use crate::client::Repeat;
-use crate::completion_kinds::Names;
+use crate::completion_argument_kinds::Names;
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};

@@ -1,6 +1,6 @@
 //! `lvsctl pool`.
 
-use super::edit_by_key::{Add, POOL, Remove, Set};
+use super::edit_object_fields::{Add, POOL, Remove, Set};
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::Done;

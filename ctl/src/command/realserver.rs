@@ -9,10 +9,10 @@ use lvsmesh_core::model::text::is_name;
 use lvsmesh_core::model::{Document, PoolSource, RealServer};
 use lvsmesh_proto::v1;
 
-use super::change::Consent;
-use super::edit_by_key::submit;
+use super::edit_object_fields::submit;
+use super::submit_revision::Consent;
 use crate::client::{Client, Repeat};
-use crate::completion_kinds::Names;
+use crate::completion_argument_kinds::Names;
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::Done;

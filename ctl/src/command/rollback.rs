@@ -1,8 +1,8 @@
 //! `lvsctl rollback`.
 
-use super::change::{Change, Consent};
 use super::get::revision;
-use crate::completion_kinds::Names;
+use super::submit_revision::{Change, Consent};
+use crate::completion_argument_kinds::Names;
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::Done;

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use super::change::Consent;
-use super::edit_by_key::{Add, Remove, SERVICE, Setting, change, merge_file, setting};
-use crate::completion_kinds::Names;
+use super::edit_object_fields::{Add, Remove, SERVICE, Setting, change, merge_file, setting};
+use super::submit_revision::Consent;
+use crate::completion_argument_kinds::Names;
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::Done;

@@ -5,13 +5,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use lvsmesh_core::change_preview::simulate;
 use lvsmesh_core::command::Candidate;
 use lvsmesh_core::model::{Role, text};
-use lvsmesh_core::preview::simulate;
 use lvsmesh_proto::v1;
 
 use crate::client::Repeat;
-use crate::completion_kinds::Names;
+use crate::completion_argument_kinds::Names;
 use crate::failure::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use lvsmesh_proto::backup::{self, Backup};
 use lvsmesh_proto::v1;
 
-use super::{change, prompt};
+use super::{prompt, submit_revision};
 use crate::client::{Client, Keys, Repeat};
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
@@ -153,7 +153,7 @@ async fn restore(
         document: Some(v1::Document::from(&**backup.state.document())),
         expected_revision: Some(current.revision),
         message,
-        unverified_author: change::author(),
+        unverified_author: submit_revision::author(),
         dry_run: true,
         // It expects a revision, so that it is recognised without a name.
         request_id: String::new(),
@@ -162,8 +162,8 @@ async fn restore(
     let rehearsal = ask(client, &keys, request.clone()).await?;
     if rehearsal.unchanged || restore.dry_run {
         let pending = !rehearsal.unchanged;
-        let text = present(format, &change::json(&rehearsal, true), || {
-            change::table(&rehearsal, true, &[])
+        let text = present(format, &submit_revision::json(&rehearsal, true), || {
+            submit_revision::table(&rehearsal, true, &[])
         })?;
         return Ok(Done::printed(text).with_exit(if pending { Exit::Pending } else { Exit::Done }));
     }
@@ -178,8 +178,9 @@ async fn restore(
         return Err(Failure::new(Exit::Failed, "nothing was restored"));
     }
     let answer = ask(client, &keys, v1::ApplyRequest { dry_run: false, ..request }).await?;
-    let text =
-        present(format, &change::json(&answer, false), || change::table(&answer, false, &[]))?;
+    let text = present(format, &submit_revision::json(&answer, false), || {
+        submit_revision::table(&answer, false, &[])
+    })?;
     Ok(Done::printed(text))
 }
 

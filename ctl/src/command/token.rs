@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::get::STALE;
 use super::operator::lifetime;
 use crate::client::{Client, Repeat};
-use crate::completion_kinds::Names;
+use crate::completion_argument_kinds::Names;
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::{Done, Format, present};

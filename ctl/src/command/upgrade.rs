@@ -3,8 +3,8 @@
 use lvsmesh_proto::v1;
 use tonic::{Code, Status};
 
-use super::change::author;
 use super::prompt;
+use super::submit_revision::author;
 use crate::client::{Client, Repeat};
 use crate::failure::{Exit, Failure};
 use crate::options::Options;

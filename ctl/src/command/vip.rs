@@ -3,12 +3,12 @@
 use lvsmesh_core::model::{Coexist, Document, NoQuorum};
 use lvsmesh_proto::v1;
 
-use super::change::{author, request_id};
-use super::edit_by_key::{Add, Remove, Set, VIP};
+use super::edit_object_fields::{Add, Remove, Set, VIP};
 use super::get::{Desired, desired};
+use super::submit_revision::{author, request_id};
 use super::watch::Again;
 use crate::client::{Client, Repeat};
-use crate::completion_kinds::Names;
+use crate::completion_argument_kinds::Names;
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present};

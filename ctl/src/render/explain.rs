@@ -21,7 +21,7 @@ pub(crate) fn table(answer: &ExplainResponse, whole: bool) -> String {
     let routes = routed
         .iter()
         .flat_map(|it| &it.directors)
-        .map(|it| format!("{} ({})", it.director, super::routed::state(it)));
+        .map(|it| format!("{} ({})", it.director, super::routed_vips::state(it)));
     text += &match holder.as_str() {
         _ if routed.is_some() => {
             format!("routed through {}\n", routes.collect::<Vec<_>>().join(", "))

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use lvsmesh_core::change_preview::Simulation;
 use lvsmesh_core::placement::RealServerView;
-use lvsmesh_core::preview::Simulation;
 use serde::Serialize;
 
 use super::Align::Left;

@@ -6,9 +6,9 @@ use lvsmesh_proto::v1::{
 };
 
 use super::Align::{Left, Right};
-use super::holder::{self, pending};
 use super::verdict::Verdict;
-use super::{columns, dash, node, pending_change, routed, time, verdict};
+use super::vip_holder::{self, pending};
+use super::{columns, dash, node, pending_change, routed_vips, time, verdict};
 
 /// The whole screen. `wide`: also what is as it usually is, and who has drained what.
 pub(crate) fn table(status: &StatusResponse, wide: bool) -> String {
@@ -16,7 +16,7 @@ pub(crate) fn table(status: &StatusResponse, wide: bool) -> String {
         head(status),
         status.trial.as_ref().map(pending_change::line).unwrap_or_default(),
         vips(&status.vips, wide),
-        routed::table(status.vips.iter()),
+        routed_vips::table(status.vips.iter()),
         services(&status.services, &status.vips, wide),
         pools(&status.pools, wide),
         if wide { drains(&status.drains) } else { String::new() },
@@ -52,9 +52,9 @@ fn vips(vips: &[VipStatus], wide: bool) -> String {
         [
             vip.name.clone(),
             vip.addresses.join(", "),
-            holder::holder(vip),
+            vip_holder::holder(vip),
             vip.epoch.to_string(),
-            holder::lease(vip),
+            vip_holder::lease(vip),
         ]
     };
     let headings =
@@ -254,12 +254,12 @@ pub(crate) fn degraded(status: &StatusResponse) -> Vec<String> {
     for vip in &status.vips {
         let name = &vip.name;
         if vip.routed.is_some() {
-            lines.extend(routed::degraded(vip));
+            lines.extend(routed_vips::degraded(vip));
         } else if vip.holder.is_empty() {
-            lines.push(routed::dark(vip));
+            lines.push(routed_vips::dark(vip));
         } else if vip.silent {
             lines.push(format!("VIP group {name} is held but not announced by {}", vip.holder));
-        } else if !holder::is_leased(vip) {
+        } else if !vip_holder::is_leased(vip) {
             lines.push(format!("VIP group {name} is held without a lease"));
         }
         if !vip.also_on.is_empty() {

@@ -7,8 +7,8 @@ use lvsmesh_proto::v1::{StatusResponse, VipStatus};
 use serde::Serialize;
 
 use super::Align::{Left, Right};
-use super::holder::{holder, lease};
-use super::{columns, dash, routed};
+use super::vip_holder::{holder, lease};
+use super::{columns, dash, routed_vips};
 use fencing::{failback, fences, overlap, replaced, resolved, without_quorum};
 
 /// A group as the document has it, and as the fleet says it is.
@@ -37,7 +37,7 @@ pub(crate) fn table(document: &Document, status: &StatusResponse, groups: &[Grou
     if groups.is_empty() {
         return "the document has no VIP group\n".to_owned();
     }
-    let routed = routed::table(groups.iter().map(|(_, seen)| *seen));
+    let routed = routed_vips::table(groups.iter().map(|(_, seen)| *seen));
     let groups: Vec<&Group<'_>> = groups.iter().filter(|(vip, _)| !vip.is_routed()).collect();
     if groups.is_empty() {
         return routed;

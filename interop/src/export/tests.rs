@@ -11,7 +11,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::import::arbitrary;
-use crate::import::assemble::Names;
+use crate::import::build_document::Names;
 use crate::import::keepalived::{Files, Source, Text, import};
 
 struct Alone;

@@ -1,13 +1,13 @@
 //! What `ipvsadm -S` prints, and scripts that call `ipvsadm`, become a document.
 
-mod shell;
+mod shell_script;
 
 use std::sync::Arc;
 
 use super::Import;
-use super::assemble::{Names, assemble};
+use super::build_document::{Names, assemble};
 use super::ipvs_table::{Row, draft};
-use super::live_table::row;
+use super::live_ipvs_table::row;
 use super::report::{Outcome, Place, Report};
 use super::statement_results::Outcomes;
 use crate::ipvsadm::normalize::{self, Rule};
@@ -38,7 +38,7 @@ fn rows(text: &str, outcomes: &mut Outcomes) -> Vec<Row> {
     let mut rules = Rules::default();
     // The line of each service, and those of its destinations.
     let mut origins: Vec<(usize, Vec<usize>)> = Vec::new();
-    for (number, line) in shell::rules(&lines(text).collect::<Vec<_>>(), outcomes) {
+    for (number, line) in shell_script::rules(&lines(text).collect::<Vec<_>>(), outcomes) {
         let added = match normalize::rule(&line) {
             Rule::Command(line) => rules.add(&line),
             Rule::Clear => {

@@ -1,15 +1,15 @@
 //! keepalived's configuration, of any age.
 
 mod agent_configs;
-mod differences;
+mod behaviour_differences;
 mod interpret;
 mod keywords;
 mod lex;
-mod merge;
+mod merge_director_configs;
 mod preprocess;
 mod source_positions;
 mod syntax_tree;
-mod translate;
+mod translate_virtual_servers;
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ pub use lex::without_comment;
 pub use preprocess::{Files, Text};
 
 use super::Import;
-use super::assemble::{Names, assemble};
+use super::build_document::{Names, assemble};
 use super::report::{Outcome, Place, Report};
 use super::statement_results::Outcomes;
 use keywords::{Context, Inner};
@@ -55,9 +55,9 @@ pub fn import(sources: &[Source], files: &dyn Files, id: Option<&str>, names: &N
     let places = Places::of(&trees);
     agent_configs::track_own_servers(&mut directors, &mut outcomes);
     let checks = agent_configs::name_checks(&mut directors);
-    let draft = merge::merge(&mut directors, &places, &mut outcomes, &mut report);
+    let draft = merge_director_configs::merge(&mut directors, &places, &mut outcomes, &mut report);
     let document = assemble(draft, names, &mut outcomes, &mut report);
-    report.lead(differences::directors(&directors, &document));
+    report.lead(behaviour_differences::directors(&directors, &document));
     for nodes in &trees {
         settle(nodes, Inner::Words(Context::Top), None, None, &outcomes, &mut report);
     }
@@ -65,7 +65,7 @@ pub fn import(sources: &[Source], files: &dyn Files, id: Option<&str>, names: &N
     let differences =
         outcomes.differences().into_iter().map(|(id, note)| format!("{}: {note}", places.name(id)));
     report.lead_differences(
-        super::differences::torn(&document).into_iter().chain(differences).collect(),
+        super::behaviour_differences::torn(&document).into_iter().chain(differences).collect(),
     );
     report.lead_losses();
     let agents = agent_configs::files(&directors, &checks, &document);

@@ -1,10 +1,10 @@
 //! IPVS, byte for byte as ipvsadm 1.31 prints it with `-n`, blanks at the ends of lines included.
 
-pub mod config;
 mod connections;
-mod number;
+mod counter_format;
 mod save;
 mod sort_order;
+pub mod timeouts_and_sync_daemon;
 
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -16,7 +16,7 @@ pub use connections::connections;
 pub use save::{Saved, save};
 pub use sort_order::in_order;
 
-use number::counter;
+use counter_format::counter;
 use sort_order::{compare_destinations, compare_services, sorted};
 
 /// `IP_VS_SVC_F_SCHED1` to `3` of `<linux/ip_vs.h>`: what they mean depends on the scheduler.

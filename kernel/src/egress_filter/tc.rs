@@ -10,7 +10,7 @@ use netlink_packet_route::tc::{
 };
 use nix::errno::Errno;
 
-use crate::route_socket::RouteSocket;
+use crate::vip_netlink_socket::RouteSocket;
 
 /// What `tc filter show dev … egress` calls it.
 const NAME: &str = "lvsmesh_gate";

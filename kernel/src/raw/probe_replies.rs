@@ -11,7 +11,7 @@ use tokio::net::UdpSocket;
 
 use super::arp::{IGNORE, JUMP_IF_EQUAL, LOAD_WORD, one_of};
 use super::{ETH_P_IP, ETH_P_IPV6, link_address};
-use crate::datagram::receive;
+use crate::datagram_error_queue::receive;
 
 /// Hears packets from some addresses to one of this machine's, on all interfaces.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! What a director makes of the real servers, and of its own fitness.
 
+use lvsmesh_core::director_ranking::{Fitness, Programs, Score};
 use lvsmesh_core::probing::{Differing, Opinion};
-use lvsmesh_core::ranking::{Fitness, Programs, Score};
 
 use crate::internal::v1 as internal;
 

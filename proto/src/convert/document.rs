@@ -3,7 +3,7 @@
 mod check;
 mod discovery;
 mod field_values;
-mod fleet;
+mod fleet_settings;
 mod forwarding;
 mod notifications;
 mod pool;
@@ -56,7 +56,7 @@ pub(super) fn committed(wire: &v1::Document) -> Result<Document, Refused> {
 /// The tree that a file with this document would give.
 fn tree(wire: &v1::Document) -> Value {
     map([
-        ("fleet", wire.fleet.as_ref().map(fleet::tree)),
+        ("fleet", wire.fleet.as_ref().map(fleet_settings::tree)),
         ("vips", Some(values(&wire.vips, vip::tree))),
         ("pools", Some(values(&wire.pools, pool::tree))),
         ("services", Some(values(&wire.services, service::tree))),

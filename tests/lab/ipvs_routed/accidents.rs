@@ -26,7 +26,7 @@ fn the_route_stays_when_every_agent_the_majority_or_a_tracked_file_fails() {
     let mut fleet = start(3, "[track.file.well]\npath = \"NAME/well\"\n");
     let write = |fleet: &RoutedFleet, names: &[&str], value: &str| {
         names.iter().for_each(|name| {
-            std::fs::write(fleet.network.lab.directory(name).join("well"), value).unwrap()
+            std::fs::write(fleet.network.lab.directory(name).join("well"), value).unwrap();
         });
     };
     write(&fleet, &ALL, "0");

@@ -72,14 +72,19 @@ fn with_sync_they_also_survive_a_pool_change() {
 /// The real server of each of 3,000 flows through that director.
 fn choices(fleet: &RoutedFleet, number: u8) -> Vec<u8> {
     fleet.network.lab.on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(number).1));
-    let ask = |port: u16| {
-        let (socket, mut name) = (UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).unwrap(), [0]);
-        socket.set_read_timeout(Some(scaled(Duration::from_secs(1)))).unwrap();
-        socket.send_to(b"?", SERVICE).unwrap();
-        socket.recv(&mut name).unwrap();
-        name[0]
+    let ask = |port: u16| -> std::io::Result<u8> {
+        let (socket, mut name) = (UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))?, [0]);
+        socket.set_read_timeout(Some(scaled(Duration::from_secs(1))))?;
+        socket.send_to(b"?", SERVICE)?;
+        socket.recv(&mut name)?;
+        Ok(name[0])
     };
-    fleet.network.client().namespace.inside(|| (20_000..23_000).map(ask).collect())
+    let all = fleet
+        .network
+        .client()
+        .namespace
+        .inside(|| (20_000..23_000).map(ask).collect::<Result<_, _>>());
+    all.expect("every datagram is answered")
 }
 
 #[test]

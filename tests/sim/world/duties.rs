@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use lvsmesh_agent::raft::node::{NodeEffect, NodeInput};
 use lvsmesh_core::command::{Command, HealthChange};
+use lvsmesh_core::director_ranking::{self, Damping, Fitness, Programs};
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::placement;
-use lvsmesh_core::ranking::{self, Damping, Fitness, Programs};
 use lvsmesh_core::state::{Journal, State};
-use lvsmesh_core::vrrp::fallback::{self, Effect, Fallback, Terms};
+use lvsmesh_core::vrrp::no_quorum_fallback::{self, Effect, Fallback, Terms};
 use lvsmesh_proto::convert;
 use raft::Storage as _;
 
@@ -97,8 +97,11 @@ impl World {
         let rank = u8::try_from(node).unwrap();
         let terms = Terms {
             policy: duties.site.policy,
-            patience: fallback::patience(duties.site.voters, machine.timing.longest().promise),
-            priority: fallback::priority(PRIORITY, rank),
+            patience: no_quorum_fallback::patience(
+                duties.site.voters,
+                machine.timing.longest().promise,
+            ),
+            priority: no_quorum_fallback::priority(PRIORITY, rank),
             rank,
             interval: Duration::from_nanos(ADVERT_INTERVAL),
             source: fleet::address(node),
@@ -181,26 +184,26 @@ impl World {
     // ---- without a quorum ----
 
     /// Feeds the machines of all groups.
-    pub(super) fn tell_groups(&mut self, node: usize, input: fallback::Input) {
+    pub(super) fn tell_groups(&mut self, node: usize, input: no_quorum_fallback::Input) {
         if self.duties.is_some() {
             (0..NETWORKS).for_each(|network| self.tell_group(node, network, input));
         }
     }
 
-    fn tell_group(&mut self, node: usize, network: usize, input: fallback::Input) {
+    fn tell_group(&mut self, node: usize, network: usize, input: no_quorum_fallback::Input) {
         let local = self.machines[node].clock.local(self.now);
         match self.tasks(node).groups[network].step(local, input) {
             None | Some(Effect::Silence) => {}
             Some(Effect::Claim | Effect::Reassert) => self.tasks(node).advert_at[network] = 0,
             Some(Effect::Ask { addresses }) => {
                 if self.duties().site.reaches_gateway(node, network) {
-                    self.tell_group(node, network, fallback::Input::Arbiter);
+                    self.tell_group(node, network, no_quorum_fallback::Input::Arbiter);
                 }
-                self.tell_group(node, network, fallback::Input::Ready);
+                self.tell_group(node, network, no_quorum_fallback::Input::Ready);
                 if addresses
                     && self.neighbours(node, network).iter().any(|it| self.claims(*it, network))
                 {
-                    self.tell_group(node, network, fallback::Input::Sighted);
+                    self.tell_group(node, network, no_quorum_fallback::Input::Sighted);
                 }
             }
         }
@@ -221,18 +224,26 @@ impl World {
         let leased = self.has_lease(node);
         for network in 0..NETWORKS {
             let fit = eligible && self.duties().site.has_carrier(node, network);
-            self.tell_group(node, network, fallback::Input::Fit(fit));
+            self.tell_group(node, network, no_quorum_fallback::Input::Fit(fit));
             self.tell_group(
                 node,
                 network,
-                if leased { fallback::Input::Lease } else { fallback::Input::Timer },
+                if leased {
+                    no_quorum_fallback::Input::Lease
+                } else {
+                    no_quorum_fallback::Input::Timer
+                },
             );
             if self.claims(node, network) && self.now >= self.tasks(node).advert_at[network] {
                 self.tasks(node).advert_at[network] = self.now + ADVERT_INTERVAL;
                 let Terms { priority, source, .. } = *self.tasks(node).groups[network].terms();
                 let priority = if leased { PRIORITY } else { priority };
                 for other in self.neighbours(node, network) {
-                    self.tell_group(other, network, fallback::Input::Heard { priority, source });
+                    self.tell_group(
+                        other,
+                        network,
+                        no_quorum_fallback::Input::Heard { priority, source },
+                    );
                 }
             }
         }
@@ -272,8 +283,13 @@ impl World {
         let others = others.map(|other| (*other, self.fitness(*other))).collect();
         let majority = |count: usize| count > site.voters / 2;
         let electable = majority(answering.iter().filter(|it| !self.log_fails(**it)).count());
-        let better =
-            ranking::successor(&self.fitness(node), others, NETWORKS, electable, site.policy);
+        let better = director_ranking::successor(
+            &self.fitness(node),
+            others,
+            NETWORKS,
+            electable,
+            site.policy,
+        );
         let choice =
             better.as_ref().map(|(to, deficit)| (self.machines[*to].id, deficit.criterion));
         let local = self.machines[node].clock.local(self.now);

@@ -7,7 +7,7 @@ use lvsmesh_agent::raft::storage::StoreError;
 use lvsmesh_core::lease::wire::{self, Header, MAX_LEN};
 use lvsmesh_core::lease::{Effect, Input, Loss, Message};
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::vrrp::fallback;
+use lvsmesh_core::vrrp::no_quorum_fallback;
 use lvsmesh_proto::convert;
 
 use super::{Event, MS, SNAPSHOT_ENTRIES, Time, Violation, World, index};
@@ -77,7 +77,7 @@ impl World {
         match effect {
             Effect::Send { to, message } => {
                 if let Message::Ack { .. } = message {
-                    self.tell_groups(node, fallback::Input::Asked);
+                    self.tell_groups(node, no_quorum_fallback::Input::Asked);
                 }
                 let machine = &self.machines[node];
                 let header = Header {
@@ -124,7 +124,7 @@ impl World {
                 self.note(node, || format!("releases, epoch {epoch}: {why:?}"));
                 let agent = self.machines[node].agent.as_mut().expect("it just stepped");
                 if std::mem::take(&mut agent.claimed) && why == Loss::Expired {
-                    self.tell_groups(node, fallback::Input::Expired);
+                    self.tell_groups(node, no_quorum_fallback::Input::Expired);
                 }
             }
         }
@@ -221,7 +221,7 @@ impl World {
                 }
                 NodeEffect::Gate(request) => self.lease_input(node, Input::Gate(request)),
                 NodeEffect::LeaderHeard => {
-                    self.tell_groups(node, fallback::Input::Contact);
+                    self.tell_groups(node, no_quorum_fallback::Input::Contact);
                     self.lease_input(node, Input::LeaderHeard);
                 }
                 NodeEffect::Restore { data, .. } => {

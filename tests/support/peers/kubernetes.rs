@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use lvsmesh_agent::clients::http::Request;
-use lvsmesh_agent::clients::http_exchange::HttpResponse;
-use lvsmesh_agent::clients::tls::Tls;
+use lvsmesh_agent::external_clients::http::Request;
+use lvsmesh_agent::external_clients::http_exchange::HttpResponse;
+use lvsmesh_agent::external_clients::tls::Tls;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 

@@ -76,9 +76,9 @@ impl RoutedFleet {
             let more = more.replace("NAME", &lab.directory(name).to_string_lossy());
             agent.configure(&format!("[routing]\n{key} = {:?}\n{more}", network.socket(name)));
             if agents.is_empty() {
-                agent.init(FLEET)
+                agent.init(FLEET);
             } else {
-                agent.join(&format!("{}:7400", director(1).1))
+                agent.join(&format!("{}:7400", director(1).1));
             }
             agent.start();
             agents.insert(name.clone(), agent);

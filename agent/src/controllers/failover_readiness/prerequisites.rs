@@ -8,8 +8,8 @@ use lvsmesh_core::doctor::modules::Presence;
 use lvsmesh_core::model::{By, Discovery, Document, HeaderValue, PoolSource, TlsFiles, WebhookUrl};
 use lvsmesh_kernel::modules;
 
-use crate::clients::secret_files::Secrets;
 use crate::config::Config;
+use crate::external_clients::secret_files::Secrets;
 use crate::health::AllowedPrograms;
 
 /// More lines would hide the other warnings.

@@ -8,12 +8,12 @@ use lvsmesh_common::text;
 use lvsmesh_core::model::{KubernetesSource, Secret};
 use tokio::time::timeout;
 
-use super::slices::{GONE, Slices, Status, read};
-use crate::clients::error::ClientError;
-use crate::clients::http::{Lines, Request};
-use crate::clients::http_exchange::{HttpResponse, encoded};
-use crate::clients::secret_files::Secrets;
-use crate::clients::tls::Tls;
+use super::endpoint_slices::{GONE, Slices, Status, read};
+use crate::external_clients::error::ClientError;
+use crate::external_clients::http::{Lines, Request};
+use crate::external_clients::http_exchange::{HttpResponse, encoded};
+use crate::external_clients::secret_files::Secrets;
+use crate::external_clients::tls::Tls;
 
 /// An answer that is not there by then is taken for a failure.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -6,7 +6,7 @@ use hickory_resolver::proto::op::{Header, Message, MessageType, Query, ResponseC
 use hickory_resolver::proto::rr::{self, Name};
 use hickory_resolver::proto::serialize::binary::{BinDecodable as _, BinDecoder};
 use lvsmesh_core::model::{Lookup, RecordType};
-use lvsmesh_kernel::datagram::receive;
+use lvsmesh_kernel::datagram_error_queue::receive;
 
 use crate::health::connect::{ProbeResult, Target, datagrams, fault};
 

@@ -11,8 +11,8 @@ use tonic_health::ServingStatus;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::clients::http2_tasks::Tasks;
-use crate::clients::tls::Encryption;
+use crate::external_clients::http2_tasks::Tasks;
+use crate::external_clients::tls::Encryption;
 use crate::health::connect::{Connection, ProbeResult, Target, authority, open};
 use crate::scripts::program::first_line;
 

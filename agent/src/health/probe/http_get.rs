@@ -12,8 +12,8 @@ use lvsmesh_core::model::{self, Header, Method, Page, Statuses};
 use md5::{Digest as _, Md5};
 use regex_lite::Regex;
 
-use crate::clients::http_exchange::{HttpResponse, exchange, exchange_http2};
-use crate::clients::tls::Encryption;
+use crate::external_clients::http_exchange::{HttpResponse, exchange, exchange_http2};
+use crate::external_clients::tls::Encryption;
 use crate::health::command::AllowedPrograms;
 use crate::health::connect::{ProbeResult, Target, authority, open};
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use lvsmesh_core::model::{Exchange, Pattern};
-use lvsmesh_kernel::datagram::receive;
+use lvsmesh_kernel::datagram_error_queue::receive;
 
 use tokio::time::timeout;
 

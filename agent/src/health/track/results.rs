@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lvsmesh_core::ranking::Score;
+use lvsmesh_core::director_ranking::Score;
 
 /// What one of them says.
 #[derive(Clone, Debug, PartialEq, Eq)]

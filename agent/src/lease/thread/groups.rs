@@ -7,13 +7,13 @@ use std::time::Duration;
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::{Attach, Vip};
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vrrp::fallback::Policy;
+use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::macvlan;
 
 use super::state::{LOOK, RENEW, Thread};
-use crate::lease::group::{Group, LocalAddresses};
+use crate::lease::vip_group::{Group, LocalAddresses};
 
 impl Thread {
     /// Checks what causes no event: new or changed interfaces, foreign masters that have fallen silent.

@@ -4,7 +4,7 @@ use lvsmesh_core::lease::Input;
 
 use super::state::Thread;
 use crate::lease::commands::Order;
-use crate::lease::group::Group;
+use crate::lease::vip_group::Group;
 
 impl Thread {
     pub(super) fn obey(&mut self, order: Order) {

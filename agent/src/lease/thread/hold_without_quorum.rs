@@ -2,12 +2,12 @@
 
 use lvsmesh_core::lease::{Effect, Effects, Message, Phase, Standing};
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vrrp::fallback;
+use lvsmesh_core::vrrp::no_quorum_fallback;
 
 use super::state::Thread;
 use crate::lease::commands::WithoutQuorum;
-use crate::lease::group::{Group, NodeTerms};
 use crate::lease::status::Tenure;
+use crate::lease::vip_group::{Group, NodeTerms};
 
 impl Thread {
     /// Takes the fleet's policy, this node's rank and the other directors.
@@ -24,14 +24,16 @@ impl Thread {
         let votes = self.fleet.voters.contains(&self.lease.id());
         self.fleet.terms.fit = eligible && !witness && votes && self.pace.stopping.is_none();
         self.fleet.terms.patience =
-            fallback::patience(self.fleet.voters.len(), self.timing.longest().promise);
+            no_quorum_fallback::patience(self.fleet.voters.len(), self.timing.longest().promise);
         let node_terms = self.fleet.terms.clone();
         self.with_groups(|group, tools| group.allow(&node_terms, tools));
     }
 
     /// Tells the groups that there is a leader, and with it a quorum.
     pub(super) fn leader_heard(&mut self) {
-        self.with_groups(|group, tools| group.step_fallback(fallback::Input::Contact, tools));
+        self.with_groups(|group, tools| {
+            group.step_fallback(no_quorum_fallback::Input::Contact, tools);
+        });
     }
 
     /// Has groups that are held without a lease released before a promise is made: whoever gets it may hold from then on.
@@ -39,14 +41,18 @@ impl Thread {
         let promises =
             |effect: &Effect| matches!(effect, Effect::Send { message: Message::Ack { .. }, .. });
         if effects.iter().any(promises) {
-            self.with_groups(|group, tools| group.step_fallback(fallback::Input::Asked, tools));
+            self.with_groups(|group, tools| {
+                group.step_fallback(no_quorum_fallback::Input::Asked, tools);
+            });
         }
     }
 
     /// The forwarding table is in place. Matters if it was asked for without a lease, under this number.
     pub(super) fn table_ready_without_lease(&mut self, epoch: u64) {
         if self.hold.unleased_epoch == Some(epoch) {
-            self.with_groups(|group, tools| group.step_fallback(fallback::Input::Ready, tools));
+            self.with_groups(|group, tools| {
+                group.step_fallback(no_quorum_fallback::Input::Ready, tools);
+            });
         }
     }
 

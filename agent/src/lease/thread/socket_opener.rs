@@ -7,7 +7,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use lvsmesh_core::model::Vip;
 
 use crate::lease::commands::{LeaseInputs, Order};
-use crate::lease::group::Group;
+use crate::lease::vip_group::Group;
 
 /// Groups that are being opened.
 pub(super) struct Opening {

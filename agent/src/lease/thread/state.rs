@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use lvsmesh_core::lease::{Effects, Lease, LeaseConfig, Standing, Timing};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::time::{Mono, nanos};
-use lvsmesh_core::vrrp::fallback::Policy;
-use lvsmesh_kernel::route_socket::RouteSocket;
+use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
+use lvsmesh_kernel::vip_netlink_socket::RouteSocket;
 use tokio::sync::watch;
 
 use super::socket_opener::Opening;
@@ -21,9 +21,9 @@ use crate::lease::config::{LeaseStartError, LeaseThreadConfig};
 use crate::lease::counters::Counters;
 use crate::lease::egress_filter::Gates;
 use crate::lease::failover_timing::{Stopwatch, Takeover};
-use crate::lease::group::{Group, NodeTerms, Resources};
-use crate::lease::promise_record::{Bound, FILE, PromiseRecord};
+use crate::lease::persisted_lease_promise::{Bound, FILE, PromiseRecord};
 use crate::lease::status::{LeaseStatus, Tenure};
+use crate::lease::vip_group::{Group, NodeTerms, Resources};
 use crate::raft::Directive;
 use crate::transport::lease_hmac::{Authenticator, LeaseKey};
 

@@ -8,8 +8,8 @@ use lvsmesh_core::model::NodeId;
 use lvsmesh_core::time::Mono;
 
 use super::state::Thread;
-use crate::lease::group::Group;
 use crate::lease::status::Tenure;
+use crate::lease::vip_group::Group;
 use crate::raft::Directive;
 
 /// Added to the rank of a node that hears another member hold without a lease, or has not listened for long enough. It then campaigns ten promises later

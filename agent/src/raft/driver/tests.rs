@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use super::super::storage;
 use super::super::storage::{Disk, Fault, MemoryStore, RedbStore, StoreError};
 use super::*;
-use crate::raft::new_log;
+use crate::raft::initial_log;
 
 /// Nothing here takes this long.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -128,7 +128,7 @@ impl Fleet {
             wire: Wire::default(),
             compaction: Compaction::default(),
         };
-        new_log::found(&fleet.log(NodeId(1)), "test", candidate("n1"), JoinTokens::default())
+        initial_log::found(&fleet.log(NodeId(1)), "test", candidate("n1"), JoinTokens::default())
             .unwrap();
         fleet
     }
@@ -147,7 +147,7 @@ impl Fleet {
         let outcome = leader.handle.propose(admit(name)).await.unwrap();
         let Outcome::Admitted { id } = outcome else { panic!("{outcome:?}") };
         let members = leader.handle.state.borrow().state.members().cloned().collect();
-        new_log::join(&self.log(id), id, &new_log::seed("test", members).unwrap()).unwrap();
+        initial_log::join(&self.log(id), id, &initial_log::seed("test", members).unwrap()).unwrap();
         let running = self.run(id);
         leader.handle.change(Change::AddLearner(id)).await.unwrap();
         leader
@@ -303,7 +303,7 @@ async fn a_failed_write_is_retried_and_the_leader_keeps_its_lease() {
     for fault in [Fault::BeforeWrite, Fault::AtSync] {
         let disk = Disk::default();
         let mut store = MemoryStore::open(&disk);
-        new_log::found_in(&mut store, "test", candidate("n1")).unwrap();
+        initial_log::found_in(&mut store, "test", candidate("n1")).unwrap();
         let wire = Wire::default();
         let one = Running::start(store, NodeId(1), &wire, Compaction::default(), true);
         one.elect().await;

@@ -19,7 +19,7 @@ use super::super::driver::{self, Compaction};
 use super::super::storage::{Disk, MemoryStore};
 use super::*;
 use crate::fixtures::TestFleet;
-use crate::raft::new_log;
+use crate::raft::initial_log;
 
 /// Nothing here takes this long.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -234,15 +234,15 @@ impl Host {
     fn found(listener: TcpListener) -> Self {
         let mut store = MemoryStore::open(&Disk::default());
         let first = candidate("n1", listener.local_addr().unwrap());
-        new_log::found_in(&mut store, "test", first).unwrap();
+        initial_log::found_in(&mut store, "test", first).unwrap();
         Self::start(store, NodeId(1), listener)
     }
 
     /// A further one, which knows those members.
     fn join(id: NodeId, listener: TcpListener, members: Vec<Member>) -> Self {
         let mut store = MemoryStore::open(&Disk::default());
-        let seed = new_log::seed("test", members).unwrap();
-        new_log::join_in(&mut store, id, &seed).unwrap();
+        let seed = initial_log::seed("test", members).unwrap();
+        initial_log::join_in(&mut store, id, &seed).unwrap();
         Self::start(store, id, listener)
     }
 

@@ -10,7 +10,7 @@ use raft::eraftpb::Entry;
 use tempfile::TempDir;
 
 use super::*;
-use crate::raft::new_log;
+use crate::raft::initial_log;
 
 /// Node 2 of three, whose log has one document that is confirmed and a second that is not.
 struct Survivor {
@@ -59,7 +59,7 @@ impl Survivor {
         let state = state.with_doors(JoinTokens::restored([], keys));
         std::fs::create_dir(&config.data_dir).unwrap();
         let mut store = RedbStore::open(&log_path(&config.data_dir)).unwrap();
-        new_log::join_in(&mut store, NodeId(2), &State::default()).unwrap();
+        initial_log::join_in(&mut store, NodeId(2), &State::default()).unwrap();
         let mut snapshot =
             Snapshot { data: convert::encode_snapshot(&state), ..Snapshot::default() };
         let meta = snapshot.mut_metadata();
@@ -195,7 +195,7 @@ async fn a_node_that_has_nothing_or_was_removed_is_no_survivor() {
 
     std::fs::remove_file(&path).unwrap();
     let mut store = RedbStore::open(&path).unwrap();
-    new_log::join_in(&mut store, NodeId(2), &State::default()).unwrap();
+    initial_log::join_in(&mut store, NodeId(2), &State::default()).unwrap();
     drop(store);
     let error = force_new_fleet(&survivor.config, "web", "n2").await.unwrap_err();
     assert!(matches!(error, RecoverError::Empty), "{error}");

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::change::{Change, Detail, Effect};
+use super::change_summary_line::{Change, Detail, Effect};
 
 /// What differs in one object.
 #[derive(Default)]

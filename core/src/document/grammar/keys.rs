@@ -1,7 +1,7 @@
 //! Keys that several maps share.
 
 use super::limits::INTERVAL;
-use super::object::{Key, Kind};
+use super::object_declarations::{Key, Kind};
 
 pub(crate) const VERIFY: Key =
     Key::new("verify", Kind::Boolean, "Verify the server's certificate").default("`true`");

@@ -7,9 +7,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::fault::{Faults, nearest};
-use super::object::{Enumeration, Object};
-use super::rules::outside;
+use super::object_declarations::{Enumeration, Object};
+use super::validation_error::{Faults, nearest};
+use super::validation_rules::outside;
 use super::value::Value;
 use crate::model::text;
 

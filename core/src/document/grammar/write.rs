@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::object::Object;
+use super::object_declarations::Object;
 use super::value::Value;
 use crate::model::text;
 

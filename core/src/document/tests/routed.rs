@@ -1,5 +1,5 @@
 use super::*;
-use crate::document::level::{for_client, keep_hidden, level};
+use crate::document::feature_level::{for_client, keep_hidden, level};
 use crate::model::{Scheduler, SchedulerFlag};
 
 /// [`small`] with a routed group, after the changes.

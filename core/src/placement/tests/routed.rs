@@ -1,6 +1,6 @@
 use super::*;
 use crate::command::{Announcement, Export, Route, RouteReport};
-use crate::routed::{is_relieved, senior};
+use crate::routed_vips::{is_relieved, senior};
 use crate::verdict::{Facts, Reason};
 
 fn document(directors: &[&str]) -> Document {

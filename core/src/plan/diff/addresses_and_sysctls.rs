@@ -8,7 +8,7 @@ use crate::plan::action::{Action, HostAction, Op};
 use crate::plan::addresses_and_sysctls::{Address, LOOPBACK, Raised, Sysctl, Want, guards_arp};
 use crate::plan::desired_kernel_state::{DirectorSide, RealServerSide};
 use crate::plan::forwarding::redirect_sysctls;
-use crate::plan::observed::{Observed, Owned};
+use crate::plan::observed_kernel_state::{Observed, Owned};
 
 /// What has to be done to addresses and sysctls.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::plan::action::{GlobalsAction, Op};
 use crate::plan::addresses_and_sysctls::Raised;
 use crate::plan::ipvs_settings::{Globals, SyncDaemon, Timeout, Timeouts, WantedGlobals};
-use crate::plan::observed::Owned;
+use crate::plan::observed_kernel_state::Owned;
 
 /// What has to be done about IPVS as a whole.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

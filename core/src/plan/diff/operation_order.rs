@@ -13,14 +13,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::addresses_and_sysctls::HostDiff;
+use super::firewall_marks::MarksDiff;
 use super::forwarding::PathDiff;
 use super::ipvs_settings::GlobalsDiff;
-use super::marks::MarksDiff;
-use super::table::TableDiff;
+use super::ipvs_table::TableDiff;
 use crate::plan::action::{Action, GlobalsAction, HostAction, Op, PathAction, TableAction};
 use crate::plan::addresses_and_sysctls::{LOOPBACK, guards_arp};
-use crate::plan::observed::Owned;
-use crate::plan::table::{Destination, ServiceKey};
+use crate::plan::ipvs_table::{Destination, ServiceKey};
+use crate::plan::observed_kernel_state::Owned;
 
 /// Everything that one round has to do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

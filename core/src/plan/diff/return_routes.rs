@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use super::forwarding::{PathDiff, because, unneeded};
 use crate::plan::action::{Op, PathAction};
 use crate::plan::forwarding::{Ours, Paths, Route, Rule};
-use crate::plan::observed::Observed;
+use crate::plan::observed_kernel_state::Observed;
 
 /// Whether answers need that way: not on the machine that holds the gateway itself, where they pass the director anyway. There the kernel would
 /// not even take the route, and one that is left from before would lead nowhere.

@@ -11,7 +11,7 @@ use proptest::collection::{btree_map, btree_set};
 use proptest::option;
 use proptest::prelude::*;
 
-use super::marks::tests as marks_of;
+use super::firewall_marks::tests as marks_of;
 use crate::model::Protocol;
 use crate::plan::ipvs_settings::WantedGlobals;
 use crate::plan::*;
@@ -28,11 +28,11 @@ pub(super) fn perform(kernel: &mut Observed, action: &Action) -> Result<(), &'st
         Action::Host(action) => change_host(kernel, action),
         Action::Path(action) => paths::perform(kernel, action),
         Action::Marks(MarksAction::Set(rules)) => {
-            kernel.marks = marks::Seen::Present { rules: Some(rules.clone()) };
+            kernel.marks = firewall_marks::Seen::Present { rules: Some(rules.clone()) };
             Ok(())
         }
         Action::Marks(MarksAction::Clear) => {
-            kernel.marks = marks::Seen::Absent;
+            kernel.marks = firewall_marks::Seen::Absent;
             Ok(())
         }
     }
@@ -421,7 +421,7 @@ proptest! {
         let (daemons, others): (Vec<_>, Vec<_>) =
             found.withheld.iter().partition(|line| line.contains("sync daemon"));
         let marks = |line: &&&String| line.contains("nft delete table");
-        let anothers = !owned.marks && before.marks != marks::Seen::Absent;
+        let anothers = !owned.marks && before.marks != firewall_marks::Seen::Absent;
         prop_assert!(unreadable || others.iter().filter(marks).count() == others.len());
         prop_assert!(anothers || others.iter().filter(marks).count() == 0);
         if let (Some(before), Some(after)) = (&before.globals, &kernel.globals) {
@@ -453,8 +453,8 @@ proptest! {
         }
 
         let wanted = &plan.director.marks;
-        if !wanted.is_empty() && (owned.marks || before.marks == marks::Seen::Absent) {
-            prop_assert_eq!(&kernel.marks, &marks::Seen::Present { rules: Some(wanted.clone()) });
+        if !wanted.is_empty() && (owned.marks || before.marks == firewall_marks::Seen::Absent) {
+            prop_assert_eq!(&kernel.marks, &firewall_marks::Seen::Present { rules: Some(wanted.clone()) });
         } else if !owned.marks {
             prop_assert_eq!(&kernel.marks, &before.marks, "another's table");
         }
@@ -553,8 +553,8 @@ proptest! {
         if let (Some(globals), Some(wanted)) = (&mut before.globals, &plan.director.globals.daemon) {
             globals.daemons.retain(|daemon| daemon.role != wanted.role);
         }
-        if before.marks == (marks::Seen::Present { rules: Some(plan.director.marks.clone()) }) {
-            before.marks = marks::Seen::Absent;
+        if before.marks == (firewall_marks::Seen::Present { rules: Some(plan.director.marks.clone()) }) {
+            before.marks = firewall_marks::Seen::Absent;
         }
 
         let arriving = diff(&before, &plan, &Owned::default());

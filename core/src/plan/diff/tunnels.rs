@@ -4,7 +4,7 @@ use super::forwarding::{PathDiff, because, unneeded};
 use crate::plan::action::{HostAction, Op, PathAction};
 use crate::plan::addresses_and_sysctls::Address;
 use crate::plan::forwarding::{DUMMY, Ours, Paths, Seen, link_sysctls};
-use crate::plan::observed::Observed;
+use crate::plan::observed_kernel_state::Observed;
 
 pub(super) fn ports(out: &mut PathDiff, seen: &Seen, wanted: &Paths, ours: &Ours, source: &str) {
     for &port in &wanted.ports {

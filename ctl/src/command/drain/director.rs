@@ -8,7 +8,7 @@ use lvsmesh_proto::v1;
 use serde::Serialize;
 
 use crate::client::{Client, Repeat};
-use crate::command::change::author;
+use crate::command::submit_revision::author;
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, present, tell};

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use lvsmesh_core::document::{Change, Detail, Effect};
 use lvsmesh_proto::v1::{Act, HistoryResponse, NodeStatus, Revision};
 
-use crate::completion_kinds::Names;
+use crate::completion_argument_kinds::Names;
 
 /// The object; none: all of them.
 #[derive(Clone, Debug, Default, clap::Args)]

@@ -9,7 +9,7 @@ use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::PerNode;
 use crate::output::{Done, present};
-use lvsmesh_interop::ipvsadm::listing::config;
+use lvsmesh_interop::ipvsadm::listing::timeouts_and_sync_daemon;
 
 /// Print the connection timeouts as `ipvsadm -L --timeout` does. With --all, one line for each director.
 #[derive(Debug, clap::Args)]
@@ -27,13 +27,25 @@ pub(crate) struct Daemon {
 
 impl Timeouts {
     pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        show(options, &self.whose, config::timeouts, config::timeouts_json).await
+        show(
+            options,
+            &self.whose,
+            timeouts_and_sync_daemon::timeouts,
+            timeouts_and_sync_daemon::timeouts_json,
+        )
+        .await
     }
 }
 
 impl Daemon {
     pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
-        show(options, &self.whose, config::daemons, config::daemons_json).await
+        show(
+            options,
+            &self.whose,
+            timeouts_and_sync_daemon::daemons,
+            timeouts_and_sync_daemon::daemons_json,
+        )
+        .await
     }
 }
 

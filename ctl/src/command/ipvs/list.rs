@@ -3,7 +3,7 @@
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use super::merge::merge;
+use super::merge_director_tables::merge;
 use super::node_selection::{Whose, each};
 use crate::client::{Client, Repeat};
 use crate::failure::Failure;

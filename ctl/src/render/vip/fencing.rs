@@ -1,10 +1,10 @@
 //! What keeps everybody but the holder silent, and for how long two machines may answer. See `docs/adr/0006-fences.md` for the reasons.
 
 use lvsmesh_core::model::{Attach, Failback, NoQuorum, text};
-use lvsmesh_core::vrrp::fallback::Policy;
+use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::v1::{FailbackStatus, NodeStatus, StatusResponse, VipStatus};
 
-use crate::render::holder::{is_leased, pending};
+use crate::render::vip_holder::{is_leased, pending};
 
 /// What keeps a holder silent whose lease is over, the innermost first.
 pub(super) fn fences(attach: Attach, seen: &VipStatus) -> Vec<String> {

@@ -1,10 +1,10 @@
 use lvsmesh_core::document::decode;
 use lvsmesh_core::model::{Failback, NoQuorum};
-use lvsmesh_core::vrrp::fallback::Policy;
+use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::v1::{FailbackStatus, NodeStatus};
 
 use super::*;
-use crate::render::holder::pending;
+use crate::render::vip_holder::pending;
 
 fn document(attach: &str) -> Document {
     let yaml = format!(

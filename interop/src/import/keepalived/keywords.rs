@@ -4,12 +4,12 @@
 //! or only newer versions know are marked.
 
 mod check;
+mod definition;
 mod global;
-mod keyword;
-mod server;
+mod virtual_and_real_servers;
 mod vrrp;
 
-pub(super) use keyword::{Context, Inner, Word};
+pub(super) use definition::{Context, Inner, Word};
 use lvsmesh_core::document::reading::nearest;
 
 impl Context {
@@ -28,8 +28,10 @@ impl Context {
             Self::Vrrp => &[vrrp::INSTANCE, vrrp::NOTIFY, vrrp::TRACK],
             Self::Authentication => &[vrrp::AUTHENTICATION],
             Self::AuthHmac => &[vrrp::AUTH_HMAC],
-            Self::VirtualServer => &[server::VIRTUAL, server::TIMING],
-            Self::RealServer => &[server::REAL, server::TIMING],
+            Self::VirtualServer => {
+                &[virtual_and_real_servers::VIRTUAL, virtual_and_real_servers::TIMING]
+            }
+            Self::RealServer => &[virtual_and_real_servers::REAL, virtual_and_real_servers::TIMING],
             Self::Tcp => &[check::CONNECTION, check::TIMING, check::TCP],
             Self::Http => &[check::CONNECTION, check::TIMING, check::HTTP],
             Self::Url => &[check::URL],

@@ -1,13 +1,13 @@
 //! What is foretold is what happens: random pairs of documents on a small fleet with real kernels' rules.
 
 use super::*;
+use crate::change_preview::{Ahead, cut, foresee};
 use crate::command::{Apply, Candidate, Command, Outcome, Readiness};
 use crate::model::{
     Attach, Document, Fleet, Forwarding, NodeId, Pool, RealServer, Role, Scheduler, Service, Sorry,
     Vip,
 };
 use crate::placement::place;
-use crate::preview::{Ahead, cut, foresee};
 use crate::state::State;
 
 /// A director that holds; one that does not and is a real server too; a real server.

@@ -1,6 +1,6 @@
 //! Words of checks.
 
-use super::keyword::{Context, Word, changed, idle, not, taken};
+use super::definition::{Context, Word, changed, idle, not, taken};
 
 const OWN: &str = "belongs to a health check that lvsmesh does not have";
 const TLS: &str = "a connection that closes early counts as a failure";

@@ -1,6 +1,6 @@
 //! Words outside VRRP instances and virtual servers.
 
-use super::keyword::{Context, Word, changed, idle, not, taken};
+use super::definition::{Context, Word, changed, idle, not, taken};
 
 const ALERTS: &str = "all recipients get all events, once for the whole fleet";
 const SCRIPTS: &str = "no script is run at startup or shutdown: use a systemd unit, or `notify.script` in `agent.toml`";

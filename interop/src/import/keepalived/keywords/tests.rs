@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use super::keyword::Age;
+use super::definition::Age;
 use super::*;
 use crate::import::report::Outcome;
 

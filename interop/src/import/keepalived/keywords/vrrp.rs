@@ -1,6 +1,6 @@
 //! Words of VRRP instances and what belongs to them.
 
-use super::keyword::{Context, Word, changed, idle, not, taken};
+use super::definition::{Context, Word, changed, idle, not, taken};
 
 const SCRIPTS: &str = "`notify.script` in `agent.toml`";
 const ALERTS: &str = "all recipients get all events, once for the whole fleet";

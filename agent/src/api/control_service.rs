@@ -1,0 +1,489 @@
+//! The service `Control`: what `lvsctl` calls.
+
+use std::pin::Pin;
+
+use futures_util::{Stream, StreamExt};
+use lvsmesh_proto::v1::control_server::Control;
+use lvsmesh_proto::v1::{self, StatusRequest, StatusResponse};
+use tonic::{Request, Response, Status, Streaming};
+
+use super::handler_state::Handles;
+use super::{
+    apply, backup, ca, change_trace, confirm_change, diagnostics, drain, events, explain_weights,
+    failover, ipvs, operator_certificates, overrides, plan, push_pool_members, read_desired_state,
+    remove_node, tokens, upgrade,
+};
+use crate::fleet::leader_forwarding::CallContext;
+use crate::status::{ipvs_table, traffic, watch};
+use crate::ui;
+
+/// The service.
+#[derive(Clone, Debug)]
+pub struct ControlService {
+    handles: Handles,
+    picture: watch::StatusCache,
+    figures: traffic::TrafficCache,
+}
+
+impl ControlService {
+    /// Answers for this node, and for the fleet through it.
+    #[must_use]
+    pub fn new(handles: Handles) -> Self {
+        let picture = watch::StatusCache::default();
+        let figures = traffic::TrafficCache::new(picture.clone());
+        Self { handles, picture, figures }
+    }
+
+    /// What a call to one node needs besides its message.
+    fn context<T>(request: &Request<T>, repeatable: bool) -> CallContext {
+        CallContext::from_call(request, "", repeatable)
+    }
+}
+
+#[tonic::async_trait]
+impl Control for ControlService {
+    async fn apply(
+        &self,
+        request: Request<v1::ApplyRequest>,
+    ) -> Result<Response<v1::ApplyResponse>, Status> {
+        Ok(Response::new(apply::apply(&self.handles.changes, request).await?))
+    }
+
+    async fn apply_on_trial(
+        &self,
+        request: Request<v1::ApplyOnTrialRequest>,
+    ) -> Result<Response<v1::ApplyOnTrialResponse>, Status> {
+        Ok(Response::new(confirm_change::apply(&self.handles.changes, request).await?))
+    }
+
+    async fn plan(
+        &self,
+        request: Request<v1::PlanRequest>,
+    ) -> Result<Response<v1::PlanResponse>, Status> {
+        let context = Self::context(&request, true);
+        Ok(Response::new(plan::plan(&self.handles.kernel, &context, request.into_inner()).await?))
+    }
+
+    async fn confirm(
+        &self,
+        request: Request<v1::ConfirmRequest>,
+    ) -> Result<Response<v1::ConfirmResponse>, Status> {
+        Ok(Response::new(confirm_change::confirm(&self.handles.fleet, request).await?))
+    }
+
+    async fn get(
+        &self,
+        request: Request<v1::GetRequest>,
+    ) -> Result<Response<v1::GetResponse>, Status> {
+        let (wanted, context) = (request.get_ref().revision, Self::context(&request, true));
+        let client = context.level;
+        let (answer, stale) = read_desired_state::read(
+            &self.handles.fleet,
+            context,
+            |state| read_desired_state::get(state, wanted, client),
+            async |channels, address, context| {
+                let request = context.request(v1::GetRequest { revision: wanted });
+                channels.control(address).get(request).await.map(Response::into_inner)
+            },
+        )
+        .await?;
+        Ok(Response::new(v1::GetResponse { stale, ..answer }))
+    }
+
+    async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
+        Ok(Response::new(watch::look(&self.handles.fleet).await))
+    }
+
+    async fn history(
+        &self,
+        request: Request<v1::HistoryRequest>,
+    ) -> Result<Response<v1::HistoryResponse>, Status> {
+        let limit = request.get_ref().limit;
+        let (answer, stale) = read_desired_state::read(
+            &self.handles.fleet,
+            Self::context(&request, true),
+            |state| Ok(read_desired_state::history(state, limit)),
+            async |channels, address, context| {
+                let request = context.request(v1::HistoryRequest { limit });
+                channels.control(address).history(request).await.map(Response::into_inner)
+            },
+        )
+        .await?;
+        Ok(Response::new(v1::HistoryResponse { stale, ..answer }))
+    }
+
+    async fn list_events(
+        &self,
+        request: Request<v1::ListEventsRequest>,
+    ) -> Result<Response<v1::ListEventsResponse>, Status> {
+        let limit = request.get_ref().limit;
+        let (answer, stale) = read_desired_state::read(
+            &self.handles.fleet,
+            Self::context(&request, true),
+            |state| Ok(events::list(state, limit)),
+            async |channels, address, context| {
+                let request = context.request(v1::ListEventsRequest { limit });
+                channels.control(address).list_events(request).await.map(Response::into_inner)
+            },
+        )
+        .await?;
+        Ok(Response::new(v1::ListEventsResponse { stale, ..answer }))
+    }
+
+    type WatchEventsStream =
+        Pin<Box<dyn Stream<Item = Result<v1::WatchEventsResponse, Status>> + Send>>;
+
+    async fn watch_events(
+        &self,
+        request: Request<v1::WatchEventsRequest>,
+    ) -> Result<Response<Self::WatchEventsStream>, Status> {
+        let stream = events::watch(&self.handles.fleet, request.get_ref().after)
+            .take_until(self.handles.shutdown.clone().cancelled_owned())
+            .take_until(watch::withdrawn(&self.handles.fleet, &request));
+        Ok(Response::new(Box::pin(stream)))
+    }
+
+    type WatchStream = Pin<Box<dyn Stream<Item = Result<StatusResponse, Status>> + Send>>;
+
+    async fn watch(
+        &self,
+        request: Request<StatusRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let after = request.get_ref().after;
+        let stream = watch::watch(self.handles.fleet.clone(), self.picture.clone(), after)
+            .take_until(self.handles.shutdown.clone().cancelled_owned())
+            .take_until(watch::withdrawn(&self.handles.fleet, &request));
+        Ok(Response::new(Box::pin(stream)))
+    }
+
+    type WatchTrafficStream =
+        Pin<Box<dyn Stream<Item = Result<v1::WatchTrafficResponse, Status>> + Send>>;
+
+    async fn watch_traffic(
+        &self,
+        request: Request<v1::WatchTrafficRequest>,
+    ) -> Result<Response<Self::WatchTrafficStream>, Status> {
+        let stream = traffic::watch(self.handles.kernel.clone(), self.figures.clone())
+            .take_until(self.handles.shutdown.clone().cancelled_owned())
+            .take_until(watch::withdrawn(&self.handles.fleet, &request));
+        Ok(Response::new(Box::pin(stream)))
+    }
+
+    async fn failover(
+        &self,
+        request: Request<v1::FailoverRequest>,
+    ) -> Result<Response<v1::FailoverResponse>, Status> {
+        Ok(Response::new(failover::failover(&self.handles.handover, request).await?))
+    }
+
+    async fn set_override(
+        &self,
+        request: Request<v1::SetOverrideRequest>,
+    ) -> Result<Response<v1::SetOverrideResponse>, Status> {
+        Ok(Response::new(overrides::set(&self.handles.fleet, request).await?))
+    }
+
+    async fn explain(
+        &self,
+        request: Request<v1::ExplainRequest>,
+    ) -> Result<Response<v1::ExplainResponse>, Status> {
+        Ok(Response::new(explain_weights::explain(&self.handles.kernel, request).await?))
+    }
+
+    async fn trace(
+        &self,
+        request: Request<v1::TraceRequest>,
+    ) -> Result<Response<v1::TraceResponse>, Status> {
+        let context = Self::context(&request, true);
+        Ok(Response::new(
+            change_trace::trace(&self.handles.traces, &context, request.into_inner()).await?,
+        ))
+    }
+
+    async fn drain(
+        &self,
+        request: Request<v1::DrainRequest>,
+    ) -> Result<Response<v1::DrainResponse>, Status> {
+        Ok(Response::new(drain::drain(&self.handles.fleet, request).await?))
+    }
+
+    async fn drain_director(
+        &self,
+        request: Request<v1::DrainDirectorRequest>,
+    ) -> Result<Response<v1::DrainDirectorResponse>, Status> {
+        Ok(Response::new(super::drain_director::drain(&self.handles.fleet, request).await?))
+    }
+
+    async fn remove_node(
+        &self,
+        request: Request<v1::RemoveNodeRequest>,
+    ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
+        Ok(Response::new(remove_node::remove(&self.handles.handover, request).await?))
+    }
+
+    async fn force_remove_node(
+        &self,
+        request: Request<v1::RemoveNodeRequest>,
+    ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
+        Ok(Response::new(remove_node::force(&self.handles.handover, request).await?))
+    }
+
+    async fn list_ipvs(
+        &self,
+        request: Request<v1::ListIpvsRequest>,
+    ) -> Result<Response<v1::ListIpvsResponse>, Status> {
+        let context = Self::context(&request, true);
+        let name = request.into_inner().node;
+        let answer = self.handles.fleet.at_node(
+            &context,
+            &name,
+            async || ipvs_table::read(&self.handles.kernel).await,
+            async |mut control, node| {
+                control.list_ipvs(context.request(v1::ListIpvsRequest { node })).await
+            },
+        );
+        Ok(Response::new(answer.await?))
+    }
+
+    type ListIpvsConnectionsStream = ipvs::Pieces;
+
+    async fn list_ipvs_connections(
+        &self,
+        request: Request<v1::ListIpvsConnectionsRequest>,
+    ) -> Result<Response<Self::ListIpvsConnectionsStream>, Status> {
+        let context = Self::context(&request, true);
+        let name = request.into_inner().node;
+        let pieces = self.handles.fleet.at_node(
+            &context,
+            &name,
+            async || ipvs::connections(&self.handles.fleet),
+            async |mut control, node| {
+                let request = context.request(v1::ListIpvsConnectionsRequest { node });
+                let answer = control.list_ipvs_connections(request).await?;
+                Ok(answer.map(|pieces| -> ipvs::Pieces { pieces.boxed() }))
+            },
+        );
+        let stream = pieces.await?.take_until(self.handles.shutdown.clone().cancelled_owned());
+        Ok(Response::new(Box::pin(stream)))
+    }
+
+    async fn get_ipvs_config(
+        &self,
+        request: Request<v1::GetIpvsConfigRequest>,
+    ) -> Result<Response<v1::GetIpvsConfigResponse>, Status> {
+        let context = Self::context(&request, true);
+        let name = request.into_inner().node;
+        let answer = self.handles.fleet.at_node(
+            &context,
+            &name,
+            async || ipvs::config(&self.handles.fleet).await,
+            async |mut control, node| {
+                control.get_ipvs_config(context.request(v1::GetIpvsConfigRequest { node })).await
+            },
+        );
+        Ok(Response::new(answer.await?))
+    }
+
+    async fn examine(
+        &self,
+        request: Request<v1::ExamineRequest>,
+    ) -> Result<Response<v1::ExamineResponse>, Status> {
+        let context = Self::context(&request, true);
+        let own = &self.handles.fleet.identity.name;
+        let name = Some(request.into_inner().node).filter(|name| !name.is_empty());
+        let answer = self.handles.fleet.at_node(
+            &context,
+            name.as_ref().unwrap_or(own),
+            async || {
+                let findings = self.handles.doctor.examine().await;
+                Ok(v1::ExamineResponse {
+                    node: own.clone(),
+                    findings: findings.iter().map(Into::into).collect(),
+                })
+            },
+            async |mut control, node| {
+                control.examine(context.request(v1::ExamineRequest { node })).await
+            },
+        );
+        Ok(Response::new(answer.await?))
+    }
+
+    async fn describe(
+        &self,
+        request: Request<v1::DescribeRequest>,
+    ) -> Result<Response<v1::DescribeResponse>, Status> {
+        let context = Self::context(&request, true);
+        let own = &self.handles.fleet.identity.name;
+        let name = Some(request.into_inner().node).filter(|name| !name.is_empty());
+        let answer = self.handles.fleet.at_node(
+            &context,
+            name.as_ref().unwrap_or(own),
+            async || Ok(diagnostics::describe(own, &self.handles.diagnostics).await),
+            async |mut control, node| {
+                control.describe(context.request(v1::DescribeRequest { node })).await
+            },
+        );
+        Ok(Response::new(answer.await?))
+    }
+
+    async fn zero_ipvs(
+        &self,
+        request: Request<v1::ZeroIpvsRequest>,
+    ) -> Result<Response<v1::ZeroIpvsResponse>, Status> {
+        let context = Self::context(&request, false);
+        let message = request.into_inner();
+        let answer = self.handles.fleet.at_node(
+            &context,
+            &message.node,
+            async || ipvs::zero(&self.handles.fleet, &context, &message).await,
+            async |mut control, node| {
+                let message = v1::ZeroIpvsRequest { node, ..message.clone() };
+                control.zero_ipvs(context.request(message)).await
+            },
+        );
+        Ok(Response::new(answer.await?))
+    }
+
+    async fn restore_ipvs(
+        &self,
+        request: Request<v1::RestoreIpvsRequest>,
+    ) -> Result<Response<v1::RestoreIpvsResponse>, Status> {
+        let context = Self::context(&request, false);
+        let message = request.into_inner();
+        let answer = self.handles.fleet.at_node(
+            &context,
+            &message.node,
+            async || ipvs::bring_back(&self.handles.kernel, &context, &message).await,
+            async |mut control, node| {
+                let message = v1::RestoreIpvsRequest { node, ..message.clone() };
+                control.restore_ipvs(context.request(message)).await
+            },
+        );
+        Ok(Response::new(answer.await?))
+    }
+
+    type SyncPoolStream = push_pool_members::Answers;
+
+    async fn sync_pool(
+        &self,
+        request: Request<Streaming<v1::SyncPoolRequest>>,
+    ) -> Result<Response<Self::SyncPoolStream>, Status> {
+        let withdrawn = watch::withdrawn(&self.handles.fleet, &request);
+        let answers = push_pool_members::sync(&self.handles.pools, request).await?;
+        let answers = answers
+            .take_until(self.handles.shutdown.clone().cancelled_owned())
+            .take_until(withdrawn);
+        Ok(Response::new(Box::pin(answers)))
+    }
+
+    type SaveSnapshotStream = backup::Pieces;
+
+    async fn save_snapshot(
+        &self,
+        request: Request<v1::SaveSnapshotRequest>,
+    ) -> Result<Response<Self::SaveSnapshotStream>, Status> {
+        let context = Self::context(&request, true);
+        let pieces = backup::save(&self.handles.fleet, &context, request.get_ref().stale).await?;
+        Ok(Response::new(Box::pin(
+            pieces.take_until(self.handles.shutdown.clone().cancelled_owned()),
+        )))
+    }
+
+    async fn create_token(
+        &self,
+        request: Request<v1::CreateTokenRequest>,
+    ) -> Result<Response<v1::CreateTokenResponse>, Status> {
+        Ok(Response::new(tokens::create(&self.handles.pki, request).await?))
+    }
+
+    async fn list_tokens(
+        &self,
+        request: Request<v1::ListTokensRequest>,
+    ) -> Result<Response<v1::ListTokensResponse>, Status> {
+        Ok(Response::new(tokens::list(&self.handles.pki, request).await?))
+    }
+
+    async fn revoke_token(
+        &self,
+        request: Request<v1::RevokeTokenRequest>,
+    ) -> Result<Response<v1::RevokeTokenResponse>, Status> {
+        Ok(Response::new(tokens::revoke(&self.handles.pki, request).await?))
+    }
+
+    async fn list_certificates(
+        &self,
+        _: Request<v1::ListCertificatesRequest>,
+    ) -> Result<Response<v1::ListCertificatesResponse>, Status> {
+        Ok(Response::new(ca::list(&self.handles.pki).await))
+    }
+
+    async fn rotate_authority(
+        &self,
+        request: Request<v1::RotateAuthorityRequest>,
+    ) -> Result<Response<v1::RotateAuthorityResponse>, Status> {
+        Ok(Response::new(ca::rotate(&self.handles.pki, request).await?))
+    }
+
+    async fn who_am_i(
+        &self,
+        request: Request<v1::WhoAmIRequest>,
+    ) -> Result<Response<v1::WhoAmIResponse>, Status> {
+        Ok(Response::new(operator_certificates::who_am_i(&self.handles.fleet, &request)))
+    }
+
+    async fn open_page(
+        &self,
+        request: Request<v1::OpenPageRequest>,
+    ) -> Result<Response<v1::OpenPageResponse>, Status> {
+        Ok(Response::new(ui::login_link::open(&self.handles.ui, request).await?))
+    }
+
+    async fn create_operator(
+        &self,
+        request: Request<v1::CreateOperatorRequest>,
+    ) -> Result<Response<v1::CreateOperatorResponse>, Status> {
+        Ok(Response::new(operator_certificates::create(&self.handles.pki, request).await?))
+    }
+
+    async fn list_operators(
+        &self,
+        request: Request<v1::ListOperatorsRequest>,
+    ) -> Result<Response<v1::ListOperatorsResponse>, Status> {
+        Ok(Response::new(operator_certificates::list(&self.handles.pki, request).await?))
+    }
+
+    async fn revoke_operator(
+        &self,
+        request: Request<v1::RevokeOperatorRequest>,
+    ) -> Result<Response<v1::RevokeOperatorResponse>, Status> {
+        Ok(Response::new(operator_certificates::revoke(&self.handles.pki, request).await?))
+    }
+
+    async fn get_upgrade(
+        &self,
+        _: Request<v1::GetUpgradeRequest>,
+    ) -> Result<Response<v1::GetUpgradeResponse>, Status> {
+        Ok(Response::new(upgrade::status(&self.handles.fleet).await))
+    }
+
+    async fn finalize_upgrade(
+        &self,
+        request: Request<v1::FinalizeUpgradeRequest>,
+    ) -> Result<Response<v1::FinalizeUpgradeResponse>, Status> {
+        Ok(Response::new(upgrade::finalize(&self.handles.fleet, request).await?))
+    }
+
+    async fn version(
+        &self,
+        _: Request<v1::VersionRequest>,
+    ) -> Result<Response<v1::VersionResponse>, Status> {
+        Ok(Response::new(v1::VersionResponse {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            node: self.handles.fleet.identity.name.clone(),
+            fleet: self.handles.fleet.identity.fleet.clone(),
+            remembers_requests: self.handles.fleet.remembers(),
+            level: lvsmesh_core::version::LEVEL,
+            commit: lvsmesh_proto::version::COMMIT.to_owned(),
+        }))
+    }
+}

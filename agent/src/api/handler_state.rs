@@ -1,0 +1,42 @@
+//! The subsystems that the gRPC services dispatch to. Each handler takes only the one that it needs.
+
+use super::pending_change::Changes;
+use crate::api::change_trace::Traces;
+use crate::api::push_pool_members::PoolSync;
+use crate::controllers::real_server_order_sync::HashOrder;
+use crate::controllers::vip_handover::Handover;
+use crate::doctor::Doctor;
+use crate::fleet::clone_detection::CloneDetector;
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::voter_shutdown_notices::Resignations;
+use crate::health::AllowedPrograms;
+use crate::pki::handle::Pki;
+use crate::reconcile::NodeReport;
+use crate::status::diagnostics::Diagnostics;
+use crate::status::ipvs_table::KernelReader;
+use crate::ui::WebUi;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+/// Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Handles {
+    pub(crate) fleet: FleetHandle,
+    /// The reconciler's latest report.
+    pub(crate) reconciled: watch::Receiver<NodeReport>,
+    pub(crate) pki: Pki,
+    pub(crate) changes: Changes,
+    pub(crate) kernel: KernelReader,
+    pub(crate) handover: Handover,
+    pub(crate) hash_order: HashOrder,
+    pub(crate) pools: PoolSync,
+    pub(crate) traces: Traces,
+    pub(crate) doctor: Doctor,
+    pub(crate) diagnostics: Diagnostics,
+    pub(crate) ui: WebUi,
+    pub(crate) clones: CloneDetector,
+    pub(crate) resignations: Resignations,
+    pub(crate) programs: Arc<AllowedPrograms>,
+    pub(crate) shutdown: CancellationToken,
+}

@@ -1,0 +1,279 @@
+//! `lvsctl operator`: certificates with which people run the fleet from elsewhere. `lvsctl auth`: who somebody is.
+
+use std::time::Duration;
+
+use lvsmesh_core::command::Command;
+use lvsmesh_core::model::text;
+use lvsmesh_core::pki::ca_rotation;
+use lvsmesh_core::pki::operators::{Operator, OperatorRole};
+use lvsmesh_core::state::State;
+use lvsmesh_core::version::Feature;
+use lvsmesh_kernel::chain;
+use lvsmesh_kernel::clock::unix_ms;
+use lvsmesh_proto::v1;
+use tonic::{Request, Response};
+use x509_parser::prelude::{FromDer as _, X509Certificate};
+
+use super::authorization::permissions;
+use super::read_desired_state;
+use crate::fleet::call_error::CallError;
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::leader_forwarding::CallContext;
+use crate::pki::handle::Pki;
+use crate::pki::issuer::Issuer;
+use crate::pki::issuer::{self, Subject};
+use crate::pki::key_store::KeyStore;
+use crate::tls::peer_identity::{Caller, PeerKind};
+
+/// Longest life of a certificate.
+const LONGEST: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+
+/// What is asked for.
+struct Wish {
+    name: String,
+    role: OperatorRole,
+    lifetime: Duration,
+    request: issuer::Request,
+}
+
+impl Wish {
+    fn of(message: &v1::CreateOperatorRequest) -> Result<Self, CallError> {
+        let wrong = |field, reason: String| CallError::Field { field, reason };
+        let v1::CreateOperatorRequest { name, role, lifetime_ms, request } = message;
+        if !text::is_name(name) {
+            let reason =
+                format!("invalid name `{name}`: expected 1 to 63 characters of a-z, 0-9 and `-`");
+            return Err(wrong("name", reason));
+        }
+        let role = OperatorRole::named(role).ok_or_else(|| {
+            let roles = OperatorRole::ALL.map(OperatorRole::name).join(", ");
+            wrong("role", format!("invalid role `{role}`: expected one of {roles}"))
+        })?;
+        let lifetime = Duration::from_millis(*lifetime_ms);
+        if lifetime.is_zero() || lifetime > LONGEST {
+            let reason = "a certificate lives for up to 366 days".to_owned();
+            return Err(wrong("lifetime_ms", reason));
+        }
+        let request =
+            issuer::Request::read(request).map_err(|error| wrong("request", chain(&error)))?;
+        Ok(Self { name: name.clone(), role, lifetime, request })
+    }
+}
+
+pub(super) async fn create(
+    pki: &Pki,
+    request: Request<v1::CreateOperatorRequest>,
+) -> Result<v1::CreateOperatorResponse, CallError> {
+    let keys = pki.keys.as_ref().ok_or(CallError::NoOperators)?;
+    let context = CallContext::from_call(&request, "", false);
+    let message = request.into_inner();
+    let wish = Wish::of(&message)?;
+    pki.fleet
+        .leader
+        .call(
+            &context,
+            || async { issue(&pki.fleet, &*pki.issuer(keys).await?, None, &wish, &context).await },
+            async |channels, address| {
+                channels
+                    .control(address)
+                    .create_operator(context.request(message.clone()))
+                    .await
+                    .map(Response::into_inner)
+            },
+        )
+        .await
+}
+
+/// A certificate from the CA `to` for the operator who asks, with the same name, role and end. `None` for root on a node, who has no login.
+pub(super) async fn renew(
+    pki: &Pki,
+    context: &CallContext,
+    request: &[u8],
+    to: ca_rotation::Pin,
+) -> Result<Option<v1::CreateOperatorResponse>, CallError> {
+    let state = pki.fleet.applied();
+    let name = context
+        .author
+        .strip_prefix("operator/")
+        .filter(|_| !request.is_empty() && state.allows(Feature::RenewalAtRotation));
+    let own = state
+        .operators()
+        .all()
+        .filter(|it| Some(it.name.as_str()) == name && it.role == OperatorRole::Admin);
+    let issuer =
+        pki.keys.iter().flat_map(KeyStore::issuers).find(|issuer| issuer.pin() == to.into());
+    let Some((own, issuer)) = own.max_by_key(|it| it.end_ms).zip(issuer) else { return Ok(None) };
+    let wish = Wish::of(&v1::CreateOperatorRequest {
+        name: own.name.clone(),
+        role: own.role.to_string(),
+        lifetime_ms: own.end_ms.saturating_sub(unix_ms()),
+        request: request.to_vec(),
+    })?;
+    issue(&pki.fleet, &issuer, Some(to), &wish, context).await.map(Some)
+}
+
+/// What the leader does.
+async fn issue(
+    fleet: &FleetHandle,
+    issuer: &Issuer,
+    ahead_by: Option<ca_rotation::Pin>,
+    wish: &Wish,
+    context: &CallContext,
+) -> Result<v1::CreateOperatorResponse, CallError> {
+    let fleet_name = fleet.identity.fleet.clone();
+    let subject = Subject { fleet: &fleet_name, name: &wish.name };
+    let certificate = issuer
+        .sign_operator(&wish.request, subject, wish.role, wish.lifetime)
+        .map_err(|error| CallError::Internal { doing: "sign", reason: chain(&error) })?;
+    let unix_ms = unix_ms();
+    let lifetime = u64::try_from(wish.lifetime.as_millis()).unwrap_or(u64::MAX);
+    let operator = Operator {
+        name: wish.name.clone(),
+        role: wish.role,
+        key: wish.request.fingerprint(),
+        end_ms: unix_ms.saturating_add(lifetime),
+        author: context.author.clone(),
+        outgoing: false,
+        ahead_by,
+    };
+    let what = format!("operator create {} --role {}", wish.name, wish.role);
+    let command = Command::AddOperator { operator: operator.clone(), unix_ms };
+    fleet.propose_for(context, what, command).await?;
+    tracing::info!(name = wish.name, role = %wish.role, author = context.author, "operator certificate issued");
+    Ok(v1::CreateOperatorResponse {
+        operator: Some((&operator).into()),
+        fleet: fleet_name,
+        endpoints: endpoints(&fleet.applied()),
+        certificate,
+        authority: issuer.trusted(fleet.applied().authorities()),
+    })
+}
+
+/// The directors: what real servers pass on, they do not believe.
+fn endpoints(state: &State) -> Vec<String> {
+    let directors = state.members().filter(|member| member.is_director());
+    directors.map(|member| member.grpc.to_string()).collect()
+}
+
+pub(super) async fn list(
+    pki: &Pki,
+    request: Request<v1::ListOperatorsRequest>,
+) -> Result<v1::ListOperatorsResponse, CallError> {
+    if pki.keys.is_none() {
+        return Err(CallError::NoOperators);
+    }
+    let (answer, stale) = read_desired_state::read(
+        &pki.fleet,
+        CallContext::from_call(&request, "", true),
+        |state| {
+            let now = unix_ms();
+            let valid = state.operators().all().filter(|operator| now < operator.end_ms);
+            let operators = valid.map(Into::into).collect();
+            Ok(v1::ListOperatorsResponse { operators, stale: false })
+        },
+        async |channels, address, context| {
+            let request = context.request(v1::ListOperatorsRequest {});
+            channels.control(address).list_operators(request).await.map(Response::into_inner)
+        },
+    )
+    .await?;
+    Ok(v1::ListOperatorsResponse { stale, ..answer })
+}
+
+pub(super) async fn revoke(
+    pki: &Pki,
+    request: Request<v1::RevokeOperatorRequest>,
+) -> Result<v1::RevokeOperatorResponse, CallError> {
+    if pki.keys.is_none() {
+        return Err(CallError::NoOperators);
+    }
+    let context = CallContext::from_call(&request, "", false);
+    let message = request.into_inner();
+    pki.fleet
+        .leader
+        .call(
+            &context,
+            || async {
+                let which = message.which.clone();
+                let state = pki.fleet.applied();
+                let operators = state.operators().called(&which).map(Into::into).collect();
+                let what = format!("operator revoke {which}");
+                pki.fleet.propose_for(&context, what, Command::RevokeOperator { which }).await?;
+                tracing::info!(which = message.which, author = context.author, "operator revoked");
+                Ok(v1::RevokeOperatorResponse { operators })
+            },
+            async |channels, address| {
+                channels
+                    .control(address)
+                    .revoke_operator(context.request(message.clone()))
+                    .await
+                    .map(Response::into_inner)
+            },
+        )
+        .await
+}
+
+/// Who the caller is to this agent.
+pub(super) fn who_am_i(
+    fleet: &FleetHandle,
+    request: &Request<v1::WhoAmIRequest>,
+) -> v1::WhoAmIResponse {
+    let context = CallContext::from_call(request, &request.get_ref().unverified_author, true);
+    // A machine may do to itself what its role does not allow.
+    let own = match request.extensions().get::<Caller>() {
+        Some(Caller::Local(node)) => Some(node.as_str()),
+        Some(Caller::Certified(peer)) if peer.kind == PeerKind::Node => Some(peer.name.as_str()),
+        Some(Caller::Certified(_) | Caller::Stranger | Caller::Unverified) | None => None,
+    };
+    let certificates = request.peer_certs();
+    let end = certificates.as_ref().and_then(|chain| {
+        let (_, certificate) = X509Certificate::from_der(chain.first()?).ok()?;
+        u64::try_from(certificate.validity().not_after.timestamp()).ok()
+    });
+    // With the fleet's own CA, the leader takes no change from an operator through a real server.
+    let state = fleet.applied();
+    let passes_on = state.doors().are_unused()
+        || state.member(fleet.identity.id).is_none_or(|own| own.is_director());
+    v1::WhoAmIResponse {
+        name: context.author,
+        role: context.role.to_string(),
+        fleet: fleet.identity.fleet.clone(),
+        from: context.from.map_or_else(String::new, |address| address.to_string()),
+        end_unix_ms: end.map_or(0, |seconds| seconds.saturating_mul(1000)),
+        node: fleet.identity.name.clone(),
+        permissions: permissions(if passes_on { context.role } else { OperatorRole::Viewer }, own),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::KeyPair;
+
+    use super::*;
+
+    #[test]
+    fn a_wish_that_no_certificate_can_fulfil_names_its_field() {
+        let good = || v1::CreateOperatorRequest {
+            name: "ada".into(),
+            role: "editor".into(),
+            lifetime_ms: 1000,
+            request: issuer::Request::write(&KeyPair::generate().unwrap()).unwrap(),
+        };
+        assert!(Wish::of(&good()).is_ok());
+        #[rustfmt::skip]
+        let cases = [
+            ("name",        v1::CreateOperatorRequest { name: "Ada Lovelace".into(), ..good() }),
+            ("name",        v1::CreateOperatorRequest { name: String::new(), ..good() }),
+            ("role",        v1::CreateOperatorRequest { role: "boss".into(), ..good() }),
+            ("lifetime_ms", v1::CreateOperatorRequest { lifetime_ms: 0, ..good() }),
+            ("lifetime_ms", v1::CreateOperatorRequest { lifetime_ms: u64::MAX, ..good() }),
+            ("request",     v1::CreateOperatorRequest { request: vec![1], ..good() }),
+        ];
+        for (expected, message) in cases {
+            let Err(CallError::Field { field, .. }) = Wish::of(&message) else {
+                panic!("{message:?} was taken")
+            };
+            assert_eq!(field, expected);
+        }
+    }
+}

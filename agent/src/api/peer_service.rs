@@ -1,0 +1,422 @@
+//! The service `Peer`: what agents call at each other.
+
+use std::collections::BTreeSet;
+
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use lvsmesh_core::command::{Candidate, Command, Outcome, Readiness};
+use lvsmesh_core::failback::SAMPLE;
+use lvsmesh_core::model::NodeId;
+use lvsmesh_kernel::chain;
+use lvsmesh_proto::internal::v1::peer_server::Peer;
+use lvsmesh_proto::internal::v1::{self as wire, JoinRequest, JoinResponse, Verdict};
+use tonic::{Request, Response, Status, Streaming};
+
+use super::handler_state::Handles;
+use super::real_server_readiness::Reports;
+use super::{ca, change_trace, dry_run, enrolment};
+use crate::controllers::{failback, local_journal_commit, real_server_order_sync};
+use crate::doctor::state_consistency;
+use crate::fleet::call_error::CallError;
+use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::peer_authentication::Judgement;
+use crate::fleet::removal_detection::NonMemberKind;
+use crate::fleet::status_reports;
+use crate::health::probe_server;
+use crate::routed_vips::director_heartbeat;
+use crate::status::ipvs_table::failed;
+use crate::status::watch::withdrawn;
+use crate::tls::peer_identity::Caller;
+
+/// The service.
+#[derive(Clone, Debug)]
+pub struct PeerService {
+    handles: Handles,
+    reports: Reports,
+}
+
+impl PeerService {
+    /// Answers for this node.
+    #[must_use]
+    pub fn new(handles: Handles) -> Self {
+        Self { handles, reports: Reports::default() }
+    }
+
+    async fn admit(&self, request: Request<JoinRequest>) -> Result<JoinResponse, CallError> {
+        let caller = request.extensions().get::<Caller>().cloned();
+        // Not repeatable: a second admission gives a second id, and the first id would be a voter that never starts.
+        let context = CallContext::from_call(&request, "", false);
+        let message = request.into_inner();
+        let candidate = Candidate::try_from(&message.candidate.clone().unwrap_or_default())
+            .map_err(|error| CallError::Field { field: "candidate", reason: chain(&error) })?;
+        if self.handles.pki.keys.is_some() {
+            return Err(CallError::NeedsToken);
+        }
+        match &caller {
+            Some(Caller::Certified(peer)) if !context.forwarded && peer.name != candidate.name => {
+                return Err(CallError::Field {
+                    field: "candidate.name",
+                    reason: format!(
+                        "`{}` does not match the client certificate of {peer}",
+                        candidate.name
+                    ),
+                });
+            }
+            Some(Caller::Unverified) | None => tracing::warn!(
+                name = candidate.name,
+                "a node is joining without TLS: the lease key is sent to it unencrypted"
+            ),
+            Some(Caller::Certified(_) | Caller::Local(_) | Caller::Stranger) => {}
+        }
+        self.handles
+            .fleet
+            .leader
+            .call(
+                &context,
+                || self.admit_here(candidate.clone(), message.level),
+                async |channels, address| {
+                    channels
+                        .peer(address)
+                        .join(context.request(message.clone()))
+                        .await
+                        .map(Response::into_inner)
+                },
+            )
+            .await
+    }
+
+    /// Takes one batch of Raft's messages, if it is meant for this node and its sender is a member.
+    async fn take(
+        &self,
+        caller: Option<&Caller>,
+        batch: &wire::RaftBatch,
+    ) -> Result<(), CallError> {
+        let identity = &self.handles.fleet.identity;
+        if batch.fleet != identity.fleet {
+            return Err(CallError::Field {
+                field: "fleet",
+                reason: format!(
+                    "wrong fleet `{}`: this agent is in fleet `{}`",
+                    batch.fleet, identity.fleet
+                ),
+            });
+        }
+        if batch.to != identity.id.0 {
+            return Err(CallError::Field {
+                field: "to",
+                reason: format!("wrong node ID {}: this is node {}", batch.to, identity.id),
+            });
+        }
+        self.handles.fleet.check_sender(caller, batch.from)?;
+        let from = NodeId(batch.from);
+        match self
+            .handles
+            .fleet
+            .judge(&self.handles.clones, from, batch.incarnation, batch.epoch)
+            .await
+        {
+            Judgement::Member => {}
+            Judgement::Outcast(non_member) | Judgement::Mine(non_member) => {
+                return Err(CallError::NoMember(non_member));
+            }
+        }
+        self.handles.fleet.raft.introduce(from, &batch.address);
+        self.handles
+            .fleet
+            .raft
+            .deliver(from, &batch.messages)
+            .map_err(|error| CallError::Field { field: "messages", reason: chain(&error) })
+    }
+
+    async fn admit_here(
+        &self,
+        candidate: Candidate,
+        level: u32,
+    ) -> Result<JoinResponse, CallError> {
+        let name = candidate.name.clone();
+        let _admission = self.handles.fleet.may_join(&name, level).await?;
+        let outcome = self.handles.fleet.leader.propose(Command::Admit(candidate)).await?;
+        let Outcome::Admitted { id } = outcome else { return Err(CallError::unexpected(&outcome)) };
+        tracing::info!(%name, %id, "node admitted");
+        self.handles.pki.welcome(id).await
+    }
+}
+
+/// No agent sends more digests than a sample has.
+fn compared(request: &wire::CompareRequest) -> Result<BTreeSet<u64>, CallError> {
+    let count = request.digests.len();
+    if count > SAMPLE {
+        let reason = format!("{count} items exceed the limit of {SAMPLE}");
+        return Err(CallError::Field { field: "digests", reason });
+    }
+    Ok(request.digests.iter().copied().collect())
+}
+
+#[tonic::async_trait]
+impl Peer for PeerService {
+    async fn raft(
+        &self,
+        request: Request<Streaming<wire::RaftBatch>>,
+    ) -> Result<Response<wire::RaftClosed>, Status> {
+        let caller = request.extensions().get::<Caller>().cloned();
+        let mut batches =
+            std::pin::pin!(request.into_inner().take_until(self.handles.shutdown.cancelled()));
+        while let Some(batch) = batches.next().await {
+            let batch = batch?;
+            self.take(caller.as_ref(), &batch).await?;
+        }
+        Ok(Response::new(wire::RaftClosed {}))
+    }
+
+    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
+        Ok(Response::new(self.admit(request).await?))
+    }
+
+    async fn report(
+        &self,
+        request: Request<wire::ReportRequest>,
+    ) -> Result<Response<wire::ReportResponse>, Status> {
+        let caller = request.extensions().get::<Caller>().cloned();
+        let context = CallContext::from_call(&request, "", true);
+        let message = request.into_inner();
+        let readiness = Readiness::from(message.readiness.clone().unwrap_or_default());
+        if !context.forwarded {
+            self.handles.fleet.check_sender(caller.as_ref(), readiness.node.0)?;
+        }
+        self.handles
+            .fleet
+            .leader
+            .call(
+                &context,
+                || self.reports.take(&self.handles.fleet, readiness.clone()),
+                async |channels, address| {
+                    channels.peer(address).report(context.request(message.clone())).await.map(drop)
+                },
+            )
+            .await?;
+        Ok(Response::new(wire::ReportResponse {}))
+    }
+
+    async fn self_(
+        &self,
+        request: Request<wire::SelfRequest>,
+    ) -> Result<Response<wire::SelfResponse>, Status> {
+        let (own, state) = (self.handles.fleet.local.status(), self.handles.fleet.applied());
+        let removed = |name: &str| {
+            state.member_by_name(name).is_none() && state.departed().any(|it| it.name == name)
+        };
+        if matches!(request.extensions().get(), Some(Caller::Certified(peer)) if removed(&peer.name) && peer.name != self.handles.fleet.identity.name)
+        {
+            // A removed node learns who answers here, and no more.
+            let status = own
+                .status
+                .map(|it| lvsmesh_proto::v1::NodeStatus { id: it.id, ..Default::default() });
+            return Ok(Response::new(wire::SelfResponse {
+                status,
+                incarnation: own.incarnation,
+                ..Default::default()
+            }));
+        }
+        Ok(Response::new(own))
+    }
+
+    async fn hash_state(
+        &self,
+        request: Request<wire::HashStateRequest>,
+    ) -> Result<Response<wire::HashStateResponse>, Status> {
+        Ok(Response::new(
+            state_consistency::answer(&self.handles.fleet, request.into_inner()).await,
+        ))
+    }
+
+    async fn greet(
+        &self,
+        request: Request<wire::GreetRequest>,
+    ) -> Result<Response<wire::GreetResponse>, Status> {
+        let caller = request.extensions().get::<Caller>().cloned();
+        let wire::GreetRequest { fleet, id, incarnation, epoch } = request.into_inner();
+        let own = &self.handles.fleet.identity.fleet;
+        if fleet != *own {
+            let reason = format!("wrong fleet `{fleet}`: this agent is in fleet `{own}`");
+            return Err(CallError::Field { field: "fleet", reason }.into());
+        }
+        self.handles.fleet.check_sender(caller.as_ref(), id)?;
+        let (verdict, reason) = match self
+            .handles
+            .fleet
+            .judge(&self.handles.clones, NodeId(id), incarnation, epoch)
+            .await
+        {
+            Judgement::Member => (Verdict::Member, String::new()),
+            Judgement::Mine(non_member) => (Verdict::Unspecified, non_member.reason),
+            Judgement::Outcast(non_member) => {
+                let verdict = match non_member.kind {
+                    NonMemberKind::Removed => Verdict::Removed,
+                    NonMemberKind::Copy => Verdict::Copy,
+                    NonMemberKind::Superseded => Verdict::Superseded,
+                };
+                (verdict, non_member.reason)
+            }
+        };
+        Ok(Response::new(wire::GreetResponse { verdict: verdict.into(), reason }))
+    }
+
+    async fn merge(
+        &self,
+        request: Request<wire::MergeRequest>,
+    ) -> Result<Response<wire::MergeResponse>, Status> {
+        self.handles
+            .fleet
+            .check_sender(request.extensions().get::<Caller>(), request.get_ref().from)?;
+        local_journal_commit::accept(&self.handles.fleet, request.get_ref()).await?;
+        Ok(Response::new(wire::MergeResponse {}))
+    }
+
+    async fn resign(
+        &self,
+        request: Request<wire::ResignRequest>,
+    ) -> Result<Response<wire::ResignResponse>, Status> {
+        self.handles
+            .fleet
+            .check_sender(request.extensions().get::<Caller>(), request.get_ref().id)?;
+        let deadline = CallContext::from_call(&request, "", true).deadline;
+        self.handles
+            .fleet
+            .accept_resignation(&self.handles.resignations, request.into_inner(), deadline)
+            .await?;
+        Ok(Response::new(wire::ResignResponse {}))
+    }
+
+    async fn report_routes(
+        &self,
+        request: Request<wire::RouteReports>,
+    ) -> Result<Response<wire::ReportRoutesResponse>, Status> {
+        let fleet = &self.handles.fleet;
+        fleet.check_sender(request.extensions().get::<Caller>(), request.get_ref().node)?;
+        Ok(Response::new(director_heartbeat::accept(fleet, request.into_inner()).await?))
+    }
+
+    type WatchSelfStream = BoxStream<'static, Result<wire::SelfResponse, Status>>;
+
+    async fn watch_self(
+        &self,
+        request: Request<wire::SelfRequest>,
+    ) -> Result<Response<Self::WatchSelfStream>, Status> {
+        let Handles { fleet, reconciled, shutdown, .. } = &self.handles;
+        let reports = status_reports::stream(fleet.clone(), reconciled.clone())
+            .take_until(shutdown.clone().cancelled_owned())
+            .take_until(withdrawn(fleet, &request));
+        Ok(Response::new(reports.map(Ok).boxed()))
+    }
+
+    async fn status_reports(
+        &self,
+        _: Request<wire::StatusReportsRequest>,
+    ) -> Result<Response<wire::StatusReportsResponse>, Status> {
+        let reports = self.handles.fleet.current_reports().into_iter().collect();
+        Ok(Response::new(wire::StatusReportsResponse { reports }))
+    }
+
+    async fn ping(
+        &self,
+        _: Request<wire::PingRequest>,
+    ) -> Result<Response<wire::PingResponse>, Status> {
+        Ok(Response::new(wire::PingResponse {}))
+    }
+
+    async fn sync_log(
+        &self,
+        _: Request<wire::SyncLogRequest>,
+    ) -> Result<Response<wire::SyncLogResponse>, Status> {
+        Ok(Response::new(wire::SyncLogResponse { written: self.handles.fleet.raft.sync().await }))
+    }
+
+    async fn rejoin(
+        &self,
+        request: Request<wire::RejoinRequest>,
+    ) -> Result<Response<wire::RejoinResponse>, Status> {
+        Ok(Response::new(super::rejoin::permit(&self.handles.pki, request).await?))
+    }
+
+    async fn announce(
+        &self,
+        _: Request<wire::AnnounceRequest>,
+    ) -> Result<Response<wire::AnnounceResponse>, Status> {
+        self.handles.handover.failback.announce();
+        Ok(Response::new(wire::AnnounceResponse {}))
+    }
+
+    async fn probe(
+        &self,
+        request: Request<wire::ProbeRequest>,
+    ) -> Result<Response<wire::ProbeResponse>, Status> {
+        let request = request.into_inner();
+        Ok(Response::new(
+            probe_server::answer(&self.handles.fleet, &self.handles.programs, request).await?,
+        ))
+    }
+
+    async fn foresee(
+        &self,
+        request: Request<wire::ForeseeRequest>,
+    ) -> Result<Response<wire::ForeseeResponse>, Status> {
+        let wire::ForeseeRequest { entry, revision } = request.into_inner();
+        let node = dry_run::asked(&self.handles.kernel, &entry, revision).await?;
+        Ok(Response::new(wire::ForeseeResponse { node: Some(node) }))
+    }
+
+    async fn recall(
+        &self,
+        request: Request<wire::RecallRequest>,
+    ) -> Result<Response<wire::RecallResponse>, Status> {
+        Ok(Response::new(change_trace::recall(&self.handles.traces, request.get_ref())))
+    }
+
+    async fn enrol(
+        &self,
+        request: Request<wire::EnrolRequest>,
+    ) -> Result<Response<wire::EnrolResponse>, Status> {
+        Ok(Response::new(enrolment::enrol(&self.handles.pki, request).await?))
+    }
+
+    async fn renew(
+        &self,
+        request: Request<wire::RenewRequest>,
+    ) -> Result<Response<wire::RenewResponse>, Status> {
+        Ok(Response::new(enrolment::renew(&self.handles.pki, &request)?))
+    }
+
+    async fn fetch_lease_key(
+        &self,
+        request: Request<wire::FetchLeaseKeyRequest>,
+    ) -> Result<Response<wire::FetchLeaseKeyResponse>, Status> {
+        Ok(Response::new(ca::lease_key(&self.handles.pki, request.get_ref())?))
+    }
+
+    async fn entrust(
+        &self,
+        request: Request<wire::EntrustRequest>,
+    ) -> Result<Response<wire::EntrustResponse>, Status> {
+        Ok(Response::new(enrolment::entrust(&self.handles.pki, &request)?))
+    }
+
+    async fn compare(
+        &self,
+        request: Request<wire::CompareRequest>,
+    ) -> Result<Response<wire::CompareResponse>, Status> {
+        let digests = compared(request.get_ref())?;
+        let doing = "compare the IPVS connections";
+        let answer = failback::compare(digests).await;
+        Ok(Response::new(answer.map_err(|error| failed(&self.handles.fleet, doing, error))?))
+    }
+
+    async fn order(
+        &self,
+        request: Request<wire::OrderRequest>,
+    ) -> Result<Response<wire::OrderResponse>, Status> {
+        let doing = "read the order of real servers";
+        let answer =
+            real_server_order_sync::told(&self.handles.hash_order, &request.into_inner()).await;
+        Ok(Response::new(answer.map_err(|error| failed(&self.handles.fleet, doing, error))?))
+    }
+}

@@ -1,0 +1,455 @@
+//! Moves the VIPs to another director: for an operator, for a failback, or because the holder's agent stops.
+//!
+//! *In*: a target, or none in particular. *Out*: the VIPs on the target. Runs on the leader, which is also the holder if there is one.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use lvsmesh_core::command::Command;
+use lvsmesh_core::director_ranking::{Criterion, Deficit, Fitness};
+use lvsmesh_core::events::Fact;
+use lvsmesh_core::lease::Input;
+use lvsmesh_core::model::{Member, NodeId};
+use lvsmesh_core::version::Feature;
+use lvsmesh_proto::internal::v1::{AnnounceRequest, SelfResponse, SyncLogRequest};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tonic::Code;
+
+use crate::fleet::call_error::CallError;
+use crate::fleet::failback_handle::FailbackHandle;
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::node_status::heard;
+use crate::fleet::node_status::ranked;
+use crate::health::track::results::Tracked;
+use crate::lease::Tenure;
+use crate::reconcile::NodeReport;
+use crate::transport::channels::one_line;
+
+/// The target may take this long to catch up with the log: it cannot be elected before.
+const CATCH_UP: Duration = Duration::from_secs(2);
+/// An entry takes milliseconds.
+const EXPLANATION: Duration = Duration::from_millis(500);
+/// Voters may take this long for a write to their logs.
+const SYNC: Duration = Duration::from_secs(4);
+
+/// The lease thread answers within milliseconds.
+const ABDICATION: Duration = Duration::from_secs(2);
+/// How often the target is asked whether it holds.
+const POLL: Duration = Duration::from_millis(50);
+/// At most so much of the caller's time is kept for finding out who holds after a failed move. With the profile `wan` that may take four times as long,
+/// but most of the time has to be left for the move itself.
+const REPORT: Duration = Duration::from_millis(1500);
+/// The part of it that is left for the answer to reach the caller.
+const WAY_BACK: Duration = Duration::from_millis(250);
+
+/// What a planned failover needs.
+#[derive(Clone, Debug)]
+pub struct Handover {
+    pub(crate) fleet: FleetHandle,
+    pub(crate) report: watch::Receiver<NodeReport>,
+    pub(crate) tracked: watch::Sender<Tracked>,
+    pub(crate) failback: FailbackHandle,
+}
+
+/// What was moved.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Moved {
+    /// Name of the node that held before, empty if none did.
+    pub from: String,
+    /// Name of the holder.
+    pub to: String,
+    /// Its tenure.
+    pub epoch: u64,
+}
+
+/// Who wants the VIPs to move.
+#[derive(Clone, Copy, Debug)]
+pub enum Trigger<'a> {
+    /// An operator, who is remembered. The target is told so, and then does not give the VIPs back by itself.
+    Operator(&'a CallContext),
+    /// The fleet's policy.
+    Failback,
+    /// The holder itself, which is cut off from real servers that the target reaches. The target does not give the VIPs back by itself either.
+    Reach,
+    /// The holder itself, which is worse than the target for this reason. `fleet.failback` says whether the VIPs come back.
+    Ranking(&'a str),
+}
+
+impl Trigger<'_> {
+    /// In one line, for everybody to be told.
+    fn why(self, target: &str) -> String {
+        match self {
+            Self::Operator(context) => format!("requested by {}", context.author),
+            Self::Failback => format!("failback to {target}, as set by `fleet.failback`"),
+            Self::Reach => {
+                format!("{target} reaches most real servers, and the previous holder did not")
+            }
+            Self::Ranking(why) => why.to_owned(),
+        }
+    }
+}
+
+/// Moves the VIPs to the director of that name; with an empty name, to the most preferred one that could hold them and does not.
+///
+/// # Errors
+///
+/// If this node does not lead, there is no such node, it cannot hold the VIPs (then nothing was changed), or it does not hold them in time.
+pub async fn to(
+    handover: &Handover,
+    name: &str,
+    deadline: Instant,
+    wish: Trigger<'_>,
+) -> Result<Moved, CallError> {
+    if !handover.fleet.raft.status.borrow().leading {
+        return Err(CallError::NotLeader);
+    }
+    let started = Instant::now();
+    let from = match *handover.fleet.lease.tenure.borrow() {
+        Tenure::Holding { .. } | Tenure::Preparing { .. } => handover.fleet.identity.name.clone(),
+        Tenure::None => String::new(),
+    };
+    let target = match name {
+        "" => named(handover, &best(&handover.fleet).await?.name).await?,
+        name => named(handover, name).await?,
+    };
+    if let Trigger::Operator(context) = wish {
+        handover.fleet.remember(context, format!("failover --to {}", target.name)).await?;
+    }
+    if target.name == from {
+        announce(handover, &target, wish).await;
+        // It may have the lease and not the VIPs yet.
+        return arrived(&handover.fleet, from, &target, started, deadline).await;
+    }
+    // An entry that is committed, and that the target has, shows that the disks would do for an election.
+    let mut explained = pin!(explain(&handover.fleet, wish.why(&target.name)).fuse());
+    let mut slow = Duration::ZERO;
+    if timeout(EXPLANATION, &mut explained).await != Ok(true) && !from.is_empty() {
+        let asked = Instant::now();
+        electable(&handover.fleet, &target, deadline.min(asked + SYNC)).await?;
+        // Raft does not hand over while the entry is on its way to a slow disk.
+        slow = asked.elapsed() * 2;
+        let _committed = timeout(slow, explained).await;
+    }
+    catch_up(&handover.fleet, &target, deadline.min(Instant::now() + CATCH_UP + slow)).await?;
+    announce(handover, &target, wish).await;
+    if target.id == handover.fleet.identity.id {
+        // This node leads and does not hold yet: the lease follows by itself.
+        return arrived(&handover.fleet, from, &target, started, deadline).await;
+    }
+    stand_down(&handover.fleet, target.id).await;
+    arrived(&handover.fleet, from, &target, started, deadline).await
+}
+
+/// Hands leadership and lease over before this agent stops. Gives up at `deadline`: the process ends in either case, and the lease runs out by itself.
+pub async fn before_stop(handover: &Handover, deadline: Instant) {
+    if !handover.fleet.raft.status.borrow().leading {
+        return;
+    }
+    let successor = match timeout_at(deadline, best(&handover.fleet)).await {
+        Ok(Ok(member)) => Some(member),
+        // No other director can hold the VIPs, but another voter can still lead.
+        Ok(Err(_)) | Err(_) => voter(&handover.fleet),
+    };
+    let Some(successor) = successor else { return };
+    tracing::info!(to = successor.name, "handing over leadership before stopping");
+    let held = !handover.report.borrow().vips_attached.is_empty();
+    let name = &handover.fleet.identity.name;
+    let explained = explain(&handover.fleet, format!("the agent of {name} was stopped"));
+    let _committed = timeout_at(deadline.min(Instant::now() + EXPLANATION), explained).await;
+    let handover = async {
+        if catch_up(&handover.fleet, &successor, deadline).await.is_ok() {
+            stand_down(&handover.fleet, successor.id).await;
+            let mut status = handover.fleet.raft.status.clone();
+            // An error says that the raft thread is gone, and leads no more.
+            drop(status.wait_for(|status| !status.leading).await);
+            let pair = status.borrow().voters.len() == 2;
+            if pair && held && successor.is_director() {
+                until_serving(&handover.fleet, &successor).await;
+            }
+        }
+    };
+    if timeout_at(deadline, handover).await.is_err() {
+        tracing::warn!(to = successor.name, "the successor did not take over in time");
+    }
+}
+
+/// The other one of a pair needs this node's promise for its first lease. Once it has claimed, `no_quorum` lets it go on; before, it would have to
+/// wait for two missed adverts.
+async fn until_serving(fleet: &FleetHandle, successor: &Member) {
+    loop {
+        let answers = fleet.answers_of([successor.clone()]).await;
+        if heard(&answers)
+            .all(|(_, it)| !it.eligible || (it.holding && !it.vips_attached.is_empty()))
+        {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Says in the log why this node is about to give the VIPs away, for everybody to be told. Returns whether the entry was committed.
+async fn explain(fleet: &FleetHandle, why: String) -> bool {
+    let holds = *fleet.lease.tenure.borrow() != Tenure::None;
+    holds && fleet.applied().allows(Feature::Events) && {
+        fleet.raft.propose(Command::Seen(vec![Fact::Yields { why }])).await.is_ok()
+    }
+}
+
+/// Has the voters write to their logs, until the target and a majority have. A frozen disk shows no fault before that.
+async fn electable(fleet: &FleetHandle, target: &Member, until: Instant) -> Result<(), CallError> {
+    let (state, voters) = (fleet.applied(), fleet.raft.status.borrow().voters.clone());
+    let writes = async |member: &Member| {
+        if member.id == fleet.identity.id {
+            return fleet.raft.sync().await;
+        }
+        match fleet.channels.peer(member.grpc).sync_log(SyncLogRequest {}).await {
+            Ok(answer) => answer.into_inner().written,
+            // An older agent cannot be asked.
+            Err(status) => status.code() == Code::Unimplemented,
+        }
+    };
+    let members = voters.iter().filter_map(|id| state.member(*id));
+    let mut results: FuturesUnordered<_> =
+        members.map(async |member| writes(member).await.then_some(member.id)).collect();
+    let mut able = Vec::new();
+    while let Ok(Some(result)) = timeout_at(until, results.next()).await {
+        able.extend(result);
+        if able.contains(&target.id) && able.len() > voters.len() / 2 {
+            return Ok(());
+        }
+    }
+    let reason = "it cannot win an election: it and a majority of the voters must be able to write their Raft logs";
+    Err(CallError::Unfit { name: target.name.clone(), reason: reason.to_owned() })
+}
+
+/// Gives up the lease, and hands Raft's leadership to that voter. The lease thread does both, in this order: it stops emitting, sends RELINQUISH, and
+/// tells Raft to hand over, which only a node that still leads can do.
+pub(crate) async fn stand_down(fleet: &FleetHandle, successor: NodeId) {
+    fleet.lease.inputs.send(Input::Abdicate { successor: Some(successor) });
+    let mut tenure = fleet.lease.tenure.clone();
+    let silent = tenure.wait_for(|tenure| *tenure == Tenure::None);
+    if timeout_at(Instant::now() + ABDICATION, silent).await.is_err() {
+        tracing::warn!("the lease was not released in time; it will expire");
+    }
+}
+
+/// Tells the target that an operator wants it to hold. A target that does not get the message also holds, but may give the VIPs back.
+async fn announce(handover: &Handover, target: &Member, wish: Trigger<'_>) {
+    if matches!(wish, Trigger::Failback | Trigger::Ranking(_)) {
+        return;
+    }
+    if target.id == handover.fleet.identity.id {
+        handover.failback.announce();
+        return;
+    }
+    let mut peer = handover.fleet.channels.peer(target.grpc);
+    let told = timeout(handover.fleet.timeouts.answer, peer.announce(AnnounceRequest {})).await;
+    let reason = match told {
+        Ok(Ok(_)) => return,
+        Ok(Err(status)) => one_line(&status),
+        Err(_) => "request timed out".to_owned(),
+    };
+    tracing::warn!(
+        to = target.name,
+        reason,
+        "cannot tell the target director that this failover is manual; it may hand the VIPs back automatically"
+    );
+}
+
+/// The director of that name, if it could hold.
+async fn named(handover: &Handover, name: &str) -> Result<Member, CallError> {
+    let member = handover
+        .fleet
+        .raft
+        .state
+        .borrow()
+        .state
+        .member_by_name(name)
+        .cloned()
+        .ok_or_else(|| CallError::UnknownNode { name: name.to_owned() })?;
+    let unfit = |reason| CallError::Unfit { name: name.to_owned(), reason };
+    let answer = fit(&handover.fleet, &member).await.map_err(unfit)?;
+    // It would give them back at once.
+    if !answer.doubt.is_empty() && handover.tracked.borrow().doubt().is_none() {
+        return Err(unfit(answer.doubt));
+    }
+    match deficit(&handover.fleet, &answer) {
+        // An operator may know that the real servers are about to be reachable from there.
+        Some(it) if it.criterion != Criterion::RealServers => Err(unfit(it.reason)),
+        Some(_) | None => Ok(member),
+    }
+}
+
+/// The best other director that could hold.
+async fn best(fleet: &FleetHandle) -> Result<Member, CallError> {
+    let state = fleet.applied();
+    let others =
+        state.members().filter(|member| member.is_director() && member.id != fleet.identity.id);
+    let answers = join_all(others.map(async |member| (member, fit(fleet, member).await))).await;
+    let able = answers.iter().filter_map(|(member, answer)| Some((*member, answer.as_ref().ok()?)));
+    if let Some((member, _)) = ranked(&state, able).first() {
+        return Ok((*member).clone());
+    }
+    let reasons = answers.iter().filter_map(|(member, answer)| {
+        Some(format!("{}: {}", member.name, answer.as_ref().err()?))
+    });
+    let reasons: Vec<String> = reasons.collect();
+    let reason = if reasons.is_empty() {
+        "there is no other director".to_owned()
+    } else {
+        reasons.join("; ")
+    };
+    Err(CallError::NobodyFit { reason })
+}
+
+/// Why that director is worse than this node, if this node holds.
+fn deficit(fleet: &FleetHandle, answer: &SelfResponse) -> Option<Deficit> {
+    let holds = *fleet.lease.tenure.borrow() != Tenure::None;
+    let groups = fleet.applied().document().held().count();
+    Fitness::from(answer).deficit(&fleet.local.fitness(), groups).filter(|_| holds)
+}
+
+/// A voter with the newest log, whether it may hold or not.
+fn voter(fleet: &FleetHandle) -> Option<Member> {
+    let status = fleet.raft.status.borrow().clone();
+    let newest = status
+        .voters
+        .iter()
+        .filter(|id| **id != status.id && status.heard.contains(id))
+        .max_by_key(|id| status.matched.get(id).copied().unwrap_or(0))?;
+    fleet.raft.state.borrow().state.member(*newest).cloned()
+}
+
+/// The status of that member, if it could hold the VIPs.
+///
+/// # Errors
+///
+/// Why it could not.
+pub(crate) async fn fit(fleet: &FleetHandle, member: &Member) -> Result<SelfResponse, String> {
+    if !member.is_director() {
+        return Err("it is not a director".to_owned());
+    }
+    if !fleet.raft.status.borrow().voters.contains(&member.id) {
+        return Err("it is not a voter (yet)".to_owned());
+    }
+    let answer =
+        fleet.ask(member).await.map_err(|reason| format!("it is unreachable: {reason}"))?;
+    match answer {
+        SelfResponse { eligible: true, .. } => Ok(answer),
+        SelfResponse { ineligible_reason, .. } => Err(ineligible_reason),
+    }
+}
+
+/// Whether the VIPs may go back to a director: it passes its tracked programs, and is no worse than this node.
+///
+/// # Errors
+///
+/// What speaks against it.
+pub(crate) fn sound(fleet: &FleetHandle, answer: &SelfResponse) -> Result<(), String> {
+    if !answer.doubt.is_empty() {
+        return Err(answer.doubt.clone());
+    }
+    deficit(fleet, answer).map_or(Ok(()), |deficit| Err(deficit.reason))
+}
+
+/// Waits until the target's log has everything that is committed. It could not be elected before, and nobody would hold meanwhile.
+async fn catch_up(fleet: &FleetHandle, target: &Member, until: Instant) -> Result<(), CallError> {
+    if fleet.raft.fault().is_some() {
+        // This node sends no entries, and what it knows of the target's log is old.
+        return Ok(());
+    }
+    let mut status = fleet.raft.status.clone();
+    let goal = status.borrow().commit;
+    let caught_up = status.wait_for(|status| {
+        status.id == target.id || status.matched.get(&target.id).is_some_and(|at| *at >= goal)
+    });
+    match timeout_at(until, caught_up).await {
+        Ok(Ok(_)) => Ok(()),
+        Ok(Err(_)) => Err(CallError::Stopping),
+        Err(_) => Err(CallError::Unfit {
+            name: target.name.clone(),
+            reason: format!("its Raft log has not caught up to entry {goal}"),
+        }),
+    }
+}
+
+/// Until when the target is asked whether it holds, in a call that was made at `started` and ends at `deadline`.
+fn patience(started: Instant, deadline: Instant) -> Instant {
+    let time = deadline.saturating_duration_since(started);
+    started + (time - REPORT.min(time / 4))
+}
+
+async fn arrived(
+    fleet: &FleetHandle,
+    from: String,
+    target: &Member,
+    started: Instant,
+    deadline: Instant,
+) -> Result<Moved, CallError> {
+    let until = patience(started, deadline);
+    let moved = |epoch| Moved { from: from.clone(), to: target.name.clone(), epoch };
+    loop {
+        // A target that does not answer must not use up the time that is kept for finding out who holds.
+        let asked = timeout_at(until, holding(fleet, target)).await;
+        if let Ok(Some(epoch)) = asked {
+            return Ok(moved(epoch));
+        }
+        let next = Instant::now() + POLL;
+        if next < until {
+            sleep_until(next).await;
+            continue;
+        }
+        let holder = match timeout_at(deadline - WAY_BACK, fleet.directors_answers()).await {
+            Err(_) => "no node reported holding them in time".to_owned(),
+            Ok(answers) => {
+                let mut holders = answers.iter().filter_map(|(id, answer)| {
+                    let said = answer.as_ref().ok().filter(|answer| answer.holding)?;
+                    Some((*id, said.epoch))
+                });
+                let state = fleet.raft.state.borrow().state.clone();
+                match holders.next() {
+                    // On a busy machine this answer may be the first that came in time.
+                    Some((id, epoch)) if id == target.id => return Ok(moved(epoch)),
+                    other => other
+                        .and_then(|(id, _)| state.member(id))
+                        .map_or("no node holds them".to_owned(), |member| {
+                            format!("`{}` holds them", member.name)
+                        }),
+                }
+            }
+        };
+        let waited_ms = started.elapsed().as_millis();
+        return Err(CallError::NotMoved { to: target.name.clone(), waited_ms, holder });
+    }
+}
+
+/// The member's tenure, if it says that it holds.
+async fn holding(fleet: &FleetHandle, member: &Member) -> Option<u64> {
+    fleet.ask(member).await.ok().filter(|answer| answer.holding).map(|answer| answer.epoch)
+}
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use Trigger as Wish;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn most_of_the_time_that_a_caller_has_is_for_the_move_itself() {
+        let started = Instant::now();
+        for (call, for_the_move) in [(10_000, 8_500), (60_000, 58_500), (2_000, 1_500), (0, 0)] {
+            let until = patience(started, started + Duration::from_millis(call));
+            assert_eq!(until - started, Duration::from_millis(for_the_move), "of {call} ms");
+        }
+        // A caller who has given up already.
+        let until = patience(started, started.checked_sub(Duration::from_secs(1)).unwrap());
+        assert_eq!(until, started);
+    }
+}

@@ -1,0 +1,136 @@
+//! What a verdict needs beside the replicated state, as this node knows it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::{Facts, Holder, Holding, Reason};
+use lvsmesh_proto::internal::v1 as internal;
+use tokio::sync::watch;
+
+use super::route_announcement_status::OwnRoutes;
+use crate::lease::{LeaseHandle, LeaseStatus, Tenure};
+use crate::reconcile::NodeReport;
+
+/// Health checks without a result, on the node that runs them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CheckProgress {
+    /// The revision whose checks run; `None`: this node runs none.
+    pub revision: Option<u64>,
+    /// By pool: real servers with a check that has no result yet.
+    pub undecided: BTreeMap<String, usize>,
+    /// As in [`Facts`].
+    pub unchecked: BTreeMap<String, (usize, String)>,
+}
+
+impl CheckProgress {
+    /// One line for each pool whose checks cannot run.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let line = |(pool, (_, why)): (&String, &(usize, String))| {
+            format!(
+                "the health check of pool {pool} cannot run, so its last results are kept: {why}"
+            )
+        };
+        self.unchecked.iter().map(line).collect()
+    }
+
+    pub(crate) fn written(&self) -> Option<internal::CheckProgress> {
+        let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
+        let undecided = self.undecided.iter().map(|(pool, it)| (pool.clone(), count(*it)));
+        let unchecked =
+            self.unchecked.iter().map(|(pool, (real_servers, reason))| internal::Unchecked {
+                pool: pool.clone(),
+                real_servers: count(*real_servers),
+                reason: reason.clone(),
+            });
+        Some(internal::CheckProgress {
+            revision: self.revision?,
+            undecided: undecided.collect(),
+            unchecked: unchecked.collect(),
+        })
+    }
+}
+
+/// This node's own knowledge. Clones share everything.
+#[derive(Clone, Debug)]
+pub struct Observer {
+    tenure: watch::Receiver<Tenure>,
+    outlook: watch::Receiver<LeaseStatus>,
+    report: watch::Receiver<NodeReport>,
+    /// By VIP group, whether the gateway or an arbiter answers on its interface.
+    pub(crate) connected: watch::Sender<BTreeMap<String, bool>>,
+    pub(crate) checks: watch::Sender<CheckProgress>,
+    pub(crate) routes: watch::Sender<OwnRoutes>,
+}
+
+impl Observer {
+    pub(crate) fn new(lease: &LeaseHandle, report: watch::Receiver<NodeReport>) -> Self {
+        Self {
+            tenure: lease.tenure.clone(),
+            outlook: lease.outlook.clone(),
+            report,
+            ..Self::default()
+        }
+    }
+
+    /// The holder and the leader know all of it. Another node knows what the events tell.
+    pub(crate) fn facts(&self, state: &State) -> Facts {
+        let mut facts =
+            Facts { unchecked: self.checks.borrow().unchecked.clone(), ..Facts::recorded(state) };
+        // A service that this kernel refuses is served while another director is ready.
+        for group in facts
+            .routed
+            .values_mut()
+            .filter(|it| matches!(it.reason, Some(Reason::DirectorsNotReady { ready: 0, .. })))
+        {
+            group.refused = self.report.borrow().refused.iter().map(ToString::to_string).collect();
+        }
+        if !matches!(*self.tenure.borrow(), Tenure::Holding { .. }) {
+            return facts;
+        }
+        let (unleased, attached) = {
+            let outlook = self.outlook.borrow();
+            (
+                outlook.unleased.is_some(),
+                outlook.attached.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            )
+        };
+        let disconnected = disconnected(&self.connected.borrow());
+        let report = self.report.borrow();
+        let (unclaimable, refused) =
+            (report.unclaimable.clone(), report.refused.iter().map(ToString::to_string).collect());
+        let holder = Holder {
+            unleased,
+            unclaimable,
+            silent: silent(state, &attached),
+            disconnected,
+            refused,
+        };
+        Facts { holding: Holding::By(holder), ..facts }
+    }
+}
+
+/// Of a node that never holds.
+impl Default for Observer {
+    fn default() -> Self {
+        Self {
+            tenure: watch::channel(Tenure::None).1,
+            outlook: watch::channel(LeaseStatus::default()).1,
+            report: watch::channel(NodeReport::default()).1,
+            connected: watch::Sender::default(),
+            checks: watch::Sender::default(),
+            routes: watch::Sender::default(),
+        }
+    }
+}
+
+pub(super) fn silent(state: &State, attached: &[String]) -> BTreeSet<String> {
+    let attached: BTreeSet<&String> = attached.iter().collect();
+    let groups = state.document().held();
+    let silent =
+        groups.filter(|vip| !vip.addresses.iter().any(|it| attached.contains(&it.to_string())));
+    silent.map(|vip| vip.name.clone()).collect()
+}
+
+pub(super) fn disconnected(connected: &BTreeMap<String, bool>) -> BTreeSet<String> {
+    connected.iter().filter(|(_, connected)| !**connected).map(|(group, _)| group.clone()).collect()
+}

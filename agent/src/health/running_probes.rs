@@ -1,0 +1,75 @@
+//! The probes that are under way: starts those that are due, and records what they find.
+
+use lvsmesh_core::probing::{Change, Query};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until};
+
+use super::checks::Checks;
+use super::connect::ProbeResult;
+use super::probe::{Probe, finished, made};
+use super::tcp_probe::TcpConnect;
+
+/// Dropping it ends them all.
+pub(super) struct InFlight {
+    /// So many at once; others that are due wait.
+    most: usize,
+    tasks: JoinSet<(Query, ProbeResult)>,
+    /// Those of the last batch that only connect. On a LAN they are answered before the next batch starts; the rest then become tasks.
+    knocks: Vec<(Query, Probe, TcpConnect)>,
+    /// When the knocks are looked at, if there are any.
+    look: Option<Instant>,
+}
+
+impl InFlight {
+    pub(super) fn new(most: usize) -> Self {
+        Self { most, tasks: JoinSet::new(), knocks: Vec::new(), look: None }
+    }
+
+    /// Waits until a probe is due or has ended, and deals with it. Returns the real servers of which there is news. Cancelling it loses nothing.
+    pub(super) async fn step(&mut self, checks: &mut Checks) -> Vec<Change> {
+        let wake = self.look.or_else(|| checks.deadline().filter(|_| self.tasks.len() < self.most));
+        let mut changes = Vec::new();
+        tokio::select! {
+            biased;
+            Some(probed) = self.tasks.join_next() => match probed {
+                Ok((query, found)) => changes = checks.record(&query, found),
+                Err(error) => tracing::error!(%error, "a health check task panicked"),
+            },
+            () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {
+                self.collect(checks, &mut changes);
+                self.start(checks, &mut changes);
+            }
+            else => std::future::pending().await,
+        }
+        changes
+    }
+
+    fn collect(&mut self, checks: &mut Checks, changes: &mut Vec<Change>) {
+        if self.knocks.is_empty() {
+            return;
+        }
+        let answers = TcpConnect::answers(self.knocks.iter().map(|(.., knock)| knock));
+        for ((query, probe, knock), answer) in self.knocks.drain(..).zip(answers) {
+            match answer {
+                Some(found) => changes.extend(checks.record(&query, found)),
+                None => {
+                    self.tasks.spawn(async move { (query, finished(probe, knock).await) });
+                }
+            }
+        }
+    }
+
+    fn start(&mut self, checks: &mut Checks, changes: &mut Vec<Change>) {
+        for (query, probe) in checks.start(self.most - self.tasks.len()) {
+            if !probe.only_connects() {
+                self.tasks.spawn(async move { (query, made(probe).await) });
+                continue;
+            }
+            match TcpConnect::at(&probe.target) {
+                Ok(knock) => self.knocks.push((query, probe, knock)),
+                Err(found) => changes.extend(checks.record(&query, found)),
+            }
+        }
+        self.look = (!self.knocks.is_empty()).then(|| checks.batch(checks.now()));
+    }
+}

@@ -1,0 +1,130 @@
+//! Probes real servers on directors that do not lead, a tenth as often as the leader does: so it shows which of them is cut off before it holds the VIPs.
+//!
+//! *In*: the pools that ask for checks, and the results of probes. *Out*: an [`Opinion`], which this node tells whoever asks for its status.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lvsmesh_core::model::Member;
+use lvsmesh_core::probing::{Opinion, Opinions, ProbeScheduler};
+use tokio::sync::watch;
+use tokio::time::interval;
+use tokio_util::sync::CancellationToken;
+
+use super::checks::{CheckResources, Checks};
+use super::running_probes::InFlight;
+use crate::fleet::served_state::ServedState;
+use crate::raft::Applied;
+
+/// How often what was found is compared with what the fleet knows.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// Probes while this node neither leads nor holds, until `shutdown` is cancelled.
+pub async fn run(
+    serving: ServedState,
+    means: CheckResources,
+    shown: Arc<watch::Sender<Opinion>>,
+    shutdown: CancellationToken,
+) {
+    let watch = async {
+        loop {
+            serving.until(ServedState::runs_checks, false).await;
+            let checks = Checks::new(means.clone(), ProbeScheduler::sparse(means.most()));
+            tokio::select! {
+                biased;
+                () = serving.until(ServedState::runs_checks, true) => {}
+                () = follow(serving.subscribe(), checks, means.most(), &shown) => return,
+            }
+            shown.send_replace(Opinion::default());
+        }
+    };
+    shutdown.run_until_cancelled(watch).await;
+}
+
+/// Returns when the state will never change again.
+async fn follow(
+    mut state: watch::Receiver<Applied>,
+    mut checks: Checks,
+    most: usize,
+    shown: &watch::Sender<Opinion>,
+) {
+    let mut probes = InFlight::new(most);
+    let mut opinions = Opinions::default();
+    let mut looks = interval(LOOK);
+    state.mark_changed();
+    loop {
+        tokio::select! {
+            biased;
+            changed = state.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+                let state = state.borrow_and_update().state.clone();
+                if state.member(checks.means.own).is_some_and(Member::is_director) {
+                    checks.update(&state);
+                }
+            }
+            _ = looks.tick() => {
+                let opinion = opinions.look(&checks.rounds, checks.now());
+                shown.send_if_modified(|shown| {
+                    let news = *shown != opinion;
+                    *shown = opinion;
+                    news
+                });
+            }
+            _changes = probes.step(&mut checks) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use lvsmesh_core::command::{Command, HealthChange};
+    use lvsmesh_core::model::{Check, CheckKind, Pool, RealServer};
+    use tokio::net::TcpListener;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::fixtures::{LVS_2, TestFleet, document};
+    use crate::health::tests::means;
+
+    #[tokio::test]
+    async fn a_director_that_reaches_what_the_leader_does_not_says_so() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let at = listener.local_addr().unwrap();
+        let soon = Duration::from_millis(100);
+        let check = Check {
+            interval: soon,
+            delay_before_retry: soon,
+            timeout: soon,
+            retries: 0,
+            ..Check::new(CheckKind::Tcp)
+        };
+        let mut document = document();
+        let real_servers = vec![RealServer::new(at.ip(), at.port(), 1)];
+        document.pools = vec![Pool { checks: vec![check], ..Pool::new("web", real_servers) }];
+        let mut fleet = TestFleet::with(document);
+        let (sender, state) = watch::channel(fleet.applied());
+        let checks = Checks::new(means(LVS_2), ProbeScheduler::sparse(99));
+        let shown = watch::Sender::new(Opinion::default());
+        let mut seen = shown.subscribe();
+        let duty = tokio::spawn(async move { follow(state, checks, 9, &shown).await });
+        let mut wait = async |what: fn(&Opinion) -> bool| {
+            let seen = timeout(Duration::from_secs(60), seen.wait_for(what)).await;
+            seen.expect("the opinion changes").unwrap().clone()
+        };
+        let _probed = wait(|opinion| opinion.probed == 1).await;
+        for (fault, reaches) in [(Some("no route"), true), (None, false)] {
+            let (pool, fault) = ("web".to_owned(), fault.map(Into::into));
+            fleet.run(Command::Health(vec![HealthChange { pool, real_server: at, fault }]));
+            sender.send_replace(fleet.applied());
+            let opinion = match reaches {
+                true => wait(|opinion| opinion.reached.count == 1).await,
+                false => wait(|opinion| opinion.told().is_none()).await,
+            };
+            assert_eq!(opinion.finds_leader_cut_off(), reaches);
+            assert_eq!(opinion.missed.count, 0);
+        }
+        duty.abort();
+    }
+}

@@ -1,0 +1,114 @@
+//! A group without a lease, under a policy that lets it hold all the same: the machine of [`lvsmesh_core::vrrp::no_quorum_fallback`], and what it asks for.
+
+use std::net::IpAddr;
+
+use lvsmesh_core::vrrp::no_quorum_fallback::{Effect, Input};
+use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE};
+
+use super::no_quorum_policy::NodeTerms;
+use super::send_context::Resources;
+use super::state::Group;
+
+impl Group {
+    /// One step of the machine, and its effect.
+    pub(crate) fn step_fallback(&mut self, input: Input, tools: &mut Resources<'_>) {
+        let effect = self.fallback.step(tools.clock.now(), input);
+        self.perform_fallback(effect, tools);
+    }
+
+    fn perform_fallback(&mut self, effect: Option<Effect>, tools: &mut Resources<'_>) {
+        match effect {
+            None => {}
+            Some(Effect::Claim) => {
+                let priority = self.fallback.terms().priority;
+                let Ok(segment) = &mut self.segment else { return };
+                segment.speak_as(&self.vip, priority);
+                tracing::warn!(vip = %self.vip.name, priority, "holding the VIPs without a quorum");
+                if self.is_attached() {
+                    self.reassert(tools.clock.now());
+                    self.emit(tools);
+                } else {
+                    tools.counters.claims.add();
+                    self.attach(tools);
+                }
+            }
+            Some(Effect::Silence) => {
+                tracing::warn!(vip = %self.vip.name, "released the VIPs that were held without a quorum");
+                tools.counters.releases.add();
+                self.detach(tools);
+            }
+            Some(Effect::Reassert) => {
+                self.reassert(tools.clock.now());
+                self.emit(tools);
+            }
+            // No need to ask: another program on this machine has the address, and its kernel would not answer.
+            Some(Effect::Ask { addresses: true }) if self.lodged.is_some() => {
+                self.step_fallback(Input::Sighted, tools);
+            }
+            Some(Effect::Ask { addresses }) => self.ask_around(addresses),
+        }
+    }
+
+    /// Asks who has the addresses, and whether the arbiters are there. Questions claim nothing, so they need no lease.
+    fn ask_around(&self, addresses: bool) {
+        let Ok(segment) = &self.segment else { return };
+        let vips = self.vip.advertised().iter().filter(|_| addresses);
+        let outcome = vips
+            .map(|vip| segment.ask(*vip))
+            .chain([segment.ask_arbiters()])
+            .fold(Ok(()), Result::and);
+        if let Err(error) = outcome {
+            tracing::debug!(vip = %self.vip.name, %error, "cannot send an ARP or NDP probe");
+        }
+    }
+
+    /// Tells the machine about an advert, whoever sent it.
+    pub(super) fn fallback_heard(
+        &mut self,
+        advert: &Advert,
+        source: IpAddr,
+        tools: &mut Resources<'_>,
+    ) {
+        let priority = advert.priority;
+        if priority != PRIORITY_GOODBYE {
+            self.step_fallback(Input::Heard { priority, source }, tools);
+        }
+    }
+
+    /// Takes what this node may do without a quorum.
+    pub(crate) fn allow(&mut self, node_terms: &NodeTerms, tools: &mut Resources<'_>) {
+        let now = tools.clock.now();
+        let terms = node_terms.for_group(&self.vip, self.segment.as_ref().ok());
+        let effect = self.fallback.change(now, terms);
+        self.perform_fallback(effect, tools);
+        let was_down = std::mem::replace(&mut self.down, node_terms.down.contains(&self.vip.name));
+        self.step_fallback(Input::Fit(node_terms.fit && !self.down), tools);
+        if was_down && !self.down {
+            // The network has missed the announcements.
+            self.advertised = now;
+            self.reassert(now);
+        }
+    }
+
+    /// Releases a group that is held without a lease, because this node stops. Tells the others, so that they need not wait.
+    pub(crate) fn resign(&mut self, tools: &mut Resources<'_>) {
+        if self.fallback.is_master()
+            && let Ok(segment) = &mut self.segment
+            && let Err(error) = segment.say_goodbye()
+        {
+            tracing::debug!(vip = %self.vip.name, %error, "cannot send the priority-0 VRRP advert");
+        }
+        self.step_fallback(Input::Fit(false), tools);
+    }
+
+    /// Goes on without a lease as the group did that this one replaces.
+    pub(super) fn take_over_fallback(&mut self, old: &mut Self, tools: &mut Resources<'_>) {
+        let terms = *self.fallback.terms();
+        let mut fallback = old.fallback.clone();
+        let effect = fallback.change(tools.clock.now(), terms);
+        if fallback.is_master() && old.is_attached() {
+            self.fallback = fallback;
+            self.perform_fallback(effect.or(Some(Effect::Claim)), tools);
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! What a group hears on its segment: other masters' adverts, and who says by ARP or neighbour discovery that it has a VIP.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use lvsmesh_core::vrrp::foreign_master_coexistence::{Foreign, Input, State};
+use lvsmesh_core::vrrp::no_quorum_fallback::{self, Policy};
+use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE, TTL};
+
+use super::send_context::Resources;
+use super::state::Group;
+use super::warnings::Hex;
+use crate::lease::advert_mismatch::Reason;
+use crate::lease::sockets::{Sighting, Transmission};
+
+/// The longest advert that is read: 255 IPv6 addresses, or 255 of IPv4 behind the longest IP header.
+const LONGEST: usize = 8 + 255 * 16;
+
+/// Adverts that are read at one go, so that a flood of them cannot keep the thread from its own.
+const AT_ONCE: usize = 32;
+
+impl Group {
+    /// Reads what has come. Returns whether foreign masters may have changed.
+    pub(crate) fn listen(&mut self, members: &BTreeSet<IpAddr>, tools: &mut Resources<'_>) -> bool {
+        let sighted = self.look_around(tools);
+        let heard = self.hear(members, tools);
+        self.fallback.listened(tools.clock.now());
+        heard || sighted
+    }
+
+    /// Reads ARP and neighbour discovery.
+    fn look_around(&mut self, tools: &mut Resources<'_>) -> bool {
+        let mut news = false;
+        for _ in 0..AT_ONCE {
+            let Ok(segment) = &self.segment else { return news };
+            let Some(said) = segment.sighted() else { return news };
+            let sighting = match said {
+                Transmission::Vip(sighting) => sighting,
+                Transmission::Arbiter => {
+                    self.step_fallback(no_quorum_fallback::Input::Arbiter, tools);
+                    continue;
+                }
+            };
+            tools.counters.sightings.add();
+            news |= self.sighting != Some(sighting);
+            self.sighting = Some(sighting);
+            let effect = self.coexist.step(tools.clock.now(), Input::Sighted);
+            if effect.is_some() {
+                let Sighting { address, mac } = sighting;
+                tracing::warn!(vip = %self.vip.name, %address, mac = %Hex(mac), "another machine announced a VIP; announcing it again");
+            }
+            self.perform(effect, tools);
+            self.step_fallback(no_quorum_fallback::Input::Sighted, tools);
+        }
+        news
+    }
+
+    fn hear(&mut self, members: &BTreeSet<IpAddr>, tools: &mut Resources<'_>) -> bool {
+        let mut buffer = [0; LONGEST];
+        let mut news = false;
+        for _ in 0..AT_ONCE {
+            let Ok(segment) = &mut self.segment else { return news };
+            let heard = match segment.vrrp.receive(&mut buffer) {
+                Ok(Some(heard)) => heard,
+                Ok(None) => return news,
+                Err(error) => {
+                    tracing::debug!(vip = %self.vip.name, %error, "cannot receive VRRP adverts");
+                    return news;
+                }
+            };
+            let (source, ttl, marked) = (heard.source, heard.ttl, heard.marked);
+            // Another virtual router on the same segment.
+            let another = heard.payload.get(1).is_some_and(|vrid| *vrid != self.vip.vrrp.vrid);
+            if another || source == segment.interface.source {
+                continue;
+            }
+            let decoded = Advert::decode(heard.payload, source, heard.destination);
+            let advert = decoded.as_ref().ok().map(|received| received.advert.clone());
+            news |= self.is_unadvertised(tools.clock.now());
+            self.advertised = tools.clock.now();
+            if marked
+                && !members.contains(&source)
+                && let Some(advert) = &advert
+            {
+                self.adopt(source, advert);
+            }
+            let known = members.contains(&source) || self.kin.contains(&source);
+            if known && self.heard_a_member((source, marked), advert, tools) {
+                continue;
+            }
+            news = true;
+            // Routers that the document names may be further away, as with keepalived's unicast peers.
+            if ttl != TTL && !self.vip.vrrp.peers.listed().contains(&source) {
+                self.odd(source, Reason::Ttl, &format!("TTL {ttl} instead of {TTL}"), tools);
+                continue;
+            }
+            match decoded {
+                Ok(received)
+                    if (marked || source.is_ipv6())
+                        && self.is_a_members(source, &received.advert) =>
+                {
+                    self.coexist.doubt();
+                    self.fallback_heard(&received.advert, source, tools);
+                }
+                Ok(received) => {
+                    if let Some((reason, text)) = Advert::of(&self.vip).mismatch(&received.advert) {
+                        self.odd(source, reason.into(), &text, tools);
+                    }
+                    self.heard(Foreign::of(&received.advert, source), tools);
+                    self.fallback_heard(&received.advert, source, tools);
+                }
+                Err(error) => self.odd(source, Reason::Malformed, &error.to_string(), tools),
+            }
+        }
+        news
+    }
+
+    /// Counts an odd advert, and logs it if it is new.
+    fn odd(&mut self, source: IpAddr, reason: Reason, text: &str, tools: &Resources<'_>) {
+        tools.counters.odd_adverts(reason).add();
+        if self.oddities.note(tools.clock.now(), source, reason, text) {
+            tracing::warn!(vip = %self.vip.name, %source, reason = reason.name(), text, "received an invalid VRRP advert");
+        }
+    }
+
+    /// Remembers the source of a marked advert as a member's, if the advert is that of a holder without a lease.
+    fn adopt(&mut self, source: IpAddr, advert: &Advert) {
+        let listening = matches!(self.coexist.state(), State::NoLease | State::Checking);
+        let unleased = self.fallback.terms().policy != Policy::Strict
+            && advert.priority < self.vip.vrrp.priority;
+        if listening
+            && unleased
+            && self.kin.len() < AT_ONCE
+            && advert.mismatch(&Advert::of(&self.vip)).is_none()
+        {
+            self.kin.insert(source);
+        }
+    }
+
+    /// Whether an advert from an unlisted address seems to be a member's: it is the same as this node's would be, and this node does not hold.
+    ///
+    /// No configuration lists link-local addresses, or those of a second interface. A foreign router with the same adverts is noticed as soon as this node
+    /// holds, because members are silent then. Before that, its kernel answers questions for the addresses.
+    fn is_a_members(&mut self, source: IpAddr, advert: &Advert) -> bool {
+        if !matches!(self.coexist.state(), State::NoLease | State::Checking) {
+            return false;
+        }
+        let own = Advert::of(&self.vip);
+        if *advert == own || *advert == own.goodbye() {
+            if self.kin.len() < AT_ONCE {
+                self.kin.insert(source);
+            }
+            return true;
+        }
+        // A member's adverts may differ for a moment, until all members have a new configuration.
+        self.kin.contains(&source)
+    }
+
+    /// Takes an advert from what may be a member, with or without an agent's mark. Returns whether it is a member's.
+    fn heard_a_member(
+        &mut self,
+        (source, marked): (IpAddr, bool),
+        advert: Option<Advert>,
+        tools: &mut Resources<'_>,
+    ) -> bool {
+        let now = tools.clock.now();
+        let own = self.vip.vrrp.priority;
+        if !marked
+            && source.is_ipv4()
+            && let Some(advert) = &advert
+            && !self.is_an_older_agents(now, source, advert)
+        {
+            return false;
+        }
+        let held_without = advert.as_ref().filter(|advert| {
+            self.fallback.terms().policy != Policy::Strict
+                && advert.priority != PRIORITY_GOODBYE
+                && advert.priority < own
+        });
+        if let Some(advert) = held_without {
+            let foreign = Foreign { member: true, ..Foreign::of(advert, source) };
+            let effect = self.coexist.step(now, Input::Heard(foreign));
+            self.perform(effect, tools);
+        } else if self.kin.contains(&source) {
+            // An unlisted source proves nothing, so the caller has to compare the advert.
+            return false;
+        } else if self.fallback.terms().policy == Policy::Strict
+            && let Some(advert) = &advert
+            && advert.priority != PRIORITY_GOODBYE
+            && advert.mismatch(&Advert::of(&self.vip)).is_none()
+            && marked
+        {
+            // Not under the other policies: there a member may also advertise while it only asks who has the addresses.
+            self.coexist.vouched(now);
+        }
+        if let Some(advert) = &advert {
+            self.fallback_heard(advert, source, tools);
+        }
+        true
+    }
+}

@@ -1,0 +1,59 @@
+//! Samples about routed VIP groups.
+
+use lvsmesh_core::command::{Announcement, Export};
+use lvsmesh_core::model::Attach;
+use lvsmesh_core::routed_vips::directors;
+use lvsmesh_core::state::State;
+
+use super::sample::{Sample, labelled};
+use crate::fleet::route_announcement_status::OwnRoutes;
+
+pub(super) fn groups(state: &State) -> Vec<Sample> {
+    let sample = |attach: Attach| {
+        let count = state
+            .document()
+            .vips
+            .iter()
+            .filter(|vip| vip.attach == attach)
+            .map(|_| 1.0)
+            .fold(0.0, |sum, one| sum + one);
+        labelled(&[("attach", attach.name())], count)
+    };
+    Attach::ALL.map(sample).concat()
+}
+
+pub(super) fn wanted(state: &State, node: &str) -> Vec<Sample> {
+    let own = state
+        .document()
+        .routed()
+        .filter_map(|vip| Some((vip, directors(state, vip).find(|it| it.member.name == node)?)));
+    own.flat_map(|(vip, own)| labelled(&[("vip", &vip.name)], f64::from(!own.drained))).collect()
+}
+
+pub(super) fn states(routes: &OwnRoutes) -> Vec<Sample> {
+    let samples = routes.groups.iter().flat_map(|(vip, own)| {
+        Announcement::ALL.map(|it| {
+            labelled(
+                &[("vip", vip), ("state", it.name())],
+                f64::from(own.report.route.announcement == it),
+            )
+        })
+    });
+    samples.flatten().collect()
+}
+
+pub(super) fn exported(routes: &OwnRoutes) -> Vec<Sample> {
+    let exports = routes
+        .groups
+        .iter()
+        .map(|(vip, own)| (vip, own.report.route.export))
+        .filter(|(_, it)| *it != Export::Unchecked);
+    exports.flat_map(|(vip, it)| labelled(&[("vip", vip)], f64::from(it == Export::Yes))).collect()
+}
+
+pub(super) fn sessions(routes: &OwnRoutes) -> Vec<Sample> {
+    let sessions = routes.sessions.iter().flatten().flatten();
+    sessions
+        .flat_map(|it| labelled(&[("session", &it.name)], f64::from(it.is_established())))
+        .collect()
+}

@@ -1,0 +1,81 @@
+//! The vty socket of FRR's bgpd. A command ends with a NUL; its reply ends with three NULs and a status byte.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use lvsmesh_core::routed_vips::{Bfd, Session};
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::UnixStream;
+
+/// Bytes of one reply: enough for a thousand sessions.
+const LIMIT: u64 = 8 << 20;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Neighbor {
+    bgp_state: String,
+    peer_bfd_info: Option<BfdInfo>,
+}
+
+#[derive(Deserialize)]
+struct BfdInfo {
+    status: String,
+}
+
+/// Versions differ in whether the prefix or its best path lists the neighbors.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Prefix {
+    advertised_to: BTreeMap<String, IgnoredAny>,
+    paths: Vec<Self>,
+}
+
+pub(super) async fn sessions(
+    socket: UnixStream,
+    addresses: &BTreeSet<IpAddr>,
+) -> io::Result<Vec<Session>> {
+    let mut socket = BufReader::new(socket);
+    let neighbors: BTreeMap<String, Neighbor> = ask(&mut socket, "show bgp neighbors json").await?;
+    let session = |(name, Neighbor { bgp_state, peer_bfd_info })| {
+        let bfd = peer_bfd_info
+            .map_or(Bfd::Off, |it| if it.status == "Up" { Bfd::Up } else { Bfd::Down });
+        Session { name, state: bgp_state, bfd, exports: BTreeSet::new() }
+    };
+    let mut sessions: Vec<Session> = neighbors.into_iter().map(session).collect();
+    for address in addresses {
+        let family = if address.is_ipv6() { "ipv6" } else { "ipv4" };
+        let prefix: Prefix =
+            ask(&mut socket, &format!("show bgp {family} unicast {} json", IpNet::from(*address)))
+                .await?;
+        let reaches = |name: &String| {
+            prefix.paths.iter().chain([&prefix]).any(|it| it.advertised_to.contains_key(name))
+        };
+        for session in sessions.iter_mut().filter(|it| it.is_established() && reaches(&it.name)) {
+            session.exports.insert(*address);
+        }
+    }
+    Ok(sessions)
+}
+
+async fn ask<T: DeserializeOwned>(
+    socket: &mut BufReader<UnixStream>,
+    command: &str,
+) -> io::Result<T> {
+    socket.write_all(format!("{command}\0").as_bytes()).await?;
+    let mut text = Vec::new();
+    socket.take(LIMIT).read_until(0, &mut text).await?;
+    if text.pop() != Some(0) {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    socket.read_exact(&mut [0; 3]).await?;
+    serde_json::from_slice(&text).map_err(|error| {
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("unexpected reply to `{command}`: {error}"),
+        )
+    })
+}

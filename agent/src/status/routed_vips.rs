@@ -1,0 +1,96 @@
+//! What `status` says about routed VIP groups.
+
+use std::collections::BTreeMap;
+
+use lvsmesh_core::command::{Announcement, Export};
+use lvsmesh_core::model::{Member, Vip};
+use lvsmesh_core::placement;
+use lvsmesh_core::routed_vips::directors;
+use lvsmesh_core::state::State;
+use lvsmesh_core::verdict::{Facts, Level};
+use lvsmesh_proto::v1;
+
+use super::warnings::{Warnings, Weight};
+use crate::fleet::node_status::{Answers, listing};
+use crate::fleet::route_announcement_status::{carriers, routes};
+
+pub(crate) fn status(state: &State, vip: &Vip, answers: &Answers) -> v1::VipStatus {
+    of_routes(state, vip, routes(state, vip, answers))
+}
+
+/// As the log had it.
+pub(super) fn recorded(state: &State, vip: &Vip) -> v1::VipStatus {
+    let routes = directors(state, vip).map(|it| {
+        let route = v1::DirectorRoute {
+            director: it.member.name.clone(),
+            state: it.route.map_or("unknown", |route| route.effective().name()).to_owned(),
+            exported: Export::Unchecked.name().to_owned(),
+            ..v1::DirectorRoute::default()
+        };
+        (it.member, route)
+    });
+    of_routes(state, vip, routes.collect())
+}
+
+fn of_routes(state: &State, vip: &Vip, routes: Vec<(&Member, v1::DirectorRoute)>) -> v1::VipStatus {
+    let document = state.document();
+    let services = document.services.iter().filter(|it| it.vip == vip.name);
+    v1::VipStatus {
+        name: vip.name.clone(),
+        addresses: vip.addresses.iter().map(ToString::to_string).collect(),
+        // Released clients take a group without a holder for an outage.
+        holder: carriers(&routes).first().map(|it| it.name.clone()).unwrap_or_default(),
+        routed: Some(v1::RoutedStatus {
+            directors: routes.into_iter().map(|(_, route)| route).collect(),
+            ipvs_services: services
+                .flat_map(|it| placement::listened(it, vip))
+                .map(|key| listing(&key))
+                .collect(),
+            sync: document.fleet.ipvs.sync.is_some(),
+        }),
+        ..v1::VipStatus::default()
+    }
+}
+
+/// Groups without a route, directors that are not ready, and names that are no director's.
+pub(super) fn warn(lines: &mut Warnings, state: &State, facts: &Facts, vips: &[v1::VipStatus]) {
+    let mut unready = BTreeMap::<[&str; 3], Vec<&str>>::new();
+    for (name, routed) in vips.iter().filter_map(|vip| Some((&vip.name, vip.routed.as_ref()?))) {
+        if let Some(reason) = facts.of_group(name).filter(|it| it.level() > Level::Degraded) {
+            lines.follow(
+                if reason.level() == Level::Down { Weight::Outage } else { Weight::Trouble },
+                "lvsctl vip status",
+            );
+            lines.push(format!("VIP group {name}: {reason}"));
+        }
+        for it in routed.directors.iter().filter(|it| !it.drained) {
+            let announcement = it.route().map(|route| route.effective());
+            if announcement != Some(Announcement::Ready) {
+                unready
+                    .entry([
+                        &it.director,
+                        announcement.map_or("unknown", Announcement::name),
+                        &it.reason,
+                    ])
+                    .or_default()
+                    .push(name);
+            }
+        }
+    }
+    for ([director, announcement, reason], groups) in unready {
+        lines.follow(Weight::Trouble, format!("lvsctl doctor {director}"));
+        lines.push(format!(
+            "VIP group {}: the route of {director} is {announcement}: {reason}",
+            groups.join(", ")
+        ));
+    }
+    lines.follow(Weight::Trouble, "lvsctl get");
+    for vip in state.document().routed() {
+        let strangers = vip
+            .routed
+            .directors
+            .iter()
+            .filter(|name| !state.member_by_name(name).is_some_and(Member::is_director));
+        lines.extend(strangers.map(|name| format!("VIP group {}: `routed.directors` names {name}, which is not a director of the fleet", vip.name)));
+    }
+}

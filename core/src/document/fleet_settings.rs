@@ -1,0 +1,103 @@
+//! `fleet`: policies of the fleet as a whole.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use super::grammar::{
+    At, Difference, Faults, Findings, Map, Object, Value, Words, duration, object, span, string,
+    values,
+};
+use super::{ipvs, notifications, service_registration};
+use crate::document::grammar::{Key, Kind};
+use crate::model::{Failback, Fleet, Ipvs, NoQuorum, Notifications, text};
+
+#[rustfmt::skip]
+pub(crate) const FLEET: Object = Object { name: "Fleet", planned: &[], keys: &[
+    Key::new("name", Kind::Name, "The name given to `lvs-agent init`").required(),
+    Key::new("no_quorum", Kind::Word(&NO_QUORUM), "What happens to the VIPs when quorum is lost").default("`strict`"),
+    Key::new("failback", Kind::Word(&FAILBACK), "Whether the VIPs move back to a preferred director").default("`never`"),
+    Key::new("ipvs", Kind::Map(&ipvs::IPVS), "IPVS settings for all directors"),
+    Key::new("failback_delay", Kind::Duration(&FAILBACK_DELAY), "With `failback: delayed`: how long the preferred director must stay eligible before the VIPs move back").default("`60s`"),
+    Key::new("notifications", Kind::Map(&notifications::NOTIFICATIONS), "Where events are sent"),
+    Key::new("publish", Kind::List(&Kind::Map(&service_registration::PUBLICATION)), "Up to 16 registries in which services are published"),
+] };
+
+pub(crate) const NO_QUORUM: Words<NoQuorum> =
+    Words { noun: "no-quorum policy", all: &NoQuorum::ALL, name: NoQuorum::name, planned: &[] };
+
+pub(crate) const FAILBACK: Words<&'static str> = Words {
+    noun: "failback policy",
+    all: &Failback::WORDS,
+    name: std::convert::identity,
+    planned: &[],
+};
+
+/// How long a preferred director must have been fit before `failback: delayed` moves the VIPs there. It is looked at twice a second.
+const FAILBACK_DELAY: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(24 * 3600);
+
+pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Fleet {
+    let mut map = Map::open(at, &FLEET, faults);
+    Fleet {
+        name: map.required("name", string).unwrap_or_default(),
+        no_quorum: map.word("no_quorum", &NO_QUORUM).unwrap_or_default(),
+        failback: failback(&mut map),
+        ipvs: map.optional("ipvs", ipvs::read).unwrap_or_default(),
+        notifications: map.optional("notifications", notifications::read).unwrap_or_default(),
+        publish: map.list("publish", service_registration::read),
+    }
+}
+
+fn failback(map: &mut Map<'_, '_>) -> Failback {
+    let word = map.word("failback", &FAILBACK);
+    let delay = map.optional("failback_delay", duration);
+    let [_, delayed, immediate] = Failback::WORDS;
+    if word == Some(delayed) {
+        return Failback::Delayed(delay.unwrap_or(Failback::DELAY));
+    }
+    // A word that cannot be read may have been that one.
+    if map.has("failback_delay") && (word.is_some() || !map.has("failback")) {
+        map.refuse(
+            "failback_delay",
+            "only valid with `failback: delayed`",
+            "set `failback: delayed`, or remove it",
+        );
+    }
+    if word == Some(immediate) { Failback::Immediate } else { Failback::Never }
+}
+
+pub(super) fn write(fleet: &Fleet) -> Value {
+    object(
+        &FLEET,
+        [
+            Some(fleet.name.as_str().into()),
+            Some(fleet.no_quorum.name().into()),
+            Some(fleet.failback.name().into()),
+            (fleet.ipvs != Ipvs::default()).then(|| ipvs::write(&fleet.ipvs)),
+            fleet.failback.delay().map(span),
+            (fleet.notifications != Notifications::default())
+                .then(|| notifications::write(&fleet.notifications)),
+            (!fleet.publish.is_empty())
+                .then(|| values(&fleet.publish, service_registration::write)),
+        ],
+    )
+}
+
+pub(super) fn rules(fleet: &Fleet, found: &mut Findings) {
+    found.name("fleet.name", &fleet.name);
+    if let Some(delay) = fleet.failback.delay() {
+        found.span("fleet.failback_delay", delay, &FAILBACK_DELAY);
+    }
+    notifications::rules(&fleet.notifications, found);
+}
+
+pub(super) fn differences(old: &Fleet, new: &Fleet, difference: &mut Difference) {
+    difference.field("name", &old.name, &new.name);
+    difference.field("no_quorum", old.no_quorum.name(), new.no_quorum.name());
+    difference.field("failback", old.failback.name(), new.failback.name());
+    let delay = |fleet: &Fleet| fleet.failback.delay().map_or_else(String::new, text::duration);
+    difference.field("failback_delay", delay(old), delay(new));
+    ipvs::differences(&old.ipvs, &new.ipvs, difference);
+    notifications::differences(&old.notifications, &new.notifications, difference);
+    service_registration::differences(&old.publish, &new.publish, difference);
+}

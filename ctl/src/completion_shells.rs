@@ -1,0 +1,23 @@
+//! Shells that complete what somebody types.
+
+use clap::ValueEnum;
+
+/// Shells that can ask.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Shell {
+    Bash,
+    Zsh,
+    Fish,
+}
+
+impl Shell {
+    /// What the shell has to read, so that it asks.
+    #[must_use]
+    pub const fn script(self) -> &'static str {
+        match self {
+            Self::Bash => include_str!("completion_shells/lvsctl.bash"),
+            Self::Zsh => include_str!("completion_shells/_lvsctl"),
+            Self::Fish => include_str!("completion_shells/lvsctl.fish"),
+        }
+    }
+}

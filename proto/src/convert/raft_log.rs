@@ -1,0 +1,26 @@
+//! Log entries, snapshots, and what they are made of.
+
+mod change_confirmation;
+mod common_types;
+mod document_delta;
+mod drain;
+mod entry;
+mod error;
+mod events;
+mod key_rotation;
+mod legacy_snapshot;
+mod operators;
+mod overrides;
+mod route_reports;
+mod snapshot;
+mod state_hash;
+mod tokens;
+
+pub use entry::{Entry, decode_entry, encode_entry, encode_entry_at};
+pub use error::DecodeError;
+pub(crate) use legacy_snapshot::encode_excerpt;
+pub use snapshot::{decode_snapshot, encode_snapshot, is_amended};
+pub use state_hash::hash_state;
+
+#[cfg(test)]
+mod tests;

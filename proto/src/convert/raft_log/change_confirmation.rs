@@ -1,0 +1,73 @@
+//! Changes on trial.
+
+use std::sync::Arc;
+
+use lvsmesh_core::command::{Command, Fate, Try};
+use lvsmesh_core::model::{Amendment, Document};
+use lvsmesh_core::state::Trial;
+
+use super::document_delta;
+use super::error::DecodeError;
+use crate::internal::v1 as internal;
+
+impl From<&Try> for internal::Tried {
+    fn from(tried: &Try) -> Self {
+        let Try { amend, within_ms, well } = tried;
+        Self { amend: Some(amend.into()), within_ms: *within_ms, well: well.clone() }
+    }
+}
+
+pub(super) fn tried(wire: internal::Tried) -> Result<Try, DecodeError> {
+    let amend = wire.amend.ok_or(DecodeError::Missing { field: "tried.amend" })?;
+    Ok(Try { amend: document_delta::amend(amend)?, within_ms: wire.within_ms, well: wire.well })
+}
+
+pub(super) fn fate(revision: u64, fate: &Fate) -> internal::TrialFate {
+    use internal::trial_fate::Fate as Wire;
+    let fate = match fate.clone() {
+        Fate::Left(left_ms) => Wire::Left(left_ms),
+        Fate::Confirmed { author } => Wire::Confirmed(author),
+        Fate::TakenBack { author, why, unix_ms } => {
+            Wire::TakenBack(internal::TakenBack { author, why, unix_ms })
+        }
+    };
+    internal::TrialFate { revision, fate: Some(fate) }
+}
+
+pub(super) fn read_fate(wire: internal::TrialFate) -> Result<Command, DecodeError> {
+    use internal::trial_fate::Fate as Wire;
+    let fate = match wire.fate.ok_or(DecodeError::Missing { field: "trial.fate" })? {
+        Wire::Left(left_ms) => Fate::Left(left_ms),
+        Wire::Confirmed(author) => Fate::Confirmed { author },
+        Wire::TakenBack(internal::TakenBack { author, why, unix_ms }) => {
+            Fate::TakenBack { author, why, unix_ms }
+        }
+    };
+    Ok(Command::Trial { revision: wire.revision, fate })
+}
+
+/// One that stands, for a snapshot whose last revision has that document.
+pub(super) fn standing(trial: &Trial, document: &Document) -> internal::Trial {
+    let Trial { author, back_to, before, within_ms, left_ms, index, unix_ms, well } = trial;
+    internal::Trial {
+        author: author.clone(),
+        back_to: *back_to,
+        back: Some((&Amendment::between(document, before)).into()),
+        within_ms: *within_ms,
+        left_ms: *left_ms,
+        index: *index,
+        unix_ms: *unix_ms,
+        well: well.clone(),
+    }
+}
+
+pub(super) fn read_standing(
+    wire: internal::Trial,
+    document: &Document,
+) -> Result<Trial, DecodeError> {
+    let missing = DecodeError::Missing { field: "trial.back" };
+    let back = wire.back.map(document_delta::read).transpose()?.and_then(|back| back.on(document));
+    let internal::Trial { author, back_to, within_ms, left_ms, index, unix_ms, well, .. } = wire;
+    let before = Arc::new(back.ok_or(missing)?);
+    Ok(Trial { author, back_to, before, within_ms, left_ms, index, unix_ms, well })
+}

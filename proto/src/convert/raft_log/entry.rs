@@ -1,0 +1,239 @@
+//! Log entries.
+
+use lvsmesh_core::command::{Apply, Command};
+use lvsmesh_core::model::NodeId;
+use lvsmesh_core::version::Feature;
+use prost::Message as _;
+
+use super::error::{DecodeError, readable, said};
+use super::{change_confirmation, document_delta, drain, operators, overrides};
+use crate::convert::document;
+use crate::internal::v1 as internal;
+
+/// One entry of the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// What it asks for.
+    pub command: Command,
+    /// W3C trace context of the call that asked for it; may be empty.
+    pub traceparent: String,
+    /// Which process proposed it.
+    pub proposer: u64,
+    /// Which of that process' requests it is.
+    pub request: u64,
+    /// When it was proposed, in milliseconds since 1970; 0 if it does not say.
+    pub unix_ms: u64,
+}
+
+/// Writes a log entry that does not say when it is proposed.
+#[must_use]
+pub fn encode_entry(command: &Command, traceparent: &str, proposer: u64, request: u64) -> Vec<u8> {
+    encode_entry_at(0, command, traceparent, proposer, request)
+}
+
+/// Writes a log entry that is proposed at that moment, in milliseconds since 1970.
+#[must_use]
+pub fn encode_entry_at(
+    unix_ms: u64,
+    command: &Command,
+    traceparent: &str,
+    proposer: u64,
+    request: u64,
+) -> Vec<u8> {
+    let (act, inner) = if let Command::Asked { act, command } = command {
+        (Some(act), command.as_deref())
+    } else {
+        (None, Some(command))
+    };
+    let entry = internal::LogEntry {
+        traceparent: traceparent.to_owned(),
+        proposer,
+        request,
+        unix_ms,
+        level: said(command.level()),
+        vacates: matches!(inner, Some(Command::Remove { vacates: true, .. })),
+        act: act.map(|act| operators::act(act, 0)),
+        command: inner.and_then(wire),
+    };
+    entry.encode_to_vec()
+}
+
+/// `None`: nothing is to be done.
+fn wire(command: &Command) -> Option<internal::log_entry::Command> {
+    use internal::log_entry::Command as Wire;
+    Some(match command {
+        Command::Apply(apply) => Wire::Apply(apply.into()),
+        Command::Amend(amend) => Wire::Amend(amend.into()),
+        Command::Try(tried) => Wire::Tried(tried.into()),
+        Command::Trial { revision, fate } => {
+            Wire::Trial(change_confirmation::fate(*revision, fate))
+        }
+        Command::Admit(candidate) => Wire::Admit(candidate.into()),
+        Command::Remove { name, .. } => Wire::Remove(name.clone()),
+        Command::Ready(readiness) => Wire::Ready(readiness.into()),
+        Command::Health(changes) => Wire::Health(internal::HealthChanges {
+            changes: changes.iter().map(Into::into).collect(),
+        }),
+        Command::Ratings(ratings) => {
+            Wire::Ratings(internal::Ratings { ratings: ratings.iter().map(Into::into).collect() })
+        }
+        Command::Shares(shares) => {
+            Wire::Shares(internal::Shares { shares: shares.iter().map(Into::into).collect() })
+        }
+        Command::Discovered(discovered) => Wire::Discovered(discovered.into()),
+        Command::Reports(reports) => {
+            Wire::Reports(internal::Reports { reports: reports.iter().map(Into::into).collect() })
+        }
+        Command::Drain { places, drain } => Wire::Drain(internal::DrainChange {
+            places: places.iter().map(drain::written).collect(),
+            drain: drain.as_ref().map(Into::into),
+        }),
+        Command::Rebooted { places } => Wire::Rebooted(internal::Rebooted {
+            places: places.iter().map(drain::written).collect(),
+        }),
+        Command::Override { places, said } => Wire::Overrides(internal::OverrideChange {
+            places: places.iter().map(drain::written).collect(),
+            said: said.as_ref().map(Into::into),
+        }),
+        Command::EndOverrides { unix_ms } => Wire::EndOverrides(*unix_ms),
+        Command::Routes { node, reports } => Wire::Routes(internal::RouteReports {
+            node: node.0,
+            reports: reports.iter().map(Into::into).collect(),
+        }),
+        Command::DrainDirector { name, drain } => Wire::DrainDirector(internal::DirectorDrain {
+            name: name.clone(),
+            drain: drain.as_ref().map(Into::into),
+        }),
+        Command::Enrol(enrol) => Wire::Enrol(enrol.into()),
+        Command::CreateToken { token, unix_ms } => Wire::CreateToken(internal::CreateToken {
+            token: Some(token.into()),
+            unix_ms: *unix_ms,
+        }),
+        Command::RevokeToken { id } => Wire::RevokeToken(id.clone()),
+        Command::Authority(turn) => Wire::Authority(turn.into()),
+        Command::LeaseKey(step) => Wire::LeaseKey(step.into()),
+        Command::AddOperator { operator, unix_ms } => Wire::AddOperator(internal::AddOperator {
+            operator: Some(operator.into()),
+            unix_ms: *unix_ms,
+        }),
+        Command::RevokeOperator { which } => Wire::RevokeOperator(which.clone()),
+        Command::Seen(facts) => {
+            Wire::Seen(internal::Facts { facts: facts.iter().map(Into::into).collect() })
+        }
+        // The release of level 3 has no such command. It raises the version for the record of who asked.
+        Command::Finalize { level } if *level <= Feature::Audit.level() => return None,
+        Command::Finalize { level } => Wire::Finalize(*level),
+        // Who asks stands beside the command, once.
+        Command::Asked { command, .. } => return command.as_deref().and_then(wire),
+    })
+}
+
+/// Reads a log entry that was committed.
+///
+/// # Errors
+///
+/// If this version cannot make sense of it; going on without it would make nodes disagree.
+pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
+    let entry = internal::LogEntry::decode(bytes)?;
+    readable(entry.level)?;
+    let command = entry.command.map(|wire| read(wire, entry.vacates)).transpose()?;
+    let command = match (entry.act, command) {
+        (Some(act), command) => {
+            let (_, act) = operators::read_act(act);
+            Command::Asked { act, command: command.map(Box::new) }
+        }
+        (None, command) => command.ok_or(DecodeError::Missing { field: "entry.command" })?,
+    };
+    let internal::LogEntry { traceparent, proposer, request, unix_ms, .. } = entry;
+    Ok(Entry { command, traceparent, proposer, request, unix_ms })
+}
+
+fn read(wire: internal::log_entry::Command, vacates: bool) -> Result<Command, DecodeError> {
+    use internal::log_entry::Command as Wire;
+    Ok(match wire {
+        Wire::Apply(wire) => Command::Apply(apply(wire)?),
+        Wire::Amend(wire) => Command::Amend(document_delta::amend(wire)?),
+        Wire::Tried(wire) => Command::Try(change_confirmation::tried(wire)?),
+        Wire::Trial(wire) => change_confirmation::read_fate(wire)?,
+        Wire::Admit(wire) => Command::Admit((&wire).try_into()?),
+        Wire::Remove(name) => Command::Remove { name, vacates },
+        Wire::Ready(wire) => Command::Ready(wire.into()),
+        Wire::Health(wire) => Command::Health(
+            wire.changes.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+        ),
+        Wire::Ratings(wire) => Command::Ratings(
+            wire.ratings.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+        ),
+        Wire::Shares(wire) => Command::Shares(
+            wire.shares.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+        ),
+        Wire::Discovered(wire) => Command::Discovered(wire.try_into()?),
+        Wire::Reports(wire) => Command::Reports(wire.reports.into_iter().map(Into::into).collect()),
+        Wire::Drain(wire) => Command::Drain {
+            places: wire.places.iter().map(|text| drain::place(text)).collect::<Result<_, _>>()?,
+            drain: wire.drain.map(Into::into),
+        },
+        Wire::Rebooted(wire) => Command::Rebooted {
+            places: wire.places.iter().map(|text| drain::place(text)).collect::<Result<_, _>>()?,
+        },
+        Wire::Overrides(wire) => Command::Override {
+            places: wire.places.iter().map(|text| drain::place(text)).collect::<Result<_, _>>()?,
+            said: wire.said.map(overrides::read).transpose()?,
+        },
+        Wire::EndOverrides(unix_ms) => Command::EndOverrides { unix_ms },
+        Wire::Routes(wire) => Command::Routes {
+            node: NodeId(wire.node),
+            reports: wire.reports.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?,
+        },
+        Wire::DrainDirector(wire) => {
+            Command::DrainDirector { name: wire.name, drain: wire.drain.map(Into::into) }
+        }
+        Wire::Enrol(wire) => Command::Enrol(wire.try_into()?),
+        Wire::CreateToken(wire) => Command::CreateToken {
+            token: wire.token.ok_or(DecodeError::Missing { field: "entry.token" })?.try_into()?,
+            unix_ms: wire.unix_ms,
+        },
+        Wire::RevokeToken(id) => Command::RevokeToken { id },
+        Wire::Finalize(level) if level <= Feature::Audit.level() => {
+            let (field, value) = ("entry.finalize", level.to_string());
+            return Err(DecodeError::Field { field, value, expected: "a level above 3" });
+        }
+        Wire::Finalize(level) => readable(level).map(|()| Command::Finalize { level })?,
+        Wire::Authority(wire) => Command::Authority(wire.try_into()?),
+        Wire::LeaseKey(wire) => Command::LeaseKey(wire.try_into()?),
+        Wire::AddOperator(wire) => Command::AddOperator {
+            operator: wire
+                .operator
+                .ok_or(DecodeError::Missing { field: "entry.operator" })?
+                .try_into()?,
+            unix_ms: wire.unix_ms,
+        },
+        Wire::RevokeOperator(which) => Command::RevokeOperator { which },
+        Wire::Seen(wire) => {
+            Command::Seen(wire.facts.into_iter().map(TryInto::try_into).collect::<Result<_, _>>()?)
+        }
+    })
+}
+
+impl From<&Apply> for internal::Apply {
+    fn from(apply: &Apply) -> Self {
+        Self {
+            document: Some((&apply.document).into()),
+            expected_revision: apply.expected_revision,
+            author: apply.author.clone(),
+            message: apply.message.clone(),
+            unix_ms: apply.unix_ms,
+        }
+    }
+}
+
+fn apply(wire: internal::Apply) -> Result<Apply, DecodeError> {
+    let document = wire.document.ok_or(DecodeError::Missing { field: "apply.document" })?;
+    Ok(Apply {
+        document: document::committed(&document)?,
+        expected_revision: wire.expected_revision,
+        author: wire.author,
+        message: wire.message,
+        unix_ms: wire.unix_ms,
+    })
+}
