@@ -11,8 +11,11 @@ use tokio::time::sleep;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 
-/// So long others are waited for. A machine that is ready earlier gets its traffic no later than by this.
+/// So long others are waited for.
 const GATHER: Duration = Duration::from_millis(50);
+
+/// In a large fleet they are waited for this long for each member, because every entry is sent to all of them.
+const GATHER_PER_MEMBER: Duration = Duration::from_millis(1);
 
 /// In a fleet of up to so many machines each report is an entry of its own, at once.
 const FEW: usize = 8;
@@ -45,11 +48,17 @@ impl Reports {
                 proposed.map(drop).map_err(|error| error.to_string())
             }
         };
-        self.gather(readiness, propose).await
+        let members = u32::try_from(state.members().len()).unwrap_or(u32::MAX);
+        self.gather(readiness, GATHER.max(GATHER_PER_MEMBER * members), propose).await
     }
 
-    /// Puts a report into one entry with those that come within a moment of the first.
-    async fn gather<P, F>(&self, readiness: Readiness, propose: P) -> Result<(), CallError>
+    /// Puts a report into one entry with those that come within `window` of the first.
+    async fn gather<P, F>(
+        &self,
+        readiness: Readiness,
+        window: Duration,
+        propose: P,
+    ) -> Result<(), CallError>
     where
         P: Fn(Command) -> F + Send + Sync + 'static,
         F: Future<Output = Result<(), String>> + Send,
@@ -63,7 +72,7 @@ impl Reports {
         if first {
             let reports = self.clone();
             tokio::spawn(async move {
-                sleep(GATHER).await;
+                sleep(window).await;
                 reports.send(propose).await;
             });
         }
@@ -106,7 +115,7 @@ mod tests {
                 entries.lock().unwrap().push(reports.len());
                 async { Ok(()) }
             };
-            reports.gather(readiness, propose).await.unwrap();
+            reports.gather(readiness, GATHER, propose).await.unwrap();
         };
         // The last one is ready only after the others are known to be.
         tokio::join!(report(1), report(2), report(3));

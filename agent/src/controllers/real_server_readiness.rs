@@ -22,6 +22,9 @@ use crate::telemetry::propagate;
 /// Between attempts, while no leader takes the report.
 const RETRY: Duration = Duration::from_millis(500);
 
+/// How long a committed report may take to reach this node's own state before it is sent again.
+const REPLICATION: Duration = Duration::from_secs(2);
+
 /// What the readiness report is made of.
 #[derive(Clone, Debug)]
 pub struct ReadinessReporter {
@@ -48,6 +51,22 @@ pub async fn run(task: ReadinessReporter, shutdown: CancellationToken) {
                 }
             }
         };
+        if let Some(readiness) = due.filter(|_| sent) {
+            // Otherwise every earlier entry that arrives would repeat it, and a large fleet would report several times over.
+            let arrived = async {
+                applied
+                    .wait_for(|it| it.state.readiness(readiness.node) == Some(&readiness))
+                    .await
+                    .is_ok()
+            };
+            tokio::select! {
+                            biased;
+                            () = shutdown.cancelled() => return,
+                            open = arrived => if !open { return },
+                            () = sleep(REPLICATION) => {}
+            }
+            continue;
+        }
         tokio::select! {
             biased;
             () = shutdown.cancelled() => return,
