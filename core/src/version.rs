@@ -120,7 +120,7 @@ impl Feature {
             Self::Deltas => "smaller log entries and snapshots",
             Self::Vacating => "lvsctl node remove stops traffic to the node",
             Self::OwnCa => return None,
-            Self::LeaseKeyRotation => "a new lease key after a node is removed",
+            Self::LeaseKeyRotation => "rotation of the lease key when a node is removed",
             Self::Level4Keys => {
                 "url_file and format of webhooks; ca_file, cert_file and key_file for HTTPS; routes, rules, prefix lengths and virtual MACs of VIP groups; checks for single real servers"
             }

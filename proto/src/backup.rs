@@ -64,7 +64,9 @@ pub enum BackupError {
     #[error("this version cannot read its content")]
     Content(#[from] DecodeError),
     /// Header and state contradict each other: no version writes that.
-    #[error("its header has {field} {header}, but its state has {state}")]
+    #[error(
+        "the snapshot is inconsistent: its header says {field} {header}, but its data says {state}"
+    )]
     Contradiction {
         /// `fleet`, `revision`, `index`.
         field: &'static str,
@@ -274,6 +276,9 @@ mod tests {
         let checksum = Sha256::digest(&file[..end]);
         file[end..].copy_from_slice(&checksum);
         let error = decode(&file).unwrap_err();
-        assert_eq!(error.to_string(), "its header has fleet Web, but its state has web");
+        assert_eq!(
+            error.to_string(),
+            "the snapshot is inconsistent: its header says fleet Web, but its data says web"
+        );
     }
 }

@@ -147,7 +147,7 @@ mod tests {
         let error = |beat: &str| read(beat).unwrap_err();
         insta::assert_snapshot!(error("promise_ms = 50"), @r"
         agent.toml has 1 error:
-          beat.promise_ms: invalid promise 50ms: expected 60ms to 2s; voters promise no longer, and a shorter one leaves no time for three heartbeats and the removal of an address
+          beat.promise_ms: invalid promise 50ms: expected 60ms to 2s; this is the failover timeout, and must leave time for three heartbeats and the removal of a VIP
         ");
         insta::assert_snapshot!(error("profile = \"fast\"\nlease_ms = 95"), @r"
         agent.toml has 1 error:

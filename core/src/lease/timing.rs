@@ -97,7 +97,7 @@ pub struct Span {
 pub enum RuleBroken {
     /// P is out of range.
     #[error(
-        "invalid promise {promise:?}: expected {PROMISE_MIN:?} to {PROMISE_MAX:?}; voters promise no longer, and a shorter one leaves no time for three heartbeats and the removal of an address"
+        "invalid promise {promise:?}: expected {PROMISE_MIN:?} to {PROMISE_MAX:?}; this is the failover timeout, and must leave time for three heartbeats and the removal of a VIP"
     )]
     Promise {
         /// P.
@@ -310,8 +310,8 @@ mod tests {
             let span = Span { promise: ms(promise), lease: ms(lease), beat: ms(beat) };
             span.checked().unwrap_err().to_string()
         };
-        insta::assert_snapshot!(broken(59, 40, 7), @"invalid promise 59ms: expected 60ms to 2s; voters promise no longer, and a shorter one leaves no time for three heartbeats and the removal of an address");
-        insta::assert_snapshot!(broken(2001, 40, 7), @"invalid promise 2.001s: expected 60ms to 2s; voters promise no longer, and a shorter one leaves no time for three heartbeats and the removal of an address");
+        insta::assert_snapshot!(broken(59, 40, 7), @"invalid promise 59ms: expected 60ms to 2s; this is the failover timeout, and must leave time for three heartbeats and the removal of a VIP");
+        insta::assert_snapshot!(broken(2001, 40, 7), @"invalid promise 2.001s: expected 60ms to 2s; this is the failover timeout, and must leave time for three heartbeats and the removal of a VIP");
         insta::assert_snapshot!(broken(200, 190, 25), @"a lease of 190ms could outlive a promise of 200ms: with 2 % clock drift and a send delay of 10ms, the maximum is 182ms");
         insta::assert_snapshot!(broken(200, 170, 41), @"a heartbeat interval of 41ms is too long for a lease of 170ms: three may be lost before the release starts, 10ms before expiry, so the maximum is 40ms");
         insta::assert_snapshot!(broken(200, 170, 1), @"invalid heartbeat interval 1ms: expected at least 2ms");

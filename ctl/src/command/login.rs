@@ -34,7 +34,11 @@ impl Login {
         let (source, text) = manifest::text(&self.file)?;
         let file = File::parse(&source, &text)?;
         let wrong = |why: &str| {
-            Failure::new(Exit::Failed, format!("{source} is not a login file: {why}")).hint(
+            Failure::new(
+                Exit::Failed,
+                format!("{source} is not a credentials file from `lvsctl operator create`: {why}"),
+            )
+            .hint(
                 "create one with `lvsctl operator create NAME --role ROLE`, as root on a director",
             )
         };

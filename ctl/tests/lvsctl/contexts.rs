@@ -106,7 +106,12 @@ async fn a_login_becomes_a_context_beside_others_and_config_yaml_stays() {
     assert_eq!(at(home, &["version"]).await.code, 0, "the default one is back");
     std::fs::write(home.join("d"), text).unwrap();
     let wrong = at(home, &["login", "d"]).await;
-    assert!(wrong.code == 1 && wrong.err.contains("d is not a login file"), "{}", wrong.err);
+    assert!(
+        wrong.code == 1
+            && wrong.err.contains("d is not a credentials file from `lvsctl operator create`"),
+        "{}",
+        wrong.err
+    );
     std::fs::write(home.join("k"), "-----BEGIN PRIVATE KEY-----\nsecret\n").unwrap();
     let wrong = at(home, &["login", "k"]).await;
     assert!(wrong.code != 0 && !wrong.err.contains("secret"), "{}", wrong.err);

@@ -19,7 +19,7 @@ pub(crate) const NACOS_SOURCE: Object = Object { name: "NacosSource", planned: &
     Key::new("url", Kind::Text("URL"), "Base URL of the Nacos HTTP API, including the context path").default("`http://127.0.0.1:8848/nacos`"),
     Key::new("group", Kind::Text("name"), "Service group").default("`DEFAULT_GROUP`"),
     Key::new("namespace", Kind::Text("ID"), "Namespace ID").default("public"),
-    Key::new("clusters", Kind::List(&Kind::Text("name")), "An instance must be in one of these clusters").default("all"),
+    Key::new("clusters", Kind::List(&Kind::Text("name")), "Use only service instances of these Nacos clusters").default("all"),
     keys::USER_NAME,
     keys::PASSWORD_FILE,
     keys::VERIFY,

@@ -89,9 +89,9 @@ pub(super) async fn see_off(
             Err(failure) => {
                 let hint = match confirm_within {
                     Some(_) => {
-                        "they have weight 0 until the change is rolled back; run the same command to continue"
+                        "the real servers keep weight 0 until the change is rolled back; run the same command to continue"
                     }
-                    None => "they have weight 0 now; run the same command to continue",
+                    None => "the real servers have weight 0 now; run the same command to continue",
                 };
                 return Err(Failure { hint: Some(hint.to_owned()), ..failure });
             }

@@ -68,7 +68,7 @@ pub(super) fn overlap(attach: Attach, gated: bool, policy: Policy) -> Vec<&'stat
             &["crash: not possible; hang: at most one reply that was in flight"]
         }
         (Attach::Address, false) => &[
-            "crash: not possible while the guard runs; hang: possible until it is killed after one lease",
+            "agent crash: not possible while the guard runs; agent hang: possible until the guard kills it after one lease",
             "crash together with the guard: possible until the address expires, at most 3 s",
         ],
     };

@@ -27,7 +27,7 @@ pub(super) const INSTANCE: &[Word] = &[
     taken("virtual_ipaddress_excluded", "`vips[].excluded`").listing(),
     taken("authentication", "`vips[].vrrp.auth`").holding(Context::Authentication),
     not("auth_hmac", HMAC).holding(Context::AuthHmac).newer(),
-    idle("state", "no node holds the VIPs without the lease; the order is `vips[].preference`"),
+    idle("state", "an election chooses the master; `vips[].preference` lists the preferred directors"),
     taken("nopreempt", "`fleet.failback: never`"),
     taken("preempt", "`fleet.failback: immediate`, also without this keyword"),
     taken("preempt_delay", "`fleet.failback`, delayed"),
