@@ -17,7 +17,6 @@ mod explain_weights;
 mod failover;
 mod grpc_health;
 mod handler_state;
-mod interface_check;
 mod ipvs;
 mod operator_certificates;
 mod overrides;
@@ -32,6 +31,7 @@ mod rejoin;
 mod remove_node;
 mod tokens;
 mod upgrade;
+mod vip_interface_check;
 
 #[doc(hidden)]
 pub use peer_service as peer;

@@ -10,9 +10,9 @@ mod file;
 mod http;
 mod kubernetes;
 mod nacos;
-mod open_connections;
 pub mod push_queue;
 mod push_source;
+mod real_server_connections;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -47,8 +47,8 @@ use file::File;
 use http::Http;
 use kubernetes::Kubernetes;
 use nacos::Nacos;
-use open_connections::Usage;
 use push_source::Push;
+use real_server_connections::Usage;
 use source::Source;
 
 /// After a proposal that was not accepted. Then the source is asked again, because its answer may have changed.

@@ -5,7 +5,7 @@ pub mod delivery_failures;
 pub mod error;
 pub mod etcd;
 pub mod http;
-pub mod http2_tasks;
+pub mod http2_executor;
 pub mod http_exchange;
 pub mod secret_files;
 pub mod tls;

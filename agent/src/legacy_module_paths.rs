@@ -5,7 +5,7 @@ pub mod wire {
     pub use {
         crate::external_clients::consul, crate::external_clients::etcd,
         crate::external_clients::http_exchange as web,
-        crate::external_clients::http2_tasks as tasks,
+        crate::external_clients::http2_executor as tasks,
         crate::external_clients::secret_files as secrets, crate::external_clients::tls as public,
         crate::node::private_file as disk, crate::pki::anonymous_client as stranger,
         crate::pki::issuer, crate::pki::join_token as token, crate::tls::certificate_info as shown,

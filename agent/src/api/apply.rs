@@ -14,7 +14,7 @@ use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use super::pending_change::Changes;
-use super::{interface_check, pending_change};
+use super::{pending_change, vip_interface_check};
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
 use crate::fleet::handle::FleetHandle;
@@ -268,7 +268,7 @@ async fn propose(
 
 /// What a document will not do, though its author may expect it.
 pub(super) async fn remarks(fleet: &FleetHandle, document: &Document) -> Vec<String> {
-    let mut warnings = interface_check::missing(fleet, document).await;
+    let mut warnings = vip_interface_check::missing(fleet, document).await;
     warnings.extend(document::advice(document));
     warnings.extend(still_announced(&fleet.applied(), document));
     let before = implied_sysctls(fleet.applied().document());

@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 
 use super::apply::{complete, need, rehearse, remarks};
 use super::dry_run;
-use super::interface_check;
+use super::vip_interface_check;
 use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
 use crate::fleet::leader_forwarding::CallContext;
@@ -49,7 +49,7 @@ pub(super) async fn plan(
         kernel.fleet.check_members(&need).await?;
         warnings.extend(remarks(&kernel.fleet, &document).await);
         warnings.extend(cluster_version::would_raise(&need, &state));
-        let unclaimable = interface_check::unclaimable(&kernel.fleet, &document).await;
+        let unclaimable = vip_interface_check::unclaimable(&kernel.fleet, &document).await;
         let (author, message) = (context.author.clone(), String::new());
         let amendment = Amendment::between(state.document(), &document);
         let apply =

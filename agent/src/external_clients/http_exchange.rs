@@ -14,7 +14,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::error::ClientError;
-use super::http2_tasks::Tasks;
+use super::http2_executor::Tasks;
 use early_response::RequestFirst;
 
 /// Of what a server says about a failure, in characters.

@@ -6,12 +6,12 @@
 //! Each file below needs only those above it: `state.rs`, `fallback.rs` (without a lease), `machine.rs` (the lease), `groups.rs` (which VIP groups there
 //! are), `obey.rs` (orders). `opening.rs` has the thread that opens sockets.
 
-mod groups;
 mod handle_commands;
 mod hold_without_quorum;
 mod socket_opener;
 mod state;
 mod state_machine_step;
+mod vip_group_setup;
 
 use std::io;
 use std::os::fd::AsFd as _;

@@ -11,7 +11,7 @@ use tonic_health::ServingStatus;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::external_clients::http2_tasks::Tasks;
+use crate::external_clients::http2_executor::Tasks;
 use crate::external_clients::tls::Encryption;
 use crate::health::connect::{Connection, ProbeResult, Target, authority, open};
 use crate::scripts::program::first_line;
