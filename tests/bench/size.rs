@@ -55,14 +55,16 @@ struct Fleet {
 
 fn main() {
     println!(
-        "| nodes | first document | VIP change | log entries | elections | idle CPU: all | per real server | its RSS | packets/s | leader's descriptors |"
+        "| nodes | first document | VIP change | log entries | elections: first document, later | idle CPU: all | per real server | its RSS | packets/s | leader's descriptors |"
     );
     println!("|---|---|---|---|---|---|---|---|---|---|");
     for machines in Arguments::parse().machines {
         let fleet = Fleet::start(machines);
-        let term = fleet.metric("lvsmesh_raft_term");
+        let founded = fleet.metric("lvsmesh_raft_term");
         let (first, _) = fleet.change(machines, 1);
         std::thread::sleep(REST);
+        // Without IPVS, the first service makes the leader ineligible, and it hands over.
+        let term = fleet.metric("lvsmesh_raft_term");
         let (before, began) = (fleet.used(), Instant::now());
         std::thread::sleep(REST);
         let (after, seconds) = (fleet.used(), began.elapsed().as_secs_f64());
@@ -72,9 +74,10 @@ fn main() {
         let (took, entries) = changes[1];
         let last = fleet.agents.last().map_or(0, |agent| agent.process().resident_kib());
         println!(
-            "| {machines} | {:.2} s | {:.2} s | {entries} | {} | {:.1} % | {:.2} % | {} MiB | {:.0} | {} |",
+            "| {machines} | {:.2} s | {:.2} s | {entries} | {}, {} | {:.1} % | {:.2} % | {} MiB | {:.0} | {} |",
             first.as_secs_f64(),
             took.as_secs_f64(),
+            term - founded,
             fleet.metric("lvsmesh_raft_term") - term,
             percent(after.processor.saturating_sub(before.processor)),
             percent(after.real_servers.saturating_sub(before.real_servers))

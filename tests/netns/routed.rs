@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lvsmesh_tests::browser::Browser;
 use lvsmesh_tests::peers::bgp::{BIRD_CONF, Speaker};
 use lvsmesh_tests::routed::Daemon::{Bird, Frr};
 use lvsmesh_tests::routed::{Daemon, Network, RoutedFleet, VIP, VIP6, document};
@@ -186,5 +187,46 @@ fn a_director_that_is_a_real_server_is_refused_and_none_announces_without_its_ta
         let _printed = fleet.ctl.apply(&document("", "", "", [(1, 1)]), &["--yes"]).succeeded();
         fleet.network.routes_to(&[]);
         assert_ne!(prints(&fleet, "status", "down: no director announces the VIP"), 0);
+    }
+}
+
+#[test]
+fn the_web_ui_top_and_the_metrics_show_who_announces() {
+    let mut fleet = start([Bird; 3], "");
+    fleet.agent(1).serve_page();
+    let browser = Browser::start(&fleet.network.lab, fleet.network.client());
+    let link: serde_json::Value = serde_json::from_str(
+        &fleet.ctl.run(&["open", "--node", "lvs-1", "-o", "json"]).succeeded(),
+    )
+    .unwrap();
+    browser.resize(1280, 700);
+    browser.open(link["link"].as_str().unwrap());
+    let carrying = |count: u64| {
+        eventually("the page shows who carries", SOON, || {
+            (browser.run("return document.querySelectorAll('.holds').length") == count)
+                .then_some(())
+        })
+    };
+    carrying(3);
+    let _printed =
+        fleet.ctl.run(&["drain", "--director", "lvs-3", "-m", "new kernel", "--wait"]).succeeded();
+    browser.says("withdrawn: drained by operator/ops: new kernel");
+    carrying(2);
+    browser.picture("routed-1280");
+    assert_eq!(browser.complaints(), [""; 0]);
+
+    prints(&fleet, "top --once", "! withdrawn");
+    prints(&fleet, "failover --to lvs-2", "routed VIP groups do not move");
+    let metrics = |name| fleet.network.output(name, "curl -s http://127.0.0.1:7402/metrics");
+    for (name, line) in [
+        ("lvs-2", r#"lvsmesh_route_state{vip="web",state="ready"} 1"#),
+        ("lvs-2", r#"lvsmesh_route_exported{vip="web"} 1"#),
+        ("lvs-2", r#"lvsmesh_bgp_session_up{session="router4"} 1"#),
+        ("lvs-2", r#"lvsmesh_vip_groups{attach="routed"} 1"#),
+        ("lvs-3", r#"lvsmesh_route_wanted{vip="web"} 0"#),
+    ] {
+        eventually(&format!("{name} has {line}"), SOON, || {
+            metrics(name).contains(line).then_some(())
+        });
     }
 }

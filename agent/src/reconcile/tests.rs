@@ -113,6 +113,28 @@ async fn real_servers_are_put_back_one_after_the_other_and_the_table_stays_as_pl
 }
 
 #[tokio::test]
+async fn connections_do_not_expire_while_real_servers_are_put_back() {
+    let mut machine = Machine::new(LVS_1);
+    machine.round(Tenure::None).await;
+    let name = lvsmesh_core::plan::Sysctl("net/ipv4/vs/expire_nodest_conn".to_owned());
+    machine.kernel.state().sysctls.insert(name.clone(), 1);
+    let real_servers = machine.kernel.state().table.as_ref().unwrap()[&web()]
+        .destinations
+        .keys()
+        .copied()
+        .collect();
+    machine.performed();
+    machine.rounds.put_back(&PutBack { service: web(), real_servers }).await;
+    let performed = machine.performed();
+    let [first, _, _, _, _, last] = performed.as_slice() else { panic!("{performed:?}") };
+    assert!(
+        first.contains(&name.0) && first.ends_with('0') && last.contains(&name.0),
+        "{performed:?}"
+    );
+    assert_eq!(machine.kernel.state().sysctls[&name], 1);
+}
+
+#[tokio::test]
 async fn a_machine_is_brought_to_its_plan_and_reports_it() {
     let mut director = Machine::new(LVS_1);
     let report = director.round(Tenure::None).await;

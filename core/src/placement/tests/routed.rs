@@ -81,3 +81,19 @@ fn the_log_knows_who_announces_and_who_has_done_so_longest() {
     fleet.apply(reference());
     assert!(fleet.state.routes().recorded.is_empty());
 }
+
+#[test]
+fn a_simulation_keeps_routed_groups_without_a_quorum() {
+    let director = |last| candidate(&format!("lvs-{last}"), last, &[Role::Director]);
+    let dead = ["lvs-11".to_owned(), "lvs-12".to_owned()].into();
+    let made = crate::change_preview::simulate(
+        document(&[]),
+        director(11),
+        vec![director(12), director(13)],
+        &dead,
+    );
+    assert_eq!(
+        (made.holder, made.routed),
+        (None, [("web".to_owned(), vec!["lvs-13".to_owned()])].into())
+    );
+}
