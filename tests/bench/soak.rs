@@ -4,18 +4,20 @@
 //! target/debug/soak --minutes 60      # as root
 //! ```
 //!
-//! Ten real servers fail and recover every two seconds, and each time a weight is changed. The history of 200 revisions and 1,000 events is full after
-//! seven minutes. The figures are the largest of the three agents, in each interval.
+//! Ten real servers fail and recover in turn, ten changes a second, and a weight is changed every two seconds. The history of 200 revisions and 1,000
+//! events is full after seven minutes, and the log is compacted every 10,000 entries. The figures are the largest of the three agents, in each interval.
 
 #![expect(clippy::print_stdout, reason = "a benchmark reports")]
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, TcpListener};
+use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
 use lvsmesh_tests::Fleet;
-use lvsmesh_tests::document::{CLIENT, FLEET};
+use lvsmesh_tests::document::{CLIENT, FLEET, LVS_1};
 use lvsmesh_tests::fleet::{Options, machines};
 use lvsmesh_tests::process::memory_kib;
 
@@ -28,7 +30,8 @@ struct Arguments {
 }
 
 const ROWS: u32 = 12;
-const STEP: Duration = Duration::from_secs(2);
+const STEP: Duration = Duration::from_millis(100);
+const PORTS: Range<u16> = 8000..8010;
 
 fn main() {
     let interval = Duration::from_secs(60) * Arguments::parse().minutes / ROWS;
@@ -36,9 +39,9 @@ fn main() {
         machines(),
         &Options { pure: true, profile: "wan".to_owned(), ..Options::default() },
     );
-    let (began, mut listeners, mut step) = (Instant::now(), Vec::new(), 0);
+    let (began, mut listeners, mut step) = (Instant::now(), BTreeMap::new(), 0);
     println!(
-        "| minutes | revisions | events | anonymous memory | data directory | file descriptors |\n|---|---|---|---|---|---|"
+        "| minutes | revisions | log entries | anonymous memory | data directory | file descriptors |\n|---|---|---|---|---|---|"
     );
     for row in 1..=ROWS {
         let mut most = [0; 3];
@@ -46,13 +49,13 @@ fn main() {
             step += 1;
             let listen =
                 |port| TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).expect("the port is free");
-            listeners = if listeners.is_empty() {
-                fleet.client().namespace.inside(|| (8000..8010).map(listen).collect())
-            } else {
-                Vec::new()
-            };
             let _outcome = fleet.ctl.apply(&document(step), &["--yes"]);
-            std::thread::sleep(STEP);
+            for port in PORTS.chain(PORTS) {
+                if listeners.remove(&port).is_none() {
+                    listeners.insert(port, fleet.client().namespace.inside(|| listen(port)));
+                }
+                std::thread::sleep(STEP);
+            }
             for name in fleet.names() {
                 let (agent, pid) = (fleet.agent(&name), fleet.agent(&name).process().pid());
                 let files = std::fs::read_dir(agent.data()).into_iter().flatten().flatten();
@@ -65,10 +68,11 @@ fn main() {
                 }
             }
         }
-        let events = fleet.ctl.run(&["events", "-o", "json"]).out;
-        let last = events
-            .rsplit_once("\"number\":")
-            .map_or("0", |(_, rest)| rest.trim_start().split(',').next().unwrap_or("0"));
+        let metrics = fleet.metrics(LVS_1.0);
+        let last = metrics
+            .lines()
+            .find_map(|line| line.strip_prefix("lvsmesh_raft_commit ")?.split('.').next())
+            .unwrap_or("0");
         let ([memory, disk, open], revision) =
             (most, fleet.ctl.status().unwrap_or_default().revision);
         println!(
@@ -80,14 +84,14 @@ fn main() {
 
 /// The pool has no service, so that the fleet has a holder on a kernel without IPVS too.
 fn document(step: u32) -> String {
-    let servers: Vec<String> = (8000..8010)
+    let servers: Vec<String> = PORTS
         .map(|port| {
             format!("{{ address: {}, port: {port}, weight: {} }}", CLIENT.1, 1 + step % 1000)
         })
         .collect();
     format!(
         "fleet: {{ name: {FLEET} }}\nvips: [{{ name: web, addresses: [192.168.3.100], interface: eth0, vrrp: {{ vrid: 51 }} }}]\n\
-         pools: [{{ name: web, real_servers: [{}], check: {{ kind: tcp, interval: 300ms, retries: 0 }} }}]\n",
+         pools: [{{ name: web, real_servers: [{}], check: {{ kind: tcp, interval: 100ms, retries: 0 }} }}]\n",
         servers.join(", ")
     )
 }

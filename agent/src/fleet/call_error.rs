@@ -365,7 +365,7 @@ impl CallError {
             ),
             Self::Outdated { .. } => Some("install the same version as on the fleet's nodes; `lvsctl version` shows it".to_owned()),
             Self::LastDirector { .. } => Some("undrain another director first; nothing was changed".to_owned()),
-Self::Needed { .. } => Some(
+            Self::Needed { .. } => Some(
                 "restart those agents, remove their nodes first, or add other nodes; nothing was changed".to_owned(),
             ),
             Self::Unreachable { .. } => {

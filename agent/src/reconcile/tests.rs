@@ -116,7 +116,7 @@ async fn real_servers_are_put_back_one_after_the_other_and_the_table_stays_as_pl
 async fn connections_do_not_expire_while_real_servers_are_put_back() {
     let mut machine = Machine::new(LVS_1);
     machine.round(Tenure::None).await;
-    let name = lvsmesh_core::plan::Sysctl("net/ipv4/vs/expire_nodest_conn".to_owned());
+    let name = Sysctl("net/ipv4/vs/expire_nodest_conn".to_owned());
     machine.kernel.state().sysctls.insert(name.clone(), 1);
     let real_servers = machine.kernel.state().table.as_ref().unwrap()[&web()]
         .destinations
