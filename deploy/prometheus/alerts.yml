@@ -5,18 +5,14 @@ groups:
     rules:
       - alert: LvsmeshVipsDark
         # Unless all VIP groups are routed, and so need no holder.
-        expr: >-
-          max by (fleet) (lvsmesh_holding) == 0 unless on (fleet)
-          (max by (fleet) (lvsmesh_vip_groups{attach="routed"}) > 0 unless on (fleet) max by (fleet) (lvsmesh_vip_groups{attach!="routed"}) > 0)
+        expr: (max by (fleet) (lvsmesh_holding) unless on (fleet) (max by (fleet) (lvsmesh_vip_groups{attach="routed"} > 0) unless on (fleet) lvsmesh_vip_groups{attach!="routed"} > 0)) == 0
         for: 10s
         labels: { severity: critical }
         annotations:
           summary: No director holds the VIPs
           description: "`lvsctl status` shows the cause. If quorum is lost, see docs/recovery.md."
       - alert: LvsmeshVipNotAnnounced
-        expr: >-
-          max by (fleet, vip) (lvsmesh_route_wanted) unless on (fleet, vip)
-          (lvsmesh_route_state{state!="withdrawn"} == 1 unless on (instance, vip) lvsmesh_route_exported == 0)
+        expr: max by (fleet, vip) (lvsmesh_route_wanted) unless on (fleet, vip) (lvsmesh_route_state{state!="withdrawn"} == 1 unless on (instance, vip) lvsmesh_route_exported == 0)
         for: 10s
         labels: { severity: critical }
         annotations:

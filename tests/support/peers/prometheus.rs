@@ -78,7 +78,8 @@ impl Prometheus {
 /// What the alerts compare, whether it is as bad as that or not.
 fn alerts() -> BTreeSet<String> {
     let expressions = ALERTS.lines().filter_map(|line| line.trim().strip_prefix("expr: "));
-    let compared = expressions.map(|expression| {
+    // Only fleets with routed groups have these series: `netns/routed.rs` looks for them.
+    let compared = expressions.filter(|it| !it.contains("lvsmesh_route_")).map(|expression| {
         let at = [" == ", " > ", " < "].iter().filter_map(|sign| expression.rfind(sign)).max();
         expression[..at.unwrap_or_else(|| panic!("{expression} compares nothing"))].to_owned()
     });
