@@ -71,7 +71,7 @@ fn grpcurl_takes_a_fleet_through_a_whole_deployment() {
     assert_eq!(services, expected.into());
     let told = client.run(&[], &["describe", "lvsmesh.v1.Vip"]).unwrap_or_default();
     assert!(
-        told.contains("// The interface on each director. Required.\n  string interface = 3;"),
+        told.contains("// The interface on each director. Required, unless the group is routed.\n  string interface = 3;"),
         "{told}"
     );
     let hidden = client.run(&[], &["describe", "lvsmesh.internal.v1.Peer"]);

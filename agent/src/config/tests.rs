@@ -57,7 +57,8 @@ fn a_file_for_a_new_machine_lacks_only_what_is_found_out() {
 
 #[test]
 fn every_default_that_the_file_shows_is_the_default() {
-    let shown = parse(&uncommented()).unwrap();
+    // It excludes `routing.bird`.
+    let shown = parse(&uncommented().replace("\nfrr =", "\n#frr =")).unwrap();
     let mut expected = parse(LEAST).unwrap();
     // Those that have no default show an example.
     expected.notify = vec!["/etc/lvsmesh/notify".to_owned()];
