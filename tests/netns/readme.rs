@@ -70,7 +70,7 @@ fn the_packaged_agent_reads_bird_as_the_guide_says() {
     let mut status = String::new();
     let shown = within(Duration::from_secs(30), || {
         status = String::from_utf8_lossy(
-            &director.run("lvsctl status; ip address show lvs-ready").stdout,
+            &director.run("ip address show lvs-ready; lvsctl status").stdout,
         )
         .into_owned();
         (status.contains("BGP session router4 is down")

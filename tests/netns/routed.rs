@@ -191,7 +191,7 @@ fn a_director_that_is_a_real_server_is_refused_and_none_announces_without_its_ta
 }
 
 #[test]
-fn the_web_ui_top_and_the_metrics_show_who_announces() {
+fn the_web_ui_and_the_metrics_show_who_announces() {
     let mut fleet = start([Bird; 3], "");
     fleet.agent(1).serve_page();
     let browser = Browser::start(&fleet.network.lab, fleet.network.client());
@@ -205,7 +205,7 @@ fn the_web_ui_top_and_the_metrics_show_who_announces() {
         eventually("the page shows who carries", SOON, || {
             (browser.run("return document.querySelectorAll('.holds').length") == count)
                 .then_some(())
-        })
+        });
     };
     carrying(3);
     let _printed =
@@ -215,7 +215,6 @@ fn the_web_ui_top_and_the_metrics_show_who_announces() {
     browser.picture("routed-1280");
     assert_eq!(browser.complaints(), [""; 0]);
 
-    prints(&fleet, "top --once", "! withdrawn");
     prints(&fleet, "failover --to lvs-2", "routed VIP groups do not move");
     let metrics = |name| fleet.network.output(name, "curl -s http://127.0.0.1:7402/metrics");
     for (name, line) in [

@@ -90,6 +90,8 @@ fn a_drain_loses_nothing_and_outlasts_a_reboot_and_unserved_addresses_are_withdr
         drain.ended()
     });
     assert!(ended.success(), "{}", drain.output());
+    let top = lvsctl(&fleet, "top --once");
+    assert!(top.contains("! withdrawn") && top.contains("▲ announces"), "{top}");
     let packets = fleet.network.packets("lvs-2", VIP);
     assert_eq!(connections.survivors(&servers), 90);
     assert!(
