@@ -307,7 +307,7 @@ impl Coexist {
             None if was_active => self.claim(),
             None if !alone => {
                 self.unsure = true;
-                self.begin_contest(now)
+                self.begin_contest(now, Duration::ZERO)
             }
             None if now < self.sure_until => self.claim(),
             None => self.check(now),
@@ -359,7 +359,9 @@ impl Coexist {
                 self.give_up_on(foreign);
                 return None;
             }
-            return self.begin_contest(now);
+            // A foreign master is probed before the first advert. If it gave way without ever having answered, only its silence would show that.
+            let probe = if foreign.member { Duration::ZERO } else { ASK_EVERY };
+            return self.begin_contest(now, probe);
         }
         self.contested = None;
         self.enter(State::Yielding);
@@ -387,9 +389,10 @@ impl Coexist {
         }
     }
 
-    fn begin_contest(&mut self, now: Mono) -> Option<Effect> {
+    /// The first advert is sent after `delay`.
+    fn begin_contest(&mut self, now: Mono, delay: Duration) -> Option<Effect> {
         self.enter(State::Contesting);
-        self.contest = Contest { advert_at: now, ..Contest::default() };
+        self.contest = Contest { advert_at: now.after(delay), ..Contest::default() };
         self.go_on(now)
     }
 
@@ -479,7 +482,7 @@ impl Coexist {
         match self.state {
             State::NoLease | State::Active => None,
             // Who answered did not hear the adverts, or is no router.
-            State::Yielding if self.unsure => self.begin_contest(now),
+            State::Yielding if self.unsure => self.begin_contest(now, Duration::ZERO),
             State::Yielding => self.check(now),
             State::Checking => {
                 self.contest.unanswered += 1;

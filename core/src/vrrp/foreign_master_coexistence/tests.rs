@@ -135,9 +135,7 @@ fn every_state_has_an_answer_to_every_input() {
             "it gives way to us",
             Policy::Contest,
             &[advert(9, 150), ACQUIRED],
-            advert(9, 50),
-            ADVERT,
-            State::Contesting,
+            advert(9, 50), QUESTION, State::Contesting,
         ),
         (
             "it stops: skew first",
@@ -160,7 +158,7 @@ fn every_state_has_an_answer_to_every_input() {
         ("it has the addresses", Policy::Yield, &lower, Sighted, None, State::Yielding),
         ("acquired twice", Policy::Yield, &lower, ACQUIRED, None, State::Yielding),
         // Contesting.
-        ("we outrank it", Policy::Contest, &[advert(9, 50)], ACQUIRED, ADVERT, State::Contesting),
+        ("we outrank it", Policy::Contest, &[advert(9, 50)], ACQUIRED, QUESTION, State::Contesting),
         ("it goes on", Policy::Contest, &lower, advert(9, 50), None, State::Contesting),
         ("it raises itself", Policy::Contest, &lower, advert(9, 150), None, State::Yielding),
         ("it stops", Policy::Contest, &lower, advert(9, 0), QUESTION, State::Checking),
@@ -269,7 +267,7 @@ fn a_contest_is_won_by_silence_or_when_nobody_answers_any_more() {
 
     let mut silent = contest();
     let effects = run(&mut silent, T0.after(10 * SECOND));
-    assert_eq!(adverts(&effects), [100, 200], "then one a second, and it ended before");
+    assert_eq!(adverts(&effects), [10, 110, 210], "after one probe; then one a second, and it ended before");
     assert_eq!(
         effects.last(),
         Some(&(1230, Effect::Claim)),
@@ -277,7 +275,7 @@ fn a_contest_is_won_by_silence_or_when_nobody_answers_any_more() {
     );
 
     let mut gave_way = contest();
-    assert_eq!(gave_way.step(T0, Input::Sighted), None, "it has them still");
+    assert_eq!(gave_way.step(T0, Input::Sighted), None, "it answers the probe before any advert");
     let effects = run(&mut gave_way, T0.after(10 * SECOND));
     assert_eq!(effects.last(), Some(&(60, Effect::Claim)));
 
@@ -305,7 +303,7 @@ fn one_that_does_not_give_up_is_yielded_to_and_named() {
     assert_eq!(machine.state(), State::Yielding);
     // Another one, when that is gone, is another matter.
     let later = T0.after(20 * SECOND);
-    assert_eq!(machine.step(later, advert(8, 50)), ADVERT);
+    assert_eq!(machine.step(later, advert(8, 50)), QUESTION);
 }
 
 #[test]
@@ -378,7 +376,7 @@ fn a_new_configuration_knows_what_the_old_one_heard() {
     assert_eq!(succeed(&yielding, Policy::Yield), (None, State::Yielding));
     assert_eq!(
         succeed(&yielding, Policy::Contest),
-        (ADVERT, State::Contesting),
+        (QUESTION, State::Contesting),
         "taken by command"
     );
     // Who is seen stays seen, without a gap, unless it is outranked now.
