@@ -135,7 +135,9 @@ fn every_state_has_an_answer_to_every_input() {
             "it gives way to us",
             Policy::Contest,
             &[advert(9, 150), ACQUIRED],
-            advert(9, 50), QUESTION, State::Contesting,
+            advert(9, 50),
+            QUESTION,
+            State::Contesting,
         ),
         (
             "it stops: skew first",
@@ -267,7 +269,11 @@ fn a_contest_is_won_by_silence_or_when_nobody_answers_any_more() {
 
     let mut silent = contest();
     let effects = run(&mut silent, T0.after(10 * SECOND));
-    assert_eq!(adverts(&effects), [10, 110, 210], "after one probe; then one a second, and it ended before");
+    assert_eq!(
+        adverts(&effects),
+        [10, 110, 210],
+        "after one probe; then one a second, and it ended before"
+    );
     assert_eq!(
         effects.last(),
         Some(&(1230, Effect::Claim)),
