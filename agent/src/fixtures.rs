@@ -17,6 +17,10 @@ use lvsmesh_kernel::address::Link;
 use crate::raft::Applied;
 use crate::reconcile::Links;
 
+mod reserved_port;
+
+pub(crate) use reserved_port::ReservedPort;
+
 /// A pure director.
 pub(crate) const LVS_1: NodeId = NodeId(1);
 /// Director and real server.

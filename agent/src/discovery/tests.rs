@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::dns::System;
 use super::*;
-use crate::fixtures::{TestFleet, document};
+use crate::fixtures::{ReservedPort, TestFleet, document};
 use crate::fleet::leader_task::while_leading;
 use crate::raft::RaftStatus;
 
@@ -164,6 +164,7 @@ async fn another_source_takes_over_when_the_document_names_it() {
 
 /// A name server on loopback: answers questions from a list, says that other names do not exist, and is silent while the list is absent.
 struct NameServer {
+    port: Arc<ReservedPort>,
     at: SocketAddr,
     records: Arc<Mutex<Option<Vec<Record>>>>,
     /// So many questions it has answered.
@@ -185,13 +186,17 @@ struct Manners {
 
 impl NameServer {
     async fn start() -> Self {
-        Self::with("127.0.0.1:0", Manners::default()).await
+        Self::with(Manners::default()).await
     }
 
-    async fn with(at: &str, manners: Manners) -> Self {
+    async fn with(manners: Manners) -> Self {
+        let port = Arc::new(ReservedPort::new());
+        Self::listen(port.address(), port, manners).await
+    }
+
+    async fn listen(at: SocketAddr, port: Arc<ReservedPort>, manners: Manners) -> Self {
         let socket = Arc::new(UdpSocket::bind(at).await.unwrap());
-        let at = socket.local_addr().unwrap();
-        let server = Self { at, records: Arc::default(), answered: Arc::default() };
+        let server = Self { at, port, records: Arc::default(), answered: Arc::default() };
         if manners.streams {
             let listener = TcpListener::bind(at).await.unwrap();
             let (records, answered) = (Arc::clone(&server.records), Arc::clone(&server.answered));
@@ -344,7 +349,7 @@ async fn a_records_get_the_documents_port_and_weight_and_nothing_is_cached() {
 async fn an_answer_is_whole_where_datagrams_are_cut() {
     for streams in [true, false] {
         let manners = Manners { streams, cuts: Some(3), ..Manners::default() };
-        let server = NameServer::with("127.0.0.1:0", manners).await;
+        let server = NameServer::with(manners).await;
         server.set((1..=9).map(|last| a("web.example.", last)).collect());
         let mut source = Dns::new(&dns(server.at, DnsRecord::A, "web.example"));
         assert_eq!(shown(source.snapshot().await).len(), 9, "over TCP: {streams}");
@@ -353,8 +358,7 @@ async fn an_answer_is_whole_where_datagrams_are_cut() {
 
 #[tokio::test]
 async fn targets_whose_addresses_come_along_are_not_asked_for() {
-    let server =
-        NameServer::with("127.0.0.1:0", Manners { helpful: true, ..Manners::default() }).await;
+    let server = NameServer::with(Manners { helpful: true, ..Manners::default() }).await;
     server.set(vec![
         srv(10, 3, 80, "one.example."),
         srv(10, 3, 81, "One.example."),
@@ -371,7 +375,7 @@ async fn targets_whose_addresses_come_along_are_not_asked_for() {
 #[tokio::test]
 async fn many_targets_are_asked_for_side_by_side() {
     let slow = Duration::from_millis(200);
-    let server = NameServer::with("127.0.0.1:0", Manners { slow, ..Manners::default() }).await;
+    let server = NameServer::with(Manners { slow, ..Manners::default() }).await;
     let name = |last: u8| format!("rs-{last}.example.");
     let records = (1..=100).flat_map(|last| [srv(0, 1, 80, &name(last)), a(&name(last), last)]);
     server.set(records.collect());
@@ -386,15 +390,16 @@ async fn a_changed_resolv_conf_counts_at_the_next_question() {
     let file = directory.path().join("resolv.conf");
     let old = NameServer::start().await;
     let port = old.at.port();
-    let new = NameServer::with(&format!("127.0.0.2:{port}"), Manners::default()).await;
+    let beside = SocketAddr::from(([127, 0, 0, 4], port));
+    let new = NameServer::listen(beside, Arc::clone(&old.port), Manners::default()).await;
     old.set(vec![]);
     new.set(vec![a("web.example.", 1)]);
     let mut source =
         Dns::new(&DnsSource { servers: vec![], ..dns(old.at, DnsRecord::A, "web.example") });
     source.system = System { file: file.clone(), port };
-    std::fs::write(&file, "nameserver 127.0.0.1\n").unwrap();
+    std::fs::write(&file, "nameserver 127.0.0.3\n").unwrap();
     assert_eq!(shown(source.snapshot().await), [""; 0]);
-    std::fs::write(&file, "search example\nnameserver 127.0.0.2\n").unwrap();
+    std::fs::write(&file, "search example\nnameserver 127.0.0.4\n").unwrap();
     assert_eq!(shown(source.snapshot().await), ["10.0.0.1:80 2"]);
 }
 

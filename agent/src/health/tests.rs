@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::connect::ProbeResult;
 use super::probe::{Probe, ProbeKind, made};
 use super::*;
+use crate::fixtures::ReservedPort;
 use crate::fixtures::{LVS_1, TestFleet, document};
 use crate::fleet::leader_task::while_leading;
 use crate::raft::RaftStatus;
@@ -91,17 +92,10 @@ fn leads(settled: bool) -> RaftStatus {
     RaftStatus { settled, ..RaftStatus::default() }
 }
 
-/// A port of loopback where nobody listens, and its owner, who keeps others from it.
-fn closed() -> (SocketAddr, std::net::TcpListener) {
-    // Bound and connected elsewhere would be needed to keep it; a listener that is bound on another address of loopback shares the number.
-    let listener = std::net::TcpListener::bind("127.0.0.2:0").unwrap();
-    let port = listener.local_addr().unwrap().port();
-    (SocketAddr::from(([127, 0, 0, 3], port)), listener)
-}
-
 #[tokio::test]
 async fn a_real_server_goes_down_and_comes_back_by_itself() {
-    let (at, _owner) = closed();
+    let port = ReservedPort::new();
+    let at = port.address();
     let log = Log::new(probed(at));
     let (_status, seen) = watch::channel(leads(true));
     let task = tokio::spawn(while_leading(log.clone(), log.state.subscribe(), seen, unbounded));
@@ -133,7 +127,8 @@ async fn a_follower_probes_nothing_and_a_deposed_leader_stops() {
 
 #[tokio::test]
 async fn a_new_leader_keeps_what_is_replicated_until_a_probe_decides() {
-    let (at, _owner) = closed();
+    let port = ReservedPort::new();
+    let at = port.address();
     let known = format!("connecting to {at}: Connection refused (3 probes in a row)");
     let log = Log::new(probed(at));
     log.change(|fleet| {
@@ -159,7 +154,8 @@ async fn a_new_leader_keeps_what_is_replicated_until_a_probe_decides() {
 
 #[tokio::test]
 async fn a_verdict_that_was_not_taken_is_proposed_again() {
-    let (at, _owner) = closed();
+    let port = ReservedPort::new();
+    let at = port.address();
     let log = Log::new(probed(at));
     *log.refusing.lock().unwrap() = true;
     let (_status, seen) = watch::channel(leads(true));

@@ -6,6 +6,7 @@ use http::HeaderMap;
 use tokio::net::TcpListener;
 
 use super::*;
+use crate::fixtures::ReservedPort;
 
 /// `/echo` answers with the credentials and the body, `/to?url=` redirects for good, and `/loop` for ever.
 async fn server() -> String {
@@ -57,8 +58,8 @@ async fn a_loop_of_redirects_ends() {
 
 #[tokio::test]
 async fn neither_a_request_nor_its_error_shows_a_secret() {
-    let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-    let request = request(format!("http://{closed}/marker")).post("marker");
+    let closed = ReservedPort::new();
+    let request = request(format!("http://{}/marker", closed.address())).post("marker");
     assert!(!format!("{request:?}").contains("marker"));
     assert_eq!(text(request).await.unwrap_err(), "Connection refused (os error 111)");
 }

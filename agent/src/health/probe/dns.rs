@@ -180,7 +180,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_closed_port_is_told_at_once() {
-        let at = UdpSocket::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+        let port = crate::fixtures::ReservedPort::new();
+        let at = port.address();
         let fault = format!("querying {at} for www.lab.test. A: Connection refused");
         assert_eq!(probe(at, Duration::from_secs(20)).await, ProbeResult::Failed(fault));
     }

@@ -5,12 +5,13 @@ use std::net::UdpSocket;
 use lvsmesh_core::lease::wire::MAX_LEN;
 
 use super::*;
+use crate::fixtures::ReservedPort;
 use crate::transport::lease_hmac::Authenticator;
 
 #[test]
 fn nothing_counts_that_was_sealed_with_a_key_retired_before_it_came() {
-    // A port that was free a moment ago.
-    let listen = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let port = ReservedPort::new();
+    let listen = port.address();
     let voter = Holder::listening(listen);
     let [old, new] = [(1, 7), (2, 8)].map(|(id, fill)| LeaseKey { id, secret: [fill; 32] });
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
