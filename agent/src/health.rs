@@ -12,6 +12,7 @@ mod probe;
 pub mod probe_server;
 mod remote_probe;
 mod running_probes;
+mod second_opinion;
 pub mod slow_start;
 mod source_address;
 pub mod standby_probing;
@@ -38,6 +39,7 @@ use checks::Checks;
 pub use command::AllowedPrograms;
 use pending_results::Progress;
 use running_probes::InFlight;
+use second_opinion::SecondOpinions;
 
 // Paths of earlier releases.
 #[doc(hidden)]
@@ -64,6 +66,7 @@ pub async fn run(
         let rounds = ProbeScheduler::with_room(means.most());
         let mut checks = Checks::new(means.clone(), rounds);
         checks.progress = Progress::shown_in(progress.clone());
+        checks.second_opinions = Some(SecondOpinions::new(means.own, means.channels.clone()));
         lead(proposer, state, checks, means.most())
     })
     .await;

@@ -3,6 +3,8 @@
 mod encapsulation;
 mod forwarding_paths;
 mod probe_location;
+mod query;
+mod routed_pools;
 mod scheduler;
 mod slow_start;
 mod standby_results;
@@ -12,7 +14,9 @@ mod tests;
 pub use encapsulation::wrap;
 pub use forwarding_paths::ForwardingPath;
 pub use probe_location::Delegate;
-pub use scheduler::{Change, ProbeScheduler, Query};
+pub use query::{Query, direct_queries};
+pub use routed_pools::{RoutedPool, of as routed_pools};
+pub use scheduler::{Change, ProbeScheduler};
 pub use slow_start::SlowStart;
 pub use standby_results::{Differing, Opinion, Opinions};
 

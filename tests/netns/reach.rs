@@ -52,7 +52,7 @@ fn a_director_that_is_cut_off_from_real_servers_is_noticed_and_gives_the_vips_aw
     };
     lose(&fleet, second, true);
     let misses = format!(
-        "director {second} does not reach 1 of 1 real servers that the leader reaches, such as {REAL_SERVER}:81: "
+        "director {second} does not reach 1 of 1 real servers that another director reaches, such as {REAL_SERVER}:81: "
     );
     fleet.until("the status says it", Duration::from_secs(60), |status| {
         status.warnings.iter().any(|line| line.starts_with(&misses))

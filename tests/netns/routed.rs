@@ -122,11 +122,9 @@ fn an_agent_that_is_killed_stopped_or_cut_off_leaves_the_next_hops_and_a_restart
     fleet.agent(2).start_again_if_ended();
     fleet.all_ready();
 
-    let cut = "nft 'add table ip cut; add chain ip cut in { type filter hook input priority 0; }; \
-               add rule ip cut in th dport 7400-7401 drop; add rule ip cut in th sport 7400-7401 drop'";
-    fleet.network.lab.on("lvs-3", cut);
+    fleet.network.isolate_agent("lvs-3");
     fleet.network.routes_to(&[1, 2]);
-    fleet.network.lab.on("lvs-3", "nft delete table ip cut");
+    fleet.network.reconnect_agent("lvs-3");
     fleet.all_ready();
     let events = fleet.ctl.run(&["events", "-o", "json"]).succeeded();
     assert!(events.contains("route-ready") && !events.contains("vips-lost"), "{events}");

@@ -59,7 +59,7 @@ pub struct Rpc {
 
 /// Every RPC there is, with the least role that may call it. One that is not here is refused.
 #[rustfmt::skip]
-pub const RPCS: [Rpc; 69] = [
+pub const RPCS: [Rpc; 70] = [
     Rpc { path: "/lvsmesh.v1.Control/Apply",                   access: Role(Editor),        span: Some("api.apply") },
     Rpc { path: "/lvsmesh.v1.Control/ApplyOnTrial",            access: Role(Editor),        span: Some("api.apply_on_trial") },
     Rpc { path: "/lvsmesh.v1.Control/Plan",                    access: Role(Viewer),        span: Some("api.plan") },
@@ -112,6 +112,7 @@ pub const RPCS: [Rpc; 69] = [
     Rpc { path: "/lvsmesh.internal.v1.Peer/Compare",           access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Order",             access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Probe",             access: Access::Member,              span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/SecondOpinion",     access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Foresee",           access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Recall",            access: Access::Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Merge",             access: Access::Member,              span: None },

@@ -356,6 +356,14 @@ impl Peer for PeerService {
         ))
     }
 
+    async fn second_opinion(
+        &self,
+        request: Request<wire::SecondOpinionRequest>,
+    ) -> Result<Response<wire::ProbeResponse>, Status> {
+        let (fleet, programs) = (&self.handles.fleet, &self.handles.programs);
+        Ok(Response::new(probe_server::second_opinion(fleet, programs, request.get_ref()).await?))
+    }
+
     async fn foresee(
         &self,
         request: Request<wire::ForeseeRequest>,

@@ -14,11 +14,11 @@ use lvsmesh_kernel::vip_probe::Passages;
 use tokio::time::Instant;
 
 use super::command::AllowedPrograms;
-use super::connect::{ProbeResult, Target, Through};
+use super::connect::ProbeResult;
 use super::pending_results::Progress;
 use super::probe::{Probe, ProbeKind};
 use super::remote_probe::RemoteProbe;
-use super::source_address::ProbeSource;
+use super::second_opinion::{SecondOpinion, SecondOpinions};
 use crate::transport::channels::Channels;
 
 /// Of the descriptors that this process may open, probes take one in so many: the rest is for other agents, clients and the kernel.
@@ -61,6 +61,8 @@ pub(super) struct Checks {
     /// Who could not make the last probe, and why: an agent, or this machine.
     pub(super) trouble: BTreeMap<Option<SocketAddr>, String>,
     pub(super) progress: Progress,
+    /// `None`: these checks decide nothing for other directors.
+    pub(super) second_opinions: Option<SecondOpinions>,
     /// Weights that the fleet is yet to be told.
     pub(super) ratings: BTreeMap<(String, SocketAddr), Rating>,
 }
@@ -76,6 +78,7 @@ impl Checks {
             prepared: BTreeMap::new(),
             trouble: BTreeMap::new(),
             progress: Progress::default(),
+            second_opinions: None,
             ratings: BTreeMap::new(),
         }
     }
@@ -112,6 +115,14 @@ impl Checks {
             }
         }
         self.progress.follow(state.revision());
+        if let Some(second_opinions) = &mut self.second_opinions {
+            second_opinions.update(state);
+        }
+    }
+
+    /// Whom to ask before a failure of that probe counts.
+    pub(super) fn second_opinion(&self, query: &Query) -> Option<SecondOpinion> {
+        self.second_opinions.as_ref()?.of(query, &self.rounds)
     }
 
     /// Takes the probes that are due, but no more than `most`.
@@ -130,20 +141,7 @@ impl Checks {
                     .cloned()
                     .unwrap_or_else(|| ProbeKind::of(&query.settings, &self.means.programs)),
             };
-            let through = query.way.map(|way| Through {
-                passages: Arc::clone(&self.passages),
-                way,
-                real_server: query.target.ip(),
-            });
-            let named = query.way.map_or(query.target.ip(), |way| way.vip);
-            let leaving = ProbeSource::of(&query.settings, query.target.ip(), &self.own);
-            let (how, leaving) = match leaving {
-                Ok(leaving) => (how, leaving),
-                Err(why) => (ProbeKind::Unable(ProbeResult::Unasked(why)), ProbeSource::default()),
-            };
-            let at = SocketAddr::new(named, query.target.port());
-            let target = Target { at, through, leaving };
-            let probe = Probe { how, target, patience: query.settings.timeout };
+            let probe = Probe::of(&query, how, &self.passages, &self.own);
             (query, probe)
         };
         queries.map(probe).collect()

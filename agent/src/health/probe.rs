@@ -8,17 +8,20 @@ mod ping;
 mod smtp;
 mod udp;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::model::{Check, CheckKind};
+use lvsmesh_core::probing::Query;
+use lvsmesh_kernel::vip_probe::Passages;
 use tokio::time::{Instant, timeout};
 
 use super::command::AllowedPrograms;
-use super::connect::{ProbeResult, Target, open};
+use super::connect::{ProbeResult, Target, Through, open};
 use super::remote_probe::RemoteProbe;
+use super::source_address::ProbeSource;
 use super::tcp_probe::TcpConnect;
 use crate::external_clients::tls::Encryption;
 use http_get::Question;
@@ -141,6 +144,24 @@ impl ProbeKind {
 }
 
 impl Probe {
+    /// The probe for a query, by a machine that has the addresses `own`.
+    pub(super) fn of(
+        query: &Query,
+        how: ProbeKind,
+        passages: &Arc<Passages>,
+        own: &[IpAddr],
+    ) -> Self {
+        let real_server = query.target.ip();
+        let through =
+            query.way.map(|way| Through { passages: Arc::clone(passages), way, real_server });
+        let (how, leaving) = match ProbeSource::of(&query.settings, real_server, own) {
+            Ok(leaving) => (how, leaving),
+            Err(why) => (ProbeKind::Unable(ProbeResult::Unasked(why)), ProbeSource::default()),
+        };
+        let at = SocketAddr::new(query.way.map_or(real_server, |way| way.vip), query.target.port());
+        Self { how, target: Target { at, through, leaving }, patience: query.settings.timeout }
+    }
+
     /// Whether a [`TcpConnect`] is all there is to it.
     pub(super) fn only_connects(&self) -> bool {
         matches!(self.how, ProbeKind::Connect(None)) && self.target.through.is_none()

@@ -1,9 +1,11 @@
-//! Probes this machine for the leader, which asks as in `errand.rs`.
+//! Probes for the leader: this machine (`remote_probe.rs` asks), or a real server that the leader does not reach (`second_opinion.rs` asks).
 
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use lvsmesh_core::model::{Check, Document, PoolSource, RealServer};
-use lvsmesh_proto::internal::v1::{ProbeRequest, ProbeResponse};
+use lvsmesh_core::probing::direct_queries;
+use lvsmesh_proto::internal::v1::{ProbeRequest, ProbeResponse, SecondOpinionRequest};
 use lvsmesh_proto::v1;
 
 use super::command::AllowedPrograms;
@@ -32,14 +34,46 @@ pub async fn answer(
         target: real_server.socket_addr().into(),
         patience: check.timeout * QUARTERS / 4,
     };
-    Ok(match made(probe).await {
+    Ok(response(made(probe).await))
+}
+
+/// Runs a pool's health checks on one of its real servers, as this node's own state describes them.
+pub async fn second_opinion(
+    fleet: &FleetHandle,
+    allowed: &Arc<AllowedPrograms>,
+    request: &SecondOpinionRequest,
+) -> Result<ProbeResponse, CallError> {
+    let SecondOpinionRequest { pool, real_server } = request;
+    let state = fleet.applied();
+    let queries = real_server.parse().ok().and_then(|at| direct_queries(&state, pool, at));
+    let queries = queries.filter(|it| !it.is_empty()).ok_or_else(|| CallError::Field {
+        field: "real_server",
+        reason: format!("pool {pool} has no health check of {real_server}"),
+    })?;
+    let own = state.member(fleet.identity.id).map_or(&[][..], |own| &own.addresses);
+    let passages = Arc::default();
+    let probes = queries.iter().map(|query| {
+        made(Probe::of(query, ProbeKind::of(&query.settings, allowed), &passages, own))
+    });
+    // A failure counts most, and a weight more than none.
+    let worst = join_all(probes).await.into_iter().max_by_key(|found| match found {
+        ProbeResult::Well => 0,
+        ProbeResult::Weighs(_) => 1,
+        ProbeResult::Unasked(_) => 2,
+        ProbeResult::Failed(_) => 3,
+    });
+    Ok(worst.map(response).unwrap_or_default())
+}
+
+fn response(found: ProbeResult) -> ProbeResponse {
+    match found {
         ProbeResult::Well => ProbeResponse::default(),
         ProbeResult::Weighs(weight) => {
             ProbeResponse { weight: Some(weight), ..ProbeResponse::default() }
         }
         ProbeResult::Failed(fault) => ProbeResponse { fault, ..ProbeResponse::default() },
         ProbeResult::Unasked(unasked) => ProbeResponse { unasked, ..ProbeResponse::default() },
-    })
+    }
 }
 
 /// By the rules of a document.

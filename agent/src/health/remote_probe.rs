@@ -63,7 +63,7 @@ fn cause(status: &Status) -> Option<&io::Error> {
     errors.find_map(<dyn Error>::downcast_ref)
 }
 
-fn found(answer: ProbeResponse) -> ProbeResult {
+pub(super) fn found(answer: ProbeResponse) -> ProbeResult {
     match answer {
         ProbeResponse { unasked, .. } if !unasked.is_empty() => ProbeResult::Unasked(unasked),
         ProbeResponse { fault, .. } if !fault.is_empty() => {

@@ -49,12 +49,12 @@ impl InFlight {
             return;
         }
         let answers = TcpConnect::answers(self.knocks.iter().map(|(.., knock)| knock));
-        for ((query, probe, knock), answer) in self.knocks.drain(..).zip(answers) {
+        for ((query, probe, knock), answer) in
+            std::mem::take(&mut self.knocks).into_iter().zip(answers)
+        {
             match answer {
-                Some(found) => changes.extend(checks.record(&query, found)),
-                None => {
-                    self.tasks.spawn(async move { (query, finished(probe, knock).await) });
-                }
+                Some(found) => changes.extend(self.settle(checks, query, found)),
+                None => self.spawn(checks, query, finished(probe, knock)),
             }
         }
     }
@@ -62,14 +62,35 @@ impl InFlight {
     fn start(&mut self, checks: &mut Checks, changes: &mut Vec<Change>) {
         for (query, probe) in checks.start(self.most - self.tasks.len()) {
             if !probe.only_connects() {
-                self.tasks.spawn(async move { (query, made(probe).await) });
+                self.spawn(checks, query, made(probe));
                 continue;
             }
             match TcpConnect::at(&probe.target) {
                 Ok(knock) => self.knocks.push((query, probe, knock)),
-                Err(found) => changes.extend(checks.record(&query, found)),
+                Err(found) => changes.extend(self.settle(checks, query, found)),
             }
         }
         self.look = (!self.knocks.is_empty()).then(|| checks.batch(checks.now()));
+    }
+
+    /// Records a result that took no task, unless it is a failure that needs a second opinion.
+    fn settle(&mut self, checks: &mut Checks, query: Query, found: ProbeResult) -> Vec<Change> {
+        if matches!(found, ProbeResult::Failed(_)) && checks.second_opinion(&query).is_some() {
+            self.spawn(checks, query, std::future::ready(found));
+            return Vec::new();
+        }
+        checks.record(&query, found)
+    }
+
+    fn spawn(
+        &mut self,
+        checks: &Checks,
+        query: Query,
+        probe: impl Future<Output = ProbeResult> + Send + 'static,
+    ) {
+        match checks.second_opinion(&query) {
+            Some(second) => self.tasks.spawn(async move { (query, second.beside(probe).await) }),
+            None => self.tasks.spawn(async move { (query, probe.await) }),
+        };
     }
 }

@@ -1,5 +1,7 @@
 //! Probes real servers on directors that do not lead, a tenth as often as the leader does: so it shows which of them is cut off before it holds the VIPs.
 //!
+//! With routed VIP groups the leader runs it too, because a second opinion can overrule its own probes.
+//!
 //! *In*: the pools that ask for checks, and the results of probes. *Out*: an [`Opinion`], which this node tells whoever asks for its status.
 
 use std::sync::Arc;
@@ -19,7 +21,7 @@ use crate::raft::Applied;
 /// How often what was found is compared with what the fleet knows.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Probes while this node neither leads nor holds, until `shutdown` is cancelled.
+/// Probes while this node's results are not the fleet's, until `shutdown` is cancelled.
 pub async fn run(
     serving: ServedState,
     means: CheckResources,
@@ -28,17 +30,32 @@ pub async fn run(
 ) {
     let watch = async {
         loop {
-            serving.until(ServedState::runs_checks, false).await;
+            until_needed(&serving, true).await;
             let checks = Checks::new(means.clone(), ProbeScheduler::sparse(means.most()));
             tokio::select! {
                 biased;
-                () = serving.until(ServedState::runs_checks, true) => {}
+                () = until_needed(&serving, false) => {}
                 () = follow(serving.subscribe(), checks, means.most(), &shown) => return,
             }
             shown.send_replace(Opinion::default());
         }
     };
     shutdown.run_until_cancelled(watch).await;
+}
+
+async fn until_needed(serving: &ServedState, wanted: bool) {
+    let mut state = serving.subscribe();
+    loop {
+        let routed = state.borrow_and_update().state.document().routed().next().is_some();
+        let decides = serving.runs_checks();
+        if (routed || !decides) == wanted {
+            return;
+        }
+        tokio::select! {
+            Ok(()) = state.changed() => {}
+            () = serving.until(ServedState::runs_checks, !decides) => {}
+        }
+    }
 }
 
 /// Returns when the state will never change again.

@@ -156,7 +156,7 @@ impl LocalStatus for LocalNode {
             page: self.ui_origin.clone(),
             lease_keys: self.lease_keyring.in_force(),
             ending: self.ends(),
-            opinion: (!status.leading).then(|| (&*self.opinion.borrow()).into()),
+            opinion: self.own_probes().as_ref().map(Into::into),
             unheard,
             checks: checks.written(),
             refused: report.refused.iter().map(ToString::to_string).collect(),
@@ -187,7 +187,6 @@ impl LocalStatus for LocalNode {
 
     fn fitness(&self) -> Fitness {
         let tracked = self.tracked.borrow().clone();
-        let leading = self.raft.status.borrow().leading;
         let unclaimable = self.report.borrow().unclaimable.clone();
         let connected = self.observer.connected.borrow().clone();
         let programs = match tracked.fault() {
@@ -195,13 +194,20 @@ impl LocalStatus for LocalNode {
             None if tracked.doubt().is_some() => Programs::Unknown,
             None => Programs::Pass,
         };
-        let real_servers = if leading { Opinion::default() } else { self.opinion.borrow().clone() };
+        let real_servers = self.own_probes().unwrap_or_default();
         let score = tracked.score(self.config.track.priority);
         Fitness { unclaimable, connected, programs, score, real_servers, log: self.raft.fault() }
     }
 }
 
 impl LocalNode {
+    /// How its probes differ from the replicated results. A leader's can only differ for routed VIP groups, where a second opinion overrules them.
+    fn own_probes(&self) -> Option<Opinion> {
+        let leading = self.raft.status.borrow().leading;
+        let routed = self.raft.state.borrow().state.document().routed().next().is_some();
+        (routed || !leading).then(|| self.opinion.borrow().clone())
+    }
+
     /// Certificates that end soon.
     fn ending(&self) -> Vec<String> {
         let credentials = self.credentials.as_ref();

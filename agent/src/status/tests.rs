@@ -269,7 +269,7 @@ fn directors_that_reach_other_real_servers_than_the_leader_are_named() {
     assert_eq!(
         see(&fleet, &answers).warnings,
         [
-            "director lvs-2 does not reach 1 of 2 real servers that the leader reaches, such as 192.168.3.3:80: refused"
+            "director lvs-2 does not reach 1 of 2 real servers that another director reaches, such as 192.168.3.3:80: refused"
         ]
     );
 }

@@ -10,31 +10,18 @@ use std::time::Duration;
 
 use crate::command::{HealthChange, Rating};
 use crate::health::{self, Check, Health, Unhealthy};
-use crate::model::{self, Through};
+use crate::model;
 use crate::state::State;
 use crate::time::Mono;
 
-use super::forwarding_paths::{self, ForwardingPath};
-use super::probe_location::{self, Delegate};
+use super::query::{self, Query};
+use super::{forwarding_paths, probe_location, routed_pools};
 
 /// First probes are this far apart, so that a new leader does not open thousands of connections at once; closer if they would not fit into one interval.
 pub(super) const SPREAD: Duration = Duration::from_millis(5);
 
-/// A director that does not lead leaves so many rounds out between two.
+/// A director that does not lead leaves so many rounds out between two, unless it forwards to the pool all the time.
 const LEFT_OUT: u32 = 9;
-
-/// What is asked, and whom. One probe answers it for every pool that wants to know.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Query {
-    /// The real server, and the port that is asked.
-    pub target: SocketAddr,
-    /// By which way the probe goes to a VIP that the real server has; `None`: it goes to the real server's own address.
-    pub way: Option<ForwardingPath>,
-    /// Who probes in place of this machine.
-    pub agent: Option<Delegate>,
-    /// How; the port is the target's.
-    pub settings: Arc<model::Check>,
-}
 
 /// A real server of a pool.
 type Key = (Arc<str>, SocketAddr);
@@ -143,7 +130,7 @@ impl ProbeScheduler {
         }
     }
 
-    /// For a director that does not lead: it asks as the leader does, but a tenth as often. If the fleet learns something of a real server, it asks at once.
+    /// For a director that does not lead: it asks as the leader does, but a tenth as often (routed pools just as often). If the fleet learns something of a real server, it asks at once.
     #[must_use]
     pub fn sparse(room: usize) -> Self {
         Self { left_out: LEFT_OUT, ..Self::with_room(room) }
@@ -166,8 +153,10 @@ impl ProbeScheduler {
         let all = before.values().flat_map(|asked| &asked.checks);
         let down: BTreeMap<Query, Check> =
             all.filter(|(_, check)| check.health() == Health::Down).cloned().collect();
+        let routed = routed_pools::of(state.document());
         for pool in &state.document().pools {
-            let wishes = probe_location::wishes(pool, self.left_out + 1);
+            let left_out = if routed.contains_key(&pool.name) { 0 } else { self.left_out };
+            let wishes = probe_location::wishes(pool, left_out + 1);
             if wishes.is_empty() {
                 continue;
             }
@@ -183,32 +172,17 @@ impl ProbeScheduler {
                 let found = known.as_ref().and_then(Unhealthy::failure);
                 let mut had = before.remove(&key).map(|asked| asked.checks).unwrap_or_default();
                 let mut checks: Vec<(Query, Check)> = Vec::new();
-                for wish in &wishes {
-                    let agent = wish.delegate(own);
-                    // To a director that does not lead it would only say the same again.
-                    if !wish.applies(real_server, own) || (agent.is_some() && self.left_out > 0) {
-                        continue;
-                    }
-                    let settings = &wish.settings;
-                    let port = wish.port.unwrap_or(real_server.port());
-                    let port = if settings.kind.has_port() { port } else { 0 };
-                    let target = SocketAddr::new(real_server.ip(), port);
-                    let ways = match settings.through {
-                        Through::Address => &[None][..],
-                        Through::Vip => &ways,
-                    };
-                    for way in ways {
-                        let (way, settings) = (*way, Arc::clone(settings));
-                        let query = Query { target, way, agent, settings };
-                        if let Some(place) = had.iter().position(|(other, _)| *other == query) {
-                            checks.push(had.swap_remove(place));
-                        } else if checks.iter().all(|(other, _)| *other != query) {
-                            new.entry(query.clone()).or_default().push(key.clone());
-                            let inherited = down.get(&query).and_then(Check::fault);
-                            let check =
-                                Check::new(Arc::clone(&query.settings), found.or(inherited), now);
-                            checks.push((query, check));
-                        }
+                // To a director that does not lead, an agent would only say the same again.
+                let queries = query::all(&wishes, &ways, real_server, own);
+                for query in queries.filter(|query| query.agent.is_none() || self.left_out == 0) {
+                    if let Some(place) = had.iter().position(|(other, _)| *other == query) {
+                        checks.push(had.swap_remove(place));
+                    } else if checks.iter().all(|(other, _)| *other != query) {
+                        new.entry(query.clone()).or_default().push(key.clone());
+                        let inherited = down.get(&query).and_then(Check::fault);
+                        let check =
+                            Check::new(Arc::clone(&query.settings), found.or(inherited), now);
+                        checks.push((query, check));
                     }
                 }
                 if checks.is_empty() && self.left_out > 0 {

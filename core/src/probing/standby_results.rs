@@ -80,16 +80,14 @@ impl Opinion {
     #[must_use]
     pub fn told(&self) -> Option<String> {
         let Self { probed, missed, reached } = self;
-        let part = |differing: &Differing, verb: &str, leader: &str| {
+        let part = |differing: &Differing, verb: &str, others: &str| {
             let Differing { count, first } = differing;
             (*count > 0).then(|| {
-                format!(
-                    "{verb} {count} of {probed} real servers that the leader {leader}, such as {first}"
-                )
+                format!("{verb} {count} of {probed} real servers that {others}, such as {first}")
             })
         };
-        let missed = part(missed, "does not reach", "reaches");
-        let reached = part(reached, "reaches", "does not reach");
+        let missed = part(missed, "does not reach", "another director reaches");
+        let reached = part(reached, "reaches", "the leader does not reach");
         let parts: Vec<String> = missed.into_iter().chain(reached).collect();
         (!parts.is_empty()).then(|| parts.join("; "))
     }

@@ -76,6 +76,10 @@ impl Site {
     fn apply(&mut self, pools: Vec<Pool>) {
         let mut document = Document { pools, ..Document::default() };
         document.fleet.name = "f".into();
+        self.apply_document(document);
+    }
+
+    fn apply_document(&mut self, document: Document) {
         self.run(Command::Apply(Apply {
             document,
             expected_revision: None,
@@ -450,6 +454,43 @@ fn thousands_of_silent_real_servers_hide_none_that_dies() {
 }
 
 #[test]
+fn every_director_probes_routed_pools_at_the_full_rate() {
+    let mut site = Site::new(Vec::new());
+    let pools = [("edge", 80), ("shared", 81), ("inner", 82)];
+    let address = |last| vec![std::net::IpAddr::from([198, 51, 100, last])];
+    let mut document = Document {
+        vips: vec![Vip::new_routed("routed", address(1)), Vip::new("held", "eth0", 7, address(2))],
+        services: vec![
+            Service::new("a", "routed", 80, "edge"),
+            Service::new("b", "routed", 81, "shared"),
+            Service::new("c", "held", 81, "shared"),
+            Service::new("d", "held", 82, "inner"),
+        ],
+        pools: pools.map(|(name, port)| pool(name, settings(1), &[port])).to_vec(),
+        ..Document::default()
+    };
+    document.fleet.name = "f".into();
+    let routed = routed_pools(&document);
+    let routed: Vec<_> = routed.iter().map(|(name, it)| (name.as_str(), it.also_held)).collect();
+    assert_eq!(routed, [("edge", false), ("shared", true)]);
+
+    site.apply_document(document);
+    let mut standby = Standby {
+        rounds: ProbeScheduler::sparse(usize::MAX),
+        opinions: Opinions::default(),
+        probes: 0,
+    };
+    standby.follow(&mut site, 600, |_| None, |_| None);
+    assert_eq!(standby.probes, 100 + 100 + 10, "every 6 s for routed pools, else once a minute");
+
+    let targets = |pool, port| {
+        let queries = direct_queries(&site.state, pool, at(port));
+        queries.map(|queries| queries.iter().map(|it| it.target).collect::<Vec<_>>())
+    };
+    assert_eq!((targets("edge", 80), targets("edge", 81)), (Some(vec![at(80)]), None));
+}
+
+#[test]
 fn a_director_that_does_not_lead_asks_a_tenth_as_often_and_says_what_it_finds_otherwise() {
     let mut site =
         Site::new(vec![pool("web", settings(1), &[80, 81]), pool("mail", settings(1), &[80])]);
@@ -471,7 +512,7 @@ fn a_director_that_does_not_lead_asks_a_tenth_as_often_and_says_what_it_finds_ot
         seconds += 1;
     }
     assert!((18..=80).contains(&seconds), "after {seconds} s");
-    let told = "does not reach 1 of 2 real servers that the leader reaches, such as 192.0.2.1:80: refused (2 probes in a row)";
+    let told = "does not reach 1 of 2 real servers that another director reaches, such as 192.0.2.1:80: refused (2 probes in a row)";
     let opinion = standby.look(&site);
     assert_eq!((opinion.told().as_deref(), opinion.is_cut_off()), (Some(told), true));
     standby.follow(&mut site, 65, well, well);

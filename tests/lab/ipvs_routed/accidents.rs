@@ -41,6 +41,12 @@ fn the_route_stays_when_every_agent_the_majority_or_a_tracked_file_fails() {
     write(&fleet, &ALL, "0");
     fleet.all_ready();
 
+    fleet.network.isolate_agent("lvs-3");
+    fleet.network.routes_to(&[1, 2]);
+    assert_eq!(connections.survivors(&servers), 60, "with an agent that is cut off");
+    fleet.network.reconnect_agent("lvs-3");
+    fleet.all_ready();
+
     fleet.agent(3).process().signal(Signal::SIGSTOP);
     fleet.network.routes_to(&[1, 2]);
     assert_eq!(connections.survivors(&servers), 60, "with a stopped agent");
@@ -66,16 +72,41 @@ fn the_route_stays_when_every_agent_the_majority_or_a_tracked_file_fails() {
 }
 
 #[test]
-fn a_leader_that_is_cut_off_from_the_real_servers_hands_over_and_becomes_spare() {
+fn a_leader_that_is_cut_off_from_the_real_servers_becomes_spare_and_removes_none() {
     let fleet = start(2, "");
     fleet.apply(&document("", "", CHECK, equal(2)));
     fleet.all_ready();
     lvsctl(&fleet, "failover --to lvs-1");
+    let (mut connections, servers) = open(&fleet, 60);
     let (first, second) = (real_server(1).1, real_server(2).1);
     fleet.network.lab.on("lvs-1", &format!("nft 'add table ip cut; add chain ip cut in {{ type filter hook input priority 0; }}; add rule ip cut in ip saddr {{ {first}, {second} }} drop'"));
+    eventually("the leader has no traffic", SOON, || {
+        assert_eq!(connections.survivors(&servers), 60);
+        (fleet.network.next_hops(VIP).len() == 2).then_some(())
+    });
     fleet.network.routes_to(&[2, 3]);
-    weighs(&fleet, &["lvs-2", "lvs-3"], 1, 1);
     open(&fleet, 30);
+    let status = fleet.ctl.run(&["status"]);
+    assert!(
+        status.code == 3 && status.out.contains("does not reach 2 of 2 real servers"),
+        "{status:?}"
+    );
+
+    // A real server that no director reaches is still removed.
+    fleet.network.lab.cut("rs-2");
+    eventually("rs-2 is removed", SOON, || {
+        (!fleet.network.output("lvs-3", "ipvsadm -Sn").contains(&second.to_string())).then_some(())
+    });
+    weighs(&fleet, &ALL, 1, 1);
+
+    // Only the leader can find it healthy again, so another director must lead.
+    fleet.network.lab.restore("rs-2");
+    eventually("rs-2 is back", Duration::from_secs(90), || {
+        fleet.network.output("lvs-3", "ipvsadm -Sn").contains(&second.to_string()).then_some(())
+    });
+    fleet.network.routes_to(&[2, 3]);
+    let events = lvsctl(&fleet, "events -n 0");
+    assert!(!events.contains(&format!("{first}:80 of pool web is down")), "{events}");
 }
 
 #[test]

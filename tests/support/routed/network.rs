@@ -138,6 +138,20 @@ impl Network {
         self.speakers.remove(name);
     }
 
+    /// Drops the traffic between this director's agent and the others. BGP and forwarding go on.
+    pub fn isolate_agent(&self, name: &str) {
+        self.lab.on(
+            name,
+            "nft 'add table ip cut; add chain ip cut in { type filter hook input priority 0; }; \
+             add rule ip cut in th dport 7400-7401 drop; add rule ip cut in th sport 7400-7401 drop'",
+        );
+    }
+
+    /// Ends [`Self::isolate_agent`].
+    pub fn reconnect_agent(&self, name: &str) {
+        self.lab.on(name, "nft delete table ip cut");
+    }
+
     /// The director comes back with an empty kernel: no table, no connections, no devices.
     pub fn power_on(&mut self, name: &str) {
         // The kernel forgets the connections of removed real servers only with this sysctl.

@@ -163,6 +163,13 @@ impl Peer for Sink {
         Err(Status::unimplemented(""))
     }
 
+    async fn second_opinion(
+        &self,
+        _: Request<wire::SecondOpinionRequest>,
+    ) -> Result<Response<wire::ProbeResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn foresee(
         &self,
         _: Request<wire::ForeseeRequest>,
