@@ -19,7 +19,7 @@ use crate::model::{Attach, Document, Garp, Routed, Vip, Vrrp, text};
 #[rustfmt::skip]
 pub(crate) const VIP: Object = Object { name: "Vip", planned: &[], keys: &[
     Key::new("name", Kind::Name, "Name of the VIP group").required(),
-    Key::new("addresses", Kind::List(&Kind::Text("address")), "1 to 20 IPv4 and IPv6 addresses; keepalived reads at most 20 from an advert. A prefix length gives the holder a route to that network. If all are IPv6, the first may be link-local, and is only advertised. A routed group takes up to 200, without prefix lengths").required(),
+    Key::new("addresses", Kind::List(&Kind::Text("address")), "IPv4 and IPv6 addresses: 1 to 20, which is as many as keepalived reads from an advert, or up to 200 in a routed group. A prefix length gives the holder a route to that network; a routed group takes none. If all are IPv6, the first may be link-local: such an address appears in adverts but is not served").required(),
     Key::new("excluded", Kind::List(&Kind::Text("address")), "Up to 200 more addresses that are left out of VRRP adverts, like `virtual_ipaddress_excluded`"),
     Key::new("interface", Kind::Text("1 to 15 bytes"), "The interface on each director").default("required, unless routed"),
     Key::new("attach", Kind::Word(&ATTACH), "Whether the holder answers ARP and NDP for the addresses, or adds them to the interface, or all directors announce them by BGP").default("`responder`"),

@@ -124,7 +124,7 @@ pub(crate) fn json<'a>(
         overlap: overlap(vip.attach, seen.gated, resolved(policy, status).0).to_vec(),
         no_quorum: policy.name(),
         without_quorum: if vip.is_routed() {
-            vec!["all directors become spare and go on forwarding".to_owned()]
+            vec!["all directors announce the route with a lower preference (spare) and keep forwarding".to_owned()]
         } else {
             without_quorum(policy, status)
         },
