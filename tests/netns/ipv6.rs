@@ -160,8 +160,9 @@ fn backs_up(addresses: &[Ipv6Addr]) {
     });
     held(&fleet, LVS_1.0);
 
-    for name in fleet.names() {
-        fleet.agent_mut(&name).end(Signal::SIGTERM);
+    // The standby first, or it would take the VIP from keepalived before it is stopped too.
+    for name in [LVS_2.0, LVS_1.0, RS_1.0] {
+        fleet.agent_mut(name).end(Signal::SIGTERM);
     }
     keepalived.enters("MASTER", Duration::from_secs(20));
     for address in addresses {

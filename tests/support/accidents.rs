@@ -110,6 +110,8 @@ fn with_grown_logs(it: &mut Cluster) {
         let document = crate::document::Document { rest, ..it.document() };
         let _applied = it.ctl(HOLDER).apply(&document.yaml(), &[]).succeeded();
     }
+    // On a busy machine the VIPs may have moved meanwhile.
+    it.settle();
 }
 
 fn with_slow_disks(it: &mut Cluster) {
