@@ -1,4 +1,4 @@
-//! Runs the administrator's programs: in the agent's sandbox ([`program`]), or outside it through the script runner.
+//! Runs the administrator's programs: in the agent's sandbox, or outside it through the script runner.
 //!
 //! The runner is a process of its own, `lvs-agent scripts`. It reads `agent.toml` itself, so the agent can only name a script there and give typed
 //! values for its placeholders.

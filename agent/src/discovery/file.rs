@@ -1,4 +1,4 @@
-//! Real servers from a watched file in the form of Prometheus' `file_sd`, which [`lvsmesh_core::discovery::file_sd`] reads.
+//! Real servers from a watched file in the form of Prometheus' `file_sd`, which [`lvsmesh_core::discovery::targets`] reads.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};

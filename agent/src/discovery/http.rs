@@ -1,4 +1,4 @@
-//! Real servers from a web page in the form of Prometheus' `http_sd`, which [`lvsmesh_core::discovery::file_sd`] reads.
+//! Real servers from a web page in the form of Prometheus' `http_sd`, which [`lvsmesh_core::discovery::targets`] reads.
 
 use std::time::Duration;
 
