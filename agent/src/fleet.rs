@@ -24,6 +24,7 @@ pub mod status_report_store;
 pub mod status_reports;
 pub mod timeouts;
 pub mod voter_shutdown_notices;
+pub(crate) mod watch_channel;
 
 #[doc(hidden)]
 pub use leader_forwarding as leader;

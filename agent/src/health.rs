@@ -39,7 +39,6 @@ use checks::Checks;
 pub use command::AllowedPrograms;
 use pending_results::Progress;
 use running_probes::InFlight;
-use second_opinion::SecondOpinions;
 
 // Paths of earlier releases.
 #[doc(hidden)]
@@ -62,12 +61,26 @@ pub async fn run(
     progress: watch::Sender<CheckProgress>,
     shutdown: CancellationToken,
 ) {
-    leader_task::serve_while(ServedState::runs_checks, serving, shutdown, |proposer, state| {
-        let rounds = ProbeScheduler::with_room(means.most());
-        let mut checks = Checks::new(means.clone(), rounds);
-        checks.progress = Progress::shown_in(progress.clone());
-        checks.second_opinions = Some(SecondOpinions::new(means.own, means.channels.clone()));
-        lead(proposer, state, checks, means.most())
+    leader_task::serve_while(ServedState::runs_checks, serving, shutdown, |serving, state| {
+        let (means, progress) = (&means, &progress);
+        async move {
+            loop {
+                let rounds = ProbeScheduler::with_room(means.most());
+                let mut checks = Checks::new(means.clone(), rounds);
+                checks.progress = Progress::shown_in(progress.clone());
+                checks.decides = true;
+                // What it found while it was detached had no second opinion.
+                let attached = async {
+                    serving.until(ServedState::is_detached, true).await;
+                    serving.until(ServedState::is_detached, false).await;
+                };
+                tokio::select! {
+                    biased;
+                    () = attached => {}
+                    () = lead(serving.clone(), state.clone(), checks, means.most()) => return,
+                }
+            }
+        }
     })
     .await;
 }

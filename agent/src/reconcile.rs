@@ -10,6 +10,7 @@ pub mod applied_index;
 mod execute;
 mod interface_monitor;
 mod iteration;
+pub(crate) mod local_failures;
 mod report;
 pub mod routing;
 mod table_cache;

@@ -9,7 +9,9 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,6 +68,9 @@ pub fn bound(check: &model::Check) -> Duration {
     interval.saturating_add(delay_before_retry.saturating_mul(*retries)).saturating_add(tries)
 }
 
+/// By pool, the real servers that fail one director's own health checks.
+pub type LocalFailures = BTreeMap<String, BTreeMap<SocketAddr, Unhealthy>>;
+
 /// What is known about a real server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Health {
@@ -121,6 +126,11 @@ impl Check {
     #[must_use]
     pub fn fault(&self) -> Option<&str> {
         (self.health == Health::Down).then_some(&self.fault)
+    }
+
+    /// The same, unless it is only inherited: no probe of this check has failed.
+    pub(crate) fn own_fault(&self) -> Option<&str> {
+        self.fault().filter(|_| !self.inherited)
     }
 
     /// When the next probe is due; `None` while one is under way.

@@ -5,7 +5,9 @@ mod forwarding_paths;
 mod probe_location;
 mod query;
 mod routed_pools;
+mod routed_results;
 mod scheduler;
+mod second_opinion;
 mod slow_start;
 mod standby_results;
 #[cfg(test)]
@@ -14,9 +16,11 @@ mod tests;
 pub use encapsulation::wrap;
 pub use forwarding_paths::ForwardingPath;
 pub use probe_location::Delegate;
-pub use query::{Query, direct_queries};
-pub use routed_pools::{RoutedPool, of as routed_pools};
+pub use query::{Query, queries};
+pub(crate) use routed_pools::of as routed_pools;
+pub use routed_results::{Reach, RoutedResults};
 pub use scheduler::{Change, ProbeScheduler};
+pub use second_opinion::SecondOpinion;
 pub use slow_start::SlowStart;
 pub use standby_results::{Differing, Opinion, Opinions};
 

@@ -13,6 +13,6 @@ mod tests;
 
 pub use announcer::{Announcer, Decision, Inputs};
 pub use bgp_sessions::{Bfd, ExportMonitor, Session};
-pub use directors::{Director, best_other, directors, is_relieved, senior};
+pub use directors::{Director, directors, is_relieved, senior};
 pub use forwarding::{GroupTable, inspect};
 pub use kernel_state_lag::{Freshness, PATIENCE};

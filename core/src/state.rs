@@ -6,7 +6,7 @@ mod apply;
 mod audit_log;
 mod change_confirmation;
 mod derive_events;
-mod detached_view;
+mod director_view;
 mod discovery_reported_health;
 mod document_diff;
 mod drains_and_overrides;
@@ -33,6 +33,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 pub use audit_log::{ACTS, AuditLog};
+
 pub(crate) use document_diff::Step;
 use drains_and_overrides::DrainsAndOverrides;
 use dynamic_weights::Ratings;
@@ -56,7 +57,7 @@ use crate::command::{
 };
 use crate::document;
 use crate::events::{Event, Kind};
-use crate::health::Unhealthy;
+use crate::health::{LocalFailures, Unhealthy};
 use crate::model::{Discovery, Document, Member, NodeId, Pool, PoolSource, RealServer, Role};
 use crate::pki::ca_rotation::Authorities;
 use crate::pki::join_tokens::{Bearer, JoinTokens};
@@ -118,6 +119,8 @@ pub struct State {
     routes: Routes,
     /// Only in the view of a director that has lost the log: the real servers that were down in the log.
     detached: Option<Arc<BTreeSet<(String, SocketAddr)>>>,
+    /// Only in the view that a director programs its kernel from.
+    local_failures: Arc<LocalFailures>,
     /// How the document in force differs from the one before it, if this state has seen both.
     step: Step,
 }
@@ -151,6 +154,7 @@ impl Default for State {
             trial: None,
             routes: Routes::default(),
             detached: None,
+            local_failures: Arc::default(),
             step: Step::default(),
         }
     }

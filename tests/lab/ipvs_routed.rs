@@ -139,6 +139,16 @@ fn a_held_and_a_routed_group_share_a_fleet_whose_directors_are_real_servers() {
         "- { name: held, addresses: [192.168.3.100], interface: eth0, vrrp: { vrid: 51 } }\npools:\n\
          - { name: own, real_servers: [{ address: 192.168.3.11, port: 80 }, { address: 192.168.3.12, port: 80 }, { address: 192.168.3.13, port: 80 }] }\n",
     ) + "- { name: held, vip: held, port: 80, pool: own }\n";
+    let routed = |line: &&str| line.contains("name: web,") || line.contains("vip: web,");
+    fleet.apply(&both.lines().filter(|line| !routed(line)).collect::<Vec<_>>().join("\n"));
+    for name in ALL {
+        let seen =
+            fleet.network.output(name, "ip -o link; grep -H . /proc/sys/net/ipv4/vs/schedule_icmp");
+        assert!(
+            !seen.contains("lvs-quiet") && seen.contains("schedule_icmp:0"),
+            "without a routed group: {seen}"
+        );
+    }
     let _printed = fleet.ctl.apply(&both, &["--wait"]).succeeded();
     fleet.all_ready();
     let served = |fleet: &RoutedFleet| {

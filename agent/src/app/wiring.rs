@@ -189,6 +189,7 @@ impl Wiring {
                 fleet: self.fleet(),
                 rounds: self.rounds.subscribe(),
                 tracked: self.local.tracked.clone(),
+                probed: self.local.observer.routed_results.subscribe(),
                 daemon: self.local.config.routing.clone(),
                 hash_order: self.handles.hash_order.clone(),
                 put_back: unordered.clone(),
@@ -211,10 +212,14 @@ impl Wiring {
             report,
             routed: self.rounds.clone(),
         };
+        let served = fleet.serving.subscribe();
+        let (own_sender, own) = watch::channel(served.borrow().clone());
+        let probed = self.local.observer.routed_results.subscribe();
         spawn.part(
-            "applied index",
-            applied_index::run(seen, fleet.serving.subscribe(), applied_sender, self.stop()),
+            "local failures",
+            reconcile::local_failures::run(served, probed, own_sender, self.stop()),
         );
+        spawn.part("applied index", applied_index::run(seen, own, applied_sender, self.stop()));
         spawn.part("kernel monitor", reconcile::monitor(links_sender, news_sender, self.stop()));
         spawn.fallible("reconciler", reconcile::run(reconciler, self.stop()));
         spawn.part(
@@ -244,6 +249,7 @@ impl Wiring {
             serving.clone(),
             means.clone(),
             Arc::clone(opinion),
+            observer.routed_results.clone(),
             self.stop(),
         );
         let probes = health::run(serving.clone(), means, observer.checks.clone(), self.stop());

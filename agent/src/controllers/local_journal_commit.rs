@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use lvsmesh_core::command::Command;
 use lvsmesh_core::state::{Journal, Pending, is_operators};
 use lvsmesh_proto::convert::{decode_entry, encode_entry_at};
 use lvsmesh_proto::internal::v1::MergeRequest;
@@ -64,6 +65,10 @@ async fn offer(
     Pending { unix_ms, command, .. }: Pending,
 ) -> Result<(), String> {
     if fleet.serving.commits() {
+        // A new leader is detached for a moment longer, and then drops some of its results.
+        if fleet.serving.is_detached() && matches!(command, Command::Health(_)) {
+            return Err("this director has just regained the log".to_owned());
+        }
         return fleet
             .raft
             .propose_at(unix_ms, command)

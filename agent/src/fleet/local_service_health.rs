@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lvsmesh_core::probing::RoutedResults;
 use lvsmesh_core::state::State;
 use lvsmesh_core::verdict::{Facts, Holder, Holding, Reason};
 use lvsmesh_proto::internal::v1 as internal;
@@ -60,6 +61,7 @@ pub struct Observer {
     pub(crate) connected: watch::Sender<BTreeMap<String, bool>>,
     pub(crate) checks: watch::Sender<CheckProgress>,
     pub(crate) routes: watch::Sender<OwnRoutes>,
+    pub(crate) routed_results: watch::Sender<RoutedResults>,
 }
 
 impl Observer {
@@ -119,6 +121,7 @@ impl Default for Observer {
             connected: watch::Sender::default(),
             checks: watch::Sender::default(),
             routes: watch::Sender::default(),
+            routed_results: watch::Sender::default(),
         }
     }
 }

@@ -93,7 +93,11 @@ impl ServedState {
     /// Changes [`Self::is_detached`].
     pub(crate) fn set_detached(&self, detached: bool) {
         if self.detached.send_if_modified(|known| std::mem::replace(known, detached) != detached) {
-            self.rebase(&mut self.lock());
+            let local = &mut *self.lock();
+            if !detached {
+                local.journal.forget_unconfirmed_failures(&local.source);
+            }
+            self.rebase(local);
         }
     }
 

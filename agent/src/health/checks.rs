@@ -18,7 +18,7 @@ use super::connect::ProbeResult;
 use super::pending_results::Progress;
 use super::probe::{Probe, ProbeKind};
 use super::remote_probe::RemoteProbe;
-use super::second_opinion::{SecondOpinion, SecondOpinions};
+use super::second_opinion::Question;
 use crate::transport::channels::Channels;
 
 /// Of the descriptors that this process may open, probes take one in so many: the rest is for other agents, clients and the kernel.
@@ -61,8 +61,8 @@ pub(super) struct Checks {
     /// Who could not make the last probe, and why: an agent, or this machine.
     pub(super) trouble: BTreeMap<Option<SocketAddr>, String>,
     pub(super) progress: Progress,
-    /// `None`: these checks decide nothing for other directors.
-    pub(super) second_opinions: Option<SecondOpinions>,
+    /// These checks decide for other directors too.
+    pub(super) decides: bool,
     /// Weights that the fleet is yet to be told.
     pub(super) ratings: BTreeMap<(String, SocketAddr), Rating>,
 }
@@ -78,7 +78,7 @@ impl Checks {
             prepared: BTreeMap::new(),
             trouble: BTreeMap::new(),
             progress: Progress::default(),
-            second_opinions: None,
+            decides: false,
             ratings: BTreeMap::new(),
         }
     }
@@ -115,14 +115,12 @@ impl Checks {
             }
         }
         self.progress.follow(state.revision());
-        if let Some(second_opinions) = &mut self.second_opinions {
-            second_opinions.update(state);
-        }
     }
 
     /// Whom to ask before a failure of that probe counts.
-    pub(super) fn second_opinion(&self, query: &Query) -> Option<SecondOpinion> {
-        self.second_opinions.as_ref()?.of(query, &self.rounds)
+    pub(super) fn second_opinion(&self, query: &Query) -> Option<Question> {
+        let second = self.decides.then(|| self.rounds.second_opinion(query, self.means.own))??;
+        Some(Question::new(second, query, &self.means.channels))
     }
 
     /// Takes the probes that are due, but no more than `most`.

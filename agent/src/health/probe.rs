@@ -199,6 +199,12 @@ impl Probe {
     }
 }
 
+/// Whether a probe of that check passes when its timeout ends.
+pub(super) fn passes_by_silence(check: &Check) -> bool {
+    check.kind == CheckKind::Udp
+        && udp::Question::from(&check.exchange.clone().unwrap_or_default()).needs_no_answer()
+}
+
 /// Makes a probe.
 pub(super) async fn made(probe: Probe) -> ProbeResult {
     timely(probe.patience, probe.run()).await

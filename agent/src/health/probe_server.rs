@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use futures_util::future::join_all;
 use lvsmesh_core::model::{Check, Document, PoolSource, RealServer};
-use lvsmesh_core::probing::direct_queries;
+use lvsmesh_core::probing::queries;
 use lvsmesh_proto::internal::v1::{ProbeRequest, ProbeResponse, SecondOpinionRequest};
 use lvsmesh_proto::v1;
 
 use super::command::AllowedPrograms;
 use super::connect::ProbeResult;
 use super::probe::{Probe, ProbeKind, made};
+use super::remote_probe::RemoteProbe;
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
 
@@ -37,32 +37,28 @@ pub async fn answer(
     Ok(response(made(probe).await))
 }
 
-/// Runs a pool's health checks on one of its real servers, as this node's own state describes them.
+/// Repeats one of the leader's probes, as this node's own state describes it.
 pub async fn second_opinion(
     fleet: &FleetHandle,
     allowed: &Arc<AllowedPrograms>,
     request: &SecondOpinionRequest,
 ) -> Result<ProbeResponse, CallError> {
-    let SecondOpinionRequest { pool, real_server } = request;
+    let SecondOpinionRequest { pool, real_server, position } = request;
     let state = fleet.applied();
-    let queries = real_server.parse().ok().and_then(|at| direct_queries(&state, pool, at));
-    let queries = queries.filter(|it| !it.is_empty()).ok_or_else(|| CallError::Field {
+    let all = real_server.parse().ok().and_then(|at| queries(&state, pool, at));
+    let query = all.and_then(|all| all.into_iter().nth(usize::try_from(*position).ok()?));
+    let query = query.ok_or_else(|| CallError::Field {
         field: "real_server",
-        reason: format!("pool {pool} has no health check of {real_server}"),
+        reason: format!("pool {pool} has no such health check of {real_server}"),
     })?;
+    let how = match query.agent {
+        Some(agent) => {
+            ProbeKind::Delegate(Arc::new(RemoteProbe::new(&fleet.channels, agent, &query)))
+        }
+        None => ProbeKind::of(&query.settings, allowed),
+    };
     let own = state.member(fleet.identity.id).map_or(&[][..], |own| &own.addresses);
-    let passages = Arc::default();
-    let probes = queries.iter().map(|query| {
-        made(Probe::of(query, ProbeKind::of(&query.settings, allowed), &passages, own))
-    });
-    // A failure counts most, and a weight more than none.
-    let worst = join_all(probes).await.into_iter().max_by_key(|found| match found {
-        ProbeResult::Well => 0,
-        ProbeResult::Weighs(_) => 1,
-        ProbeResult::Unasked(_) => 2,
-        ProbeResult::Failed(_) => 3,
-    });
-    Ok(worst.map(response).unwrap_or_default())
+    Ok(response(made(Probe::of(&query, how, &Arc::default(), own)).await))
 }
 
 fn response(found: ProbeResult) -> ProbeResponse {

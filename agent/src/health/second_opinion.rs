@@ -1,102 +1,85 @@
-//! Asks another director before a failed probe counts against a real server of a routed VIP group.
-//!
-//! The leader's results apply to every director. Without a second opinion, a leader that alone is cut off from the real servers would remove them everywhere.
-//! A pool that a held group also uses gets none: the leader is the holder, and must not forward to a real server that it cannot reach.
+//! Asks the other directors to repeat a probe that fails or is slow. [`lvsmesh_core::probing::SecondOpinion`] says which probes, and whom.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::model::NodeId;
-use lvsmesh_core::probing::{ProbeScheduler, Query, RoutedPool, routed_pools};
-use lvsmesh_core::routed_vips::best_other;
-use lvsmesh_core::state::State;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use lvsmesh_core::probing::{Query, SecondOpinion};
 use lvsmesh_proto::internal::v1::SecondOpinionRequest;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::connect::ProbeResult;
+use super::probe::passes_by_silence;
 use super::remote_probe::found;
 use crate::transport::channels::Channels;
 
-/// The other director is asked when the probe has failed, or after this part of its timeout. Both end with the timeout, so a silent real server is
-/// removed no later than without a second opinion.
-const HEAD_START: u32 = 4;
-
-/// Knows which probes need a second opinion.
-pub(super) struct SecondOpinions {
-    own: NodeId,
-    channels: Channels,
-    state: Option<Arc<State>>,
-    pools: BTreeMap<String, RoutedPool>,
-}
-
-impl SecondOpinions {
-    pub(super) const fn new(own: NodeId, channels: Channels) -> Self {
-        Self { own, channels, state: None, pools: BTreeMap::new() }
-    }
-
-    pub(super) fn update(&mut self, state: &Arc<State>) {
-        let last = self.state.replace(Arc::clone(state));
-        if last.is_none_or(|last| !Arc::ptr_eq(last.document(), state.document())) {
-            self.pools = routed_pools(state.document());
-        }
-    }
-
-    /// `None` if the real server is down already, or if this director's result affects only itself.
-    pub(super) fn of(&self, query: &Query, rounds: &ProbeScheduler) -> Option<SecondOpinion> {
-        let state = self.state.as_ref().filter(|state| !state.is_detached())?;
-        let routed = |pool: &str| self.pools.get(pool).filter(|it| !it.also_held);
-        if self.pools.is_empty()
-            || query.agent.is_some()
-            || rounds.askers(query).any(|(pool, _)| routed(pool).is_none())
-        {
-            return None;
-        }
-        let (pool, at) =
-            rounds.askers(query).find(|(pool, at)| state.health_fault(pool, *at).is_none())?;
-        let vip = state.document().vip(&routed(pool)?.group)?;
-        Some(SecondOpinion {
-            channels: self.channels.clone(),
-            director: best_other(state, vip, self.own)?.grpc,
-            request: SecondOpinionRequest { pool: pool.to_owned(), real_server: at.to_string() },
-            patience: query.settings.timeout,
-        })
-    }
-}
-
 /// The question for one probe.
-pub(super) struct SecondOpinion {
+pub(super) struct Question {
     channels: Channels,
-    director: SocketAddr,
-    request: SecondOpinionRequest,
-    patience: Duration,
+    second: SecondOpinion,
+    timing: Timing,
 }
 
-impl SecondOpinion {
-    /// The result of `own`, unless that fails and the other director finds the real server healthy.
-    pub(super) async fn beside(self, own: impl Future<Output = ProbeResult>) -> ProbeResult {
-        let other = async {
-            let answer = self.channels.peer(self.director).second_opinion(self.request).await;
-            answer.ok().map(|answer| found(answer.into_inner()))
+/// Both count from the start of the leader's own probe.
+#[derive(Clone, Copy)]
+struct Timing {
+    /// The others are asked when the probe has failed, or after this.
+    head_start: Duration,
+    /// Their answers count until then.
+    limit: Duration,
+}
+
+impl Question {
+    pub(super) fn new(second: SecondOpinion, query: &Query, channels: &Channels) -> Self {
+        let timeout = query.settings.timeout;
+        let timing = match passes_by_silence(&query.settings) {
+            // Each director's probe takes the whole timeout to pass.
+            true => Timing { head_start: timeout * 3, limit: timeout * 3 },
+            // A silent real server is removed no later than without a second opinion.
+            false => Timing { head_start: timeout / 4, limit: timeout },
         };
-        hedge(own, other, self.patience).await
+        Self { channels: channels.clone(), second, timing }
+    }
+
+    /// The result of `own`, unless that fails and the probe passes on another director.
+    pub(super) async fn beside(self, own: impl Future<Output = ProbeResult>) -> ProbeResult {
+        let SecondOpinion { pool, real_server, position, directors } = &self.second;
+        let ask = |&director| {
+            let request = SecondOpinionRequest {
+                pool: pool.clone(),
+                real_server: real_server.to_string(),
+                position: *position as u64,
+            };
+            let mut peer = self.channels.peer(director);
+            async move { peer.second_opinion(request).await.ok().map(|it| found(it.into_inner())) }
+        };
+        let others = async { first_pass(directors.iter().map(ask).collect()).await };
+        hedge(own, others, self.timing).await
+    }
+}
+
+async fn first_pass(
+    mut answers: FuturesUnordered<impl Future<Output = Option<ProbeResult>>>,
+) -> Option<ProbeResult> {
+    loop {
+        if let passed @ Some(ProbeResult::Well | ProbeResult::Weighs(_)) = answers.next().await? {
+            return passed;
+        }
     }
 }
 
 async fn hedge(
     own: impl Future<Output = ProbeResult>,
-    other: impl Future<Output = Option<ProbeResult>>,
-    patience: Duration,
+    others: impl Future<Output = Option<ProbeResult>>,
+    Timing { head_start, limit }: Timing,
 ) -> ProbeResult {
-    let (deadline, failed) = (Instant::now() + patience, Notify::new());
+    let (deadline, failed) = (Instant::now() + limit, Notify::new());
     let mut own = pin!(own);
-    let mut other = pin!(async {
-        let _failed_or_slow = timeout(patience / HEAD_START, failed.notified()).await;
-        let result = timeout_at(deadline, other).await.ok().flatten();
-        result.filter(|it| matches!(it, ProbeResult::Well | ProbeResult::Weighs(_)))
+    let mut others = pin!(async {
+        let _failed_or_slow = timeout(head_start, failed.notified()).await;
+        timeout_at(deadline, others).await.ok().flatten()
     });
     tokio::select! {
         biased;
@@ -105,10 +88,10 @@ async fn hedge(
                 return result;
             }
             failed.notify_one();
-            other.await.unwrap_or(result)
+            others.await.unwrap_or(result)
         }
-        healthy = &mut other => match healthy {
-            Some(healthy) => healthy,
+        passed = &mut others => match passed {
+            Some(passed) => passed,
             None => own.await,
         },
     }
@@ -118,41 +101,43 @@ async fn hedge(
 mod tests {
     use std::future::{pending, ready};
 
+    use futures_util::FutureExt as _;
+
     use super::*;
 
-    const LONG: Duration = Duration::from_secs(3600);
-    const SHORT: Duration = Duration::from_millis(200);
+    const LONG: Timing =
+        Timing { head_start: Duration::from_secs(900), limit: Duration::from_secs(3600) };
+    const SHORT: Timing =
+        Timing { head_start: Duration::from_millis(50), limit: Duration::from_millis(200) };
 
     fn failed(why: &str) -> ProbeResult {
         ProbeResult::Failed(why.to_owned())
     }
 
     #[tokio::test]
-    async fn only_a_healthy_second_opinion_overrules_a_failure() {
+    async fn only_a_probe_that_passes_elsewhere_overrules_a_failure() {
         let unasked = ProbeResult::Unasked("no descriptors".to_owned());
-        for (other, expected) in [
-            (Some(ProbeResult::Well), ProbeResult::Well),
-            (Some(ProbeResult::Weighs(3)), ProbeResult::Weighs(3)),
-            (Some(failed("other")), failed("own")),
-            (Some(unasked), failed("own")),
-            (None, failed("own")),
+        for (answers, expected) in [
+            (vec![Some(failed("other")), None, Some(ProbeResult::Well)], ProbeResult::Well),
+            (vec![Some(ProbeResult::Weighs(3))], ProbeResult::Weighs(3)),
+            (vec![Some(failed("other")), Some(unasked), None], failed("own")),
         ] {
-            assert_eq!(hedge(ready(failed("own")), ready(other), LONG).await, expected);
+            let others = first_pass(answers.into_iter().map(ready).collect());
+            assert_eq!(hedge(ready(failed("own")), others, LONG).await, expected);
         }
     }
 
     #[tokio::test]
     async fn a_probe_that_passes_asks_nobody() {
-        let other = async { unreachable!("the other director was asked") };
-        assert_eq!(hedge(ready(ProbeResult::Well), other, LONG).await, ProbeResult::Well);
+        let others = async { unreachable!("another director was asked") };
+        assert_eq!(hedge(ready(ProbeResult::Well), others, LONG).await, ProbeResult::Well);
     }
 
     #[tokio::test]
-    async fn neither_director_is_waited_for_beyond_the_timeout() {
-        assert_eq!(
-            hedge(pending(), ready(Some(ProbeResult::Well)), SHORT).await,
-            ProbeResult::Well
-        );
+    async fn a_silent_director_is_not_waited_for() {
+        let answers = [pending().boxed(), ready(Some(ProbeResult::Well)).boxed()];
+        let others = first_pass(answers.into_iter().collect());
+        assert_eq!(hedge(pending(), others, SHORT).await, ProbeResult::Well);
         assert_eq!(hedge(ready(failed("own")), pending(), SHORT).await, failed("own"));
     }
 }

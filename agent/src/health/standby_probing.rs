@@ -2,13 +2,14 @@
 //!
 //! With routed VIP groups the leader runs it too, because a second opinion can overrule its own probes.
 //!
-//! *In*: the pools that ask for checks, and the results of probes. *Out*: an [`Opinion`], which this node tells whoever asks for its status.
+//! *In*: the pools that ask for checks, and the results of probes. *Out*: an [`Opinion`], which this node tells whoever asks for its status, and the
+//! [`RoutedResults`] for its own table and routes.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::model::Member;
-use lvsmesh_core::probing::{Opinion, Opinions, ProbeScheduler};
+use lvsmesh_core::probing::{Opinion, Opinions, ProbeScheduler, RoutedResults};
 use tokio::sync::watch;
 use tokio::time::interval;
 use tokio_util::sync::CancellationToken;
@@ -16,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::checks::{CheckResources, Checks};
 use super::running_probes::InFlight;
 use crate::fleet::served_state::ServedState;
+use crate::fleet::watch_channel::publish;
 use crate::raft::Applied;
 
 /// How often what was found is compared with what the fleet knows.
@@ -26,6 +28,7 @@ pub async fn run(
     serving: ServedState,
     means: CheckResources,
     shown: Arc<watch::Sender<Opinion>>,
+    routed: watch::Sender<RoutedResults>,
     shutdown: CancellationToken,
 ) {
     let watch = async {
@@ -35,9 +38,10 @@ pub async fn run(
             tokio::select! {
                 biased;
                 () = until_needed(&serving, false) => {}
-                () = follow(serving.subscribe(), checks, means.most(), &shown) => return,
+                () = follow(serving.subscribe(), checks, means.most(), &shown, &routed) => return,
             }
             shown.send_replace(Opinion::default());
+            routed.send_replace(RoutedResults::default());
         }
     };
     shutdown.run_until_cancelled(watch).await;
@@ -64,6 +68,7 @@ async fn follow(
     mut checks: Checks,
     most: usize,
     shown: &watch::Sender<Opinion>,
+    routed: &watch::Sender<RoutedResults>,
 ) {
     let mut probes = InFlight::new(most);
     let mut opinions = Opinions::default();
@@ -83,11 +88,8 @@ async fn follow(
             }
             _ = looks.tick() => {
                 let opinion = opinions.look(&checks.rounds, checks.now());
-                shown.send_if_modified(|shown| {
-                    let news = *shown != opinion;
-                    *shown = opinion;
-                    news
-                });
+                publish(shown, opinion);
+                publish(routed, opinions.routed(&checks.rounds, checks.now()));
             }
             _changes = probes.step(&mut checks) => {}
         }
@@ -125,7 +127,9 @@ mod tests {
         let checks = Checks::new(means(LVS_2), ProbeScheduler::sparse(99));
         let shown = watch::Sender::new(Opinion::default());
         let mut seen = shown.subscribe();
-        let duty = tokio::spawn(async move { follow(state, checks, 9, &shown).await });
+        let duty = tokio::spawn(async move {
+            follow(state, checks, 9, &shown, &watch::Sender::default()).await
+        });
         let mut wait = async |what: fn(&Opinion) -> bool| {
             let seen = timeout(Duration::from_secs(60), seen.wait_for(what)).await;
             seen.expect("the opinion changes").unwrap().clone()

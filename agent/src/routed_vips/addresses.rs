@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lvsmesh_core::command::{Announcement, Export, Route, RouteReport};
+use lvsmesh_core::probing::Reach;
 use lvsmesh_core::routed_vips::{Announcer, Decision, Freshness, Inputs, is_relieved};
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::clock::raw_now;
@@ -11,8 +12,9 @@ use lvsmesh_kernel::dummy_devices::{self, Assignment};
 use lvsmesh_kernel::{Errno, KernelError, chain};
 use tokio::time::{Instant, sleep_until};
 
-use super::task_context::{Shared, publish};
+use super::task_context::Shared;
 use crate::fleet::route_announcement_status::OwnRoute;
+use crate::fleet::watch_channel::publish;
 use crate::reconcile::RoutedRound;
 
 /// A ready address lasts five times as long.
@@ -20,7 +22,7 @@ const RENEWAL: Duration = Duration::from_secs(1);
 
 /// Runs as long as the reconciler.
 pub(super) async fn keep(shared: &Shared) {
-    let mut rounds = shared.task.rounds.clone();
+    let (mut rounds, mut probed) = (shared.task.rounds.clone(), shared.task.probed.clone());
     let (mut exports, mut unordered) = (shared.exports.subscribe(), shared.unordered.subscribe());
     // Until the reconciler has read the kernel, the devices stay as the last run left them.
     if rounds.wait_for(Option::is_some).await.is_err() {
@@ -34,18 +36,26 @@ pub(super) async fn keep(shared: &Shared) {
         due: Instant::now(),
     };
     loop {
-        let Some(round) = rounds.borrow_and_update().clone() else { return };
+        // Whatever woke this loop, a round that has ended counts.
+        let (round, new) = {
+            let latest = rounds.borrow_and_update();
+            (latest.clone(), latest.has_changed())
+        };
+        let Some(round) = round else { return };
+        if new {
+            shared.freshness.send_modify(|freshness| freshness.reconciled(round.state.applied()));
+        }
         keeper.step(&round).await;
         tokio::select! {
             changed = rounds.changed() => {
                 if changed.is_err() {
                     return;
                 }
-                let index = rounds.borrow().as_ref().map_or(0, |round| round.state.applied());
-                shared.freshness.send_modify(|freshness| freshness.reconciled(index));
+                rounds.mark_changed();
             }
             Ok(()) = exports.changed() => {}
             Ok(()) = unordered.changed() => {}
+            Ok(()) = probed.changed() => {}
             () = sleep_until(keeper.due), if !round.tables.is_empty() || keeper.assigned.is_none() => {}
         }
     }
@@ -122,13 +132,20 @@ impl Keeper<'_> {
             else {
                 continue;
             };
+            let reach = self.shared.task.probed.borrow().groups.get(&vip.name).cloned();
+            let (cut_off, unprobed) = match &reach {
+                Some(Reach::Good) => (None, None),
+                Some(Reach::Pending(why)) => (None, Some(why.as_str())),
+                Some(Reach::CutOff(why)) => (Some(why.as_str()), None),
+                None => (None, Some("its health checks have not started yet")),
+            };
             let inputs = Inputs {
                 table,
                 included: state.member(own.id).is_some_and(|it| vip.routed.includes(it)),
                 unserved: vip.routed.unserved,
                 warm_up: vip.routed.warm_up(state.document().fleet.ipvs.sync.is_some()),
-                doubt: doubt.as_deref(),
-                pending,
+                doubt: doubt.as_deref().or(cut_off),
+                pending: pending.or(unprobed),
                 in_order: self.shared.unordered.borrow().get(&vip.name) == Some(&true),
                 drain: state.routes().drains.get(&own.name),
                 relieved: !lost && is_relieved(state, vip, own.id),
@@ -154,11 +171,10 @@ impl Keeper<'_> {
     /// What would make a holder hand over.
     fn local_doubt(&self) -> Option<String> {
         let fitness = self.shared.task.fleet.local.fitness();
-        let cut_off = fitness.real_servers.told().filter(|_| fitness.real_servers.is_cut_off());
+
         let tracked = self.shared.task.tracked.borrow().fault();
         tracked
             .or(fitness.score.lowered)
-            .or(cut_off.map(|told| format!("it {told}")))
             .or(fitness.log.map(|fault| format!("its Raft log cannot be written: {fault}")))
     }
 

@@ -11,10 +11,11 @@ use lvsmesh_kernel::clock::raw_now;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
-use super::task_context::{Shared, publish};
+use super::task_context::Shared;
 use super::{bird, frr};
 use crate::config::RoutingDaemon;
 use crate::fleet::route_announcement_status::OwnRoutes;
+use crate::fleet::watch_channel::publish;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -25,9 +26,12 @@ pub(super) async fn follow(shared: &Shared) {
     let mut monitors = BTreeMap::<String, ExportMonitor>::new();
     loop {
         shared.until_needed().await;
-        let samples = samples(&shared.task.routes.borrow());
-        let sessions = read(daemon, &samples.values().flatten().copied().collect()).await;
-        monitors.retain(|group, _| samples.contains_key(group));
+        let groups = announced(&shared.task.routes.borrow());
+        monitors.retain(|group, _| groups.contains_key(group));
+        let batches = groups.iter().flat_map(|(group, addresses)| {
+            monitors.entry(group.clone()).or_default().batch(addresses)
+        });
+        let sessions = read(daemon, &batches.collect()).await;
         let export = |(group, addresses): (&String, _)| {
             let monitor = monitors.entry(group.clone()).or_default();
             (
@@ -37,9 +41,9 @@ pub(super) async fn follow(shared: &Shared) {
                 }),
             )
         };
-        publish(&shared.exports, samples.iter().map(export).collect());
+        publish(&shared.exports, groups.iter().map(export).collect());
         shared.task.routes.send_modify(|routes| routes.sessions = Some(sessions));
-        shared.pause(INTERVAL, &samples, self::samples).await;
+        shared.pause(INTERVAL, &groups, announced).await;
         // The last group may be gone.
         shared.task.routes.send_if_modified(|routes| {
             routes.groups.is_empty() && routes.sessions.take().is_some()
@@ -47,16 +51,9 @@ pub(super) async fn follow(shared: &Shared) {
     }
 }
 
-/// By group: one announced address of each family.
-fn samples(routes: &OwnRoutes) -> BTreeMap<String, BTreeSet<IpAddr>> {
-    let ends = |all: &BTreeSet<IpAddr>| {
-        [false, true]
-            .iter()
-            .filter_map(|v6| all.iter().find(|it| it.is_ipv6() == *v6))
-            .copied()
-            .collect()
-    };
-    routes.groups.iter().map(|(group, route)| (group.clone(), ends(&route.addresses))).collect()
+/// By group.
+fn announced(routes: &OwnRoutes) -> BTreeMap<String, BTreeSet<IpAddr>> {
+    routes.groups.iter().map(|(group, route)| (group.clone(), route.addresses.clone())).collect()
 }
 
 async fn read(

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lvsmesh_core::command::Export;
+use lvsmesh_core::probing::RoutedResults;
 use lvsmesh_core::routed_vips::Freshness;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
@@ -21,6 +22,7 @@ pub(crate) struct RoutedVips {
     pub(crate) fleet: FleetHandle,
     pub(crate) rounds: watch::Receiver<Option<RoutedRound>>,
     pub(crate) tracked: watch::Sender<Tracked>,
+    pub(crate) probed: watch::Receiver<RoutedResults>,
     pub(crate) daemon: Option<RoutingDaemon>,
     pub(crate) hash_order: HashOrder,
     pub(crate) put_back: mpsc::Sender<PutBack>,
@@ -63,14 +65,4 @@ impl Shared {
             .map(|(group, _)| group.clone())
             .collect()
     }
-}
-
-/// Wakes the receivers only if the value is new.
-pub(super) fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
-    sender.send_if_modified(|known| {
-        *known != value && {
-            *known = value;
-            true
-        }
-    });
 }

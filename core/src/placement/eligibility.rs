@@ -134,7 +134,9 @@ pub(super) fn assess<'a>(
                 left.then(|| Cure::Document.of(LEFT.to_owned()))
             }
         });
-        let fault = state.fault(&pool.name, real_server.socket_addr());
+        let at = real_server.socket_addr();
+        let fault =
+            state.fault(&pool.name, at).or_else(|| routed.and(state.local_failure(&pool.name, at)));
         let verdict = said.map(|said| said.verdict);
         let counts = fault.filter(|_| verdict != Some(Verdict::Up));
         let down = said.filter(|_| verdict == Some(Verdict::Down));

@@ -150,7 +150,7 @@ impl Last {
         // On a node that forwards for what is on its own `lo`, holding counts for every service.
         let same = (holding == self.holding || self.plan.real_server.addresses.is_empty())
             && before.members().eq(state.members())
-            && before.is_detached() == state.is_detached()
+            && before.is_same_view(state)
             && was.vips == is.vips
             && was.fleet == is.fleet;
         let director = state.member(own).filter(|_| same)?.is_director();

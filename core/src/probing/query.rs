@@ -1,5 +1,6 @@
 //! The probes that a pool's health checks make of one real server.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -21,15 +22,16 @@ pub struct Query {
     pub settings: Arc<Check>,
 }
 
-/// The probes that a director makes itself of a real server; `None` if the pool has no such real server.
+/// The probes that the leader makes of a real server, each once; `None` if the pool has no such real server.
 #[must_use]
-pub fn direct_queries(state: &State, pool: &str, real_server: SocketAddr) -> Option<Vec<Query>> {
+pub fn queries(state: &State, pool: &str, real_server: SocketAddr) -> Option<Vec<Query>> {
     let pool = state.document().pool(pool)?;
     let listed = *state.real_servers(pool).iter().find(|it| it.socket_addr() == real_server)?;
     let ways = forwarding_paths::of(&forwarding_paths::services(state.document(), pool), &listed);
     let agent = probe_location::agents(state).get(&real_server.ip()).copied();
     let requests = probe_location::wishes(pool, 1);
-    Some(all(&requests, &ways, real_server, agent).filter(|it| it.agent.is_none()).collect())
+    let mut seen = BTreeSet::new();
+    Some(all(&requests, &ways, real_server, agent).filter(|it| seen.insert(it.clone())).collect())
 }
 
 /// All probes of a real server that is reached by these ways, and has that agent.

@@ -5,19 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::model::{Document, tiers};
 
 /// How a pool is used, if a routed VIP group uses it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RoutedPool {
-    /// The first such group.
-    pub group: String,
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct RoutedPool {
+    /// Those groups.
+    pub(crate) groups: BTreeSet<String>,
     /// A held group uses it too.
-    pub also_held: bool,
+    pub(crate) also_held: bool,
 }
 
 /// By name, sorry pools included.
-#[must_use]
-pub fn of(document: &Document) -> BTreeMap<String, RoutedPool> {
+pub(crate) fn of(document: &Document) -> BTreeMap<String, RoutedPool> {
     let routed: BTreeSet<&String> = document.routed().map(|vip| &vip.name).collect();
-    let mut found = BTreeMap::new();
+    let mut found = BTreeMap::<String, RoutedPool>::new();
     if routed.is_empty() {
         return found;
     }
@@ -27,8 +26,7 @@ pub fn of(document: &Document) -> BTreeMap<String, RoutedPool> {
     for service in &document.services {
         for pool in named(&service.pool).into_iter().flat_map(|first| tiers(first, named)) {
             if routed.contains(&service.vip) {
-                let first = || RoutedPool { group: service.vip.clone(), also_held: false };
-                found.entry(pool.name.clone()).or_insert_with(first);
+                found.entry(pool.name.clone()).or_default().groups.insert(service.vip.clone());
             } else {
                 held.insert(&pool.name);
             }

@@ -15,7 +15,8 @@ use crate::state::State;
 use crate::time::Mono;
 
 use super::query::{self, Query};
-use super::{forwarding_paths, probe_location, routed_pools};
+use super::routed_pools::{self, RoutedPool};
+use super::{forwarding_paths, probe_location};
 
 /// First probes are this far apart, so that a new leader does not open thousands of connections at once; closer if they would not fit into one interval.
 pub(super) const SPREAD: Duration = Duration::from_millis(5);
@@ -24,7 +25,7 @@ pub(super) const SPREAD: Duration = Duration::from_millis(5);
 const LEFT_OUT: u32 = 9;
 
 /// A real server of a pool.
-type Key = (Arc<str>, SocketAddr);
+pub(super) type Key = (Arc<str>, SocketAddr);
 
 /// What the fleet should know of a real server in a pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +45,7 @@ const SHARE: usize = 2;
 /// Every check of every real server.
 #[derive(Debug)]
 pub struct ProbeScheduler {
-    asked: BTreeMap<Key, Asked>,
+    pub(super) asked: BTreeMap<Key, Asked>,
     /// Who wants to know; follows from `asked`.
     askers: BTreeMap<Query, Vec<Key>>,
     /// By when the next probe is due; of those that are not under way.
@@ -59,8 +60,10 @@ pub struct ProbeScheduler {
     news: BTreeMap<Key, Option<Unhealthy>>,
     /// Rounds that are left out between two.
     left_out: u32,
+    /// By name; follows from `state`.
+    pub(super) routed: BTreeMap<String, RoutedPool>,
     /// The last one that was taken.
-    state: Option<Arc<State>>,
+    pub(super) state: Option<Arc<State>>,
 }
 
 impl Default for ProbeScheduler {
@@ -80,10 +83,10 @@ struct Queue {
 
 /// A real server of a pool, and what is known of it.
 #[derive(Debug)]
-struct Asked {
-    checks: Vec<(Query, Check)>,
+pub(super) struct Asked {
+    pub(super) checks: Vec<(Query, Check)>,
     /// Why the fleet holds it for down, if it does.
-    known: Option<Unhealthy>,
+    pub(super) known: Option<Unhealthy>,
 }
 
 impl Asked {
@@ -126,6 +129,7 @@ impl ProbeScheduler {
             room,
             news: BTreeMap::new(),
             left_out: 0,
+            routed: BTreeMap::new(),
             state: None,
         }
     }
@@ -153,9 +157,9 @@ impl ProbeScheduler {
         let all = before.values().flat_map(|asked| &asked.checks);
         let down: BTreeMap<Query, Check> =
             all.filter(|(_, check)| check.health() == Health::Down).cloned().collect();
-        let routed = routed_pools::of(state.document());
+        self.routed = routed_pools::of(state.document());
         for pool in &state.document().pools {
-            let left_out = if routed.contains_key(&pool.name) { 0 } else { self.left_out };
+            let left_out = if self.routed.contains_key(&pool.name) { 0 } else { self.left_out };
             let wishes = probe_location::wishes(pool, left_out + 1);
             if wishes.is_empty() {
                 continue;
@@ -207,30 +211,36 @@ impl ProbeScheduler {
         for key in changed {
             let Some(asked) = self.asked.get_mut(&key) else { continue };
             asked.known = state.health_fault(&key.0, key.1).cloned();
-            let news = asked.news();
-            if self.left_out > 0 && news.is_some() {
+            if self.left_out > 0 && asked.news().is_some() {
                 // What was found is old, and may have changed for this director, too.
                 self.ask_again(&key, now);
-                self.news.remove(&key);
-                continue;
             }
-            match news {
+            match self.asked.get(&key).and_then(Asked::news) {
                 Some(news) => self.news.insert(key, news),
                 None => self.news.remove(&key),
             };
         }
     }
 
-    /// Forgets what was found of a real server, and asks at once.
+    /// Probes a real server at once, and forgets what was found. A failure in a routed pool stands until a probe passes, because it keeps traffic away.
     fn ask_again(&mut self, key: &Key, now: Mono) {
         let Some(asked) = self.asked.get(key) else { return };
         let queries: Vec<Query> = asked.checks.iter().map(|(query, _)| query.clone()).collect();
+        let routed = self.routed.contains_key(&*key.0);
         for query in queries {
             let before = self.due(&query);
             if let Some(asked) = self.asked.get_mut(key) {
                 let known = asked.known.as_ref().and_then(Unhealthy::failure).map(str::to_owned);
-                if let Some(check) = asked.check(&query) {
-                    *check = Check::new(Arc::clone(&query.settings), known.as_deref(), now);
+                match asked.check(&query) {
+                    Some(check) if routed && check.own_fault().is_some() => {
+                        if check.deadline().is_some() {
+                            check.wait_until(now);
+                        }
+                    }
+                    Some(check) => {
+                        *check = Check::new(Arc::clone(&query.settings), known.as_deref(), now)
+                    }
+                    None => {}
                 }
             }
             if !self.under_way.contains_key(&query) {
@@ -247,8 +257,8 @@ impl ProbeScheduler {
     /// Sets when checks begin. Those that ask the same begin together.
     fn spread(&mut self, new: BTreeMap<Query, Vec<Key>>, now: Mono) {
         let intervals = new.keys().map(|query| query.settings.interval);
-        // One that has no hurry is never a burden, not even at its beginning.
-        let most = if self.left_out > 0 { Duration::MAX } else { SPREAD };
+        // A standby is in no hurry, unless its routes wait for the first results.
+        let most = if self.left_out > 0 && self.routed.is_empty() { Duration::MAX } else { SPREAD };
         let spread = spread(intervals, most);
         let mut first = now;
         for (query, keys) in new {
@@ -434,10 +444,15 @@ impl ProbeScheduler {
         })
     }
 
-    /// How long a leader may take to find what is wrong with a real server of that pool.
+    /// How much later than this director the leader may find what is wrong with a real server of that pool.
     pub(super) fn patience(&self, pool: &str) -> Duration {
+        let bound = match self.routed.contains_key(pool) {
+            // Both probe at the same rate.
+            true => |check: &model::Check| check.interval.saturating_add(check.timeout),
+            false => health::bound,
+        };
         let pool = self.state.as_ref().and_then(|state| state.document().pool(pool));
-        let bounds = pool.into_iter().flat_map(|pool| &pool.checks).map(health::bound);
+        let bounds = pool.into_iter().flat_map(|pool| &pool.checks).map(bound);
         bounds.max().unwrap_or_default()
     }
 

@@ -43,7 +43,7 @@ impl Opinions {
             let key = (pool.to_owned(), at);
             let since = before.remove(&key).unwrap_or(now);
             self.0.insert(key, since);
-            if now.since(since) < rounds.patience(pool) {
+            if !self.has_lasted(rounds, pool, at, now) {
                 continue;
             }
             match found {
@@ -59,6 +59,18 @@ impl Opinions {
         };
         let probed = rounds.real_servers().collect::<BTreeSet<SocketAddr>>().len();
         Opinion { probed, missed: differing(missed), reached: differing(reached) }
+    }
+
+    /// Whether that real server has differed for so long.
+    pub(super) fn has_lasted(
+        &self,
+        rounds: &ProbeScheduler,
+        pool: &str,
+        at: SocketAddr,
+        now: Mono,
+    ) -> bool {
+        let since = self.0.get(&(pool.to_owned(), at));
+        since.is_some_and(|since| now.since(*since) >= rounds.patience(pool))
     }
 }
 

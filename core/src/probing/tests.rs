@@ -16,6 +16,8 @@ use crate::model::{
 use crate::state::State;
 use crate::time::Mono;
 
+mod routed;
+
 const UNPROBED: &str = "unprobed";
 const T0: Mono = Mono(1_000_000_000_000);
 const SECOND: Duration = Duration::from_secs(1);
@@ -451,43 +453,6 @@ fn thousands_of_silent_real_servers_hide_none_that_dies() {
     // As the manual has it: `interval` + `retries` x `delay_before_retry` + (`retries` + 1) x `timeout`.
     let took = down_at.expect("it is found").since(died);
     assert!(took <= 27 * SECOND, "{took:?}");
-}
-
-#[test]
-fn every_director_probes_routed_pools_at_the_full_rate() {
-    let mut site = Site::new(Vec::new());
-    let pools = [("edge", 80), ("shared", 81), ("inner", 82)];
-    let address = |last| vec![std::net::IpAddr::from([198, 51, 100, last])];
-    let mut document = Document {
-        vips: vec![Vip::new_routed("routed", address(1)), Vip::new("held", "eth0", 7, address(2))],
-        services: vec![
-            Service::new("a", "routed", 80, "edge"),
-            Service::new("b", "routed", 81, "shared"),
-            Service::new("c", "held", 81, "shared"),
-            Service::new("d", "held", 82, "inner"),
-        ],
-        pools: pools.map(|(name, port)| pool(name, settings(1), &[port])).to_vec(),
-        ..Document::default()
-    };
-    document.fleet.name = "f".into();
-    let routed = routed_pools(&document);
-    let routed: Vec<_> = routed.iter().map(|(name, it)| (name.as_str(), it.also_held)).collect();
-    assert_eq!(routed, [("edge", false), ("shared", true)]);
-
-    site.apply_document(document);
-    let mut standby = Standby {
-        rounds: ProbeScheduler::sparse(usize::MAX),
-        opinions: Opinions::default(),
-        probes: 0,
-    };
-    standby.follow(&mut site, 600, |_| None, |_| None);
-    assert_eq!(standby.probes, 100 + 100 + 10, "every 6 s for routed pools, else once a minute");
-
-    let targets = |pool, port| {
-        let queries = direct_queries(&site.state, pool, at(port));
-        queries.map(|queries| queries.iter().map(|it| it.target).collect::<Vec<_>>())
-    };
-    assert_eq!((targets("edge", 80), targets("edge", 81)), (Some(vec![at(80)]), None));
 }
 
 #[test]

@@ -10,6 +10,9 @@ use crate::time::Mono;
 /// A daemon may take this long to export a new address.
 const SETTLE: Duration = Duration::from_secs(3);
 
+/// So many addresses of a group are looked up at a time, because each takes a query for each session.
+const BATCH: usize = 16;
+
 /// One BGP session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Session {
@@ -56,21 +59,32 @@ impl Bfd {
 }
 
 /// Follows whether one group is exported.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct ExportMonitor {
+    /// The next batch begins after this address.
+    last: Option<IpAddr>,
     missing_since: Option<Mono>,
 }
 
 impl ExportMonitor {
-    /// Whether each of the `announced` addresses is exported by some session.
+    /// The addresses to look up next: all of them in turn. A batch is repeated until it is exported.
+    #[must_use]
+    pub fn batch(&self, announced: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
+        let later = announced.iter().filter(|it| Some(**it) > self.last);
+        later.chain(announced).take(BATCH).copied().collect()
+    }
+
+    /// Whether each address of the [`batch`](Self::batch) is exported by some session.
     pub fn look(
         &mut self,
         now: Mono,
         announced: &BTreeSet<IpAddr>,
         sessions: &[Session],
     ) -> Export {
-        if announced.iter().all(|address| sessions.iter().any(|it| it.exports.contains(address))) {
-            self.missing_since = None;
+        let batch = self.batch(announced);
+        if batch.iter().all(|address| sessions.iter().any(|it| it.exports.contains(address))) {
+            let later = announced.iter().filter(|it| Some(**it) > self.last);
+            (self.last, self.missing_since) = (later.copied().nth(BATCH - 1), None);
             return if announced.is_empty() { Export::Unchecked } else { Export::Yes };
         }
         let overdue = now.since(*self.missing_since.get_or_insert(now)) >= SETTLE;

@@ -45,13 +45,3 @@ pub fn senior<'a>(state: &'a State, vip: &'a Vip) -> Option<(&'a Member, Announc
         },
     )
 }
-
-/// The director other than `own` that is most likely to reach the real servers: a ready one, or else a spare one.
-#[must_use]
-pub fn best_other<'a>(state: &'a State, vip: &'a Vip, own: NodeId) -> Option<&'a Member> {
-    let others = directors(state, vip).filter(|it| it.member.id != own);
-    let announcing = others.filter_map(|it| Some((it.member, it.route?.announcement)));
-    let announcing =
-        announcing.filter(|(_, announcement)| *announcement != Announcement::Withdrawn);
-    announcing.min_by_key(|(_, announcement)| Reverse(*announcement)).map(|(member, _)| member)
-}

@@ -127,3 +127,22 @@ fn a_new_address_has_a_moment_to_be_exported_unless_every_session_is_down() {
     );
     assert_eq!(monitor.look(at(5), &addresses(), &session("Active", BTreeSet::new())), Export::No);
 }
+
+#[test]
+fn every_address_of_a_large_group_is_looked_up_in_turn() {
+    let all: BTreeSet<_> = (1..=200).map(|last| IpAddr::from([192, 0, 2, last])).collect();
+    for filtered in [1, 16, 17, 200] {
+        let mut monitor = ExportMonitor::default();
+        let mut look = |second, filtered: Option<u8>| {
+            let mut exports = monitor.batch(&all);
+            assert!(exports.len() <= 16);
+            exports.retain(|it| Some(*it) != filtered.map(|last| [192, 0, 2, last].into()));
+            let sessions = [Session { state: "Established".into(), exports, ..Session::default() }];
+            monitor.look(at(second), &all, &sessions)
+        };
+        assert!((0..20).all(|second| look(second, None) == Export::Yes));
+        let found: Vec<Export> = (20..50).map(|second| look(second, Some(filtered))).collect();
+        assert_eq!(found[17..], [Export::No; 13], "192.0.2.{filtered} is not exported");
+        assert_eq!(look(50, None), Export::Yes);
+    }
+}

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::State;
 use crate::command::{Command, HealthChange, Rating};
 use crate::events::{Event, Fact};
+use crate::probing::routed_pools;
 
 /// A longer journal is replaced by its net effect, which loses single events from the history.
 const LIMIT: usize = 512;
@@ -80,6 +81,18 @@ impl Journal {
     /// Keeps only what operators have asked for: another node leads, and makes its own observations.
     pub fn forget_observations(&mut self) {
         self.pending.retain(|pending| is_operators(&pending.command));
+    }
+
+    /// Drops the failures in pools that only routed groups use. This director found them without a second opinion, perhaps because it was cut off.
+    pub fn forget_unconfirmed_failures(&mut self, replicated: &State) {
+        let routed = routed_pools(replicated.document());
+        self.pending.retain_mut(|pending| {
+            let Command::Health(changes) = &mut pending.command else { return true };
+            changes.retain(|it| {
+                it.fault.is_none() || routed.get(&it.pool).is_none_or(|pool| pool.also_held)
+            });
+            !changes.is_empty()
+        });
     }
 
     /// The replicated state with all commands applied.

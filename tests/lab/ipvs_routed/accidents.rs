@@ -88,7 +88,7 @@ fn a_leader_that_is_cut_off_from_the_real_servers_becomes_spare_and_removes_none
     open(&fleet, 30);
     let status = fleet.ctl.run(&["status"]);
     assert!(
-        status.code == 3 && status.out.contains("does not reach 2 of 2 real servers"),
+        status.code == 3 && status.out.contains("does not reach 2 of 2 real servers of pool web"),
         "{status:?}"
     );
 
@@ -97,16 +97,52 @@ fn a_leader_that_is_cut_off_from_the_real_servers_becomes_spare_and_removes_none
     eventually("rs-2 is removed", SOON, || {
         (!fleet.network.output("lvs-3", "ipvsadm -Sn").contains(&second.to_string())).then_some(())
     });
-    weighs(&fleet, &ALL, 1, 1);
+    weighs(&fleet, &["lvs-2", "lvs-3"], 1, 1);
+    weighs(&fleet, &["lvs-1"], 1, 0);
 
-    // Only the leader can find it healthy again, so another director must lead.
     fleet.network.lab.restore("rs-2");
-    eventually("rs-2 is back", Duration::from_secs(90), || {
+    eventually("rs-2 is back", SOON, || {
         fleet.network.output("lvs-3", "ipvsadm -Sn").contains(&second.to_string()).then_some(())
     });
     fleet.network.routes_to(&[2, 3]);
     let events = lvsctl(&fleet, "events -n 0");
     assert!(!events.contains(&format!("{first}:80 of pool web is down")), "{events}");
+}
+
+#[test]
+fn a_director_sends_nothing_to_real_servers_that_only_it_cannot_reach() {
+    let mut fleet = start(3, "");
+    fleet.apply(&document("", "", CHECK, equal(3)));
+    fleet.all_ready();
+    // As a broken VLAN would: neither probes nor forwarded packets arrive.
+    let cut = |fleet: &RoutedFleet, number| {
+        let address = real_server(number).1;
+        fleet.network.lab.on(
+            "lvs-2",
+            &format!("ip neighbour replace {address} lladdr 02:00:00:00:00:99 dev eth0"),
+        );
+    };
+    cut(&fleet, 1);
+    weighs(&fleet, &["lvs-2"], 1, 0);
+    weighs(&fleet, &["lvs-1", "lvs-3"], 1, 1);
+    fleet.network.routes_to(&[1, 2, 3]);
+    open(&fleet, 120);
+    eventually("status names the director", SOON, || {
+        let status = fleet.ctl.run(&["status"]).out;
+        status.contains("director lvs-2 does not reach 1 of 3 real servers").then_some(())
+    });
+
+    cut(&fleet, 2);
+    fleet.network.routes_to(&[1, 3]);
+    fleet.agent(2).end(Signal::SIGKILL);
+    fleet.agent(2).start();
+    pace::throughout("a restart does not make it ready", Duration::from_secs(8), || {
+        (fleet.network.next_hops(VIP).len() != 2).then(|| "it has a route".to_owned())
+    });
+
+    fleet.network.lab.on("lvs-2", "ip neighbour flush dev eth0 nud permanent");
+    fleet.all_ready();
+    weighs(&fleet, &ALL, 1, 1);
 }
 
 #[test]

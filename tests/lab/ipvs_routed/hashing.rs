@@ -30,6 +30,13 @@ fn connections_survive_a_death_and_a_return_without_sync() {
     fleet.network.routes_to(&[2, 3]);
     assert_eq!(connections.survivors(&servers), 300, "after the death");
     fleet.power_on(1);
+    eventually("it has a route, and had its table before", SOON, || {
+        let routed =
+            fleet.network.output("lvs-1", "ip address show up").matches(&VIP.to_string()).count()
+                > 1;
+        assert!(!routed || fleet.network.output("lvs-1", "ipvsadm -Sn").contains(" -r "));
+        routed.then_some(())
+    });
     fleet.network.routes_to(&[1, 2, 3]);
     assert_eq!(connections.survivors(&servers), 300, "after the return");
 }

@@ -1,3 +1,5 @@
+use std::sync::Arc;
+
 use super::*;
 use crate::command::{Announcement, Export, Route, RouteReport};
 use crate::routed_vips::{is_relieved, senior};
@@ -48,6 +50,31 @@ fn without_the_log_a_real_server_that_fails_keeps_its_place() {
     assert_eq!(fleet.table(), [(100, vec![(3, 0)])]);
     let plan = place(&fleet.state, LVS_1, false);
     assert_eq!(plan.table.values().flat_map(|it| it.resting.values()).collect::<Vec<_>>(), [&3]);
+}
+
+#[test]
+fn a_real_server_that_fails_on_one_director_has_weight_0_there_unless_min_healthy_keeps_it() {
+    let weights = |document: Document, failing: &[u8]| {
+        let fleet = Fleet3::ready(document);
+        let mut placer = Placer::new(LVS_1);
+        placer.update(&Arc::new(fleet.state.clone()), false);
+        let failed = |&last: &u8| ((ip(last), 80).into(), "no route".into());
+        let pool = fleet.state.document().pools[0].name.clone();
+        let mut own = fleet.state;
+        own.set_local_failures(Arc::new([(pool, failing.iter().map(failed).collect())].into()));
+        placer.update(&Arc::new(own), false);
+        let plan = placer.plan();
+        plan.table
+            .values()
+            .flat_map(|it| it.destinations.values())
+            .map(|it| it.weight)
+            .collect::<Vec<_>>()
+    };
+    let mut routed = document(&["lvs-1"]);
+    assert_eq!(weights(routed.clone(), &[3]), [0, 3]);
+    routed.pools[0].min_healthy = 1;
+    assert_eq!(weights(routed, &[3, 102]), [3, 0]);
+    assert_eq!(weights(reference(), &[3]), [3, 3], "a held group goes by the holder's results");
 }
 
 #[test]

@@ -1,0 +1,36 @@
+//! Adds this director's own health check failures to the state that its kernel follows.
+//!
+//! *In*: the served state, and the results of this director's probes of routed pools. *Out*: both in one state. Events, notifications and service
+//! registration speak for the whole fleet, and do not see these failures.
+
+use std::sync::Arc;
+
+use lvsmesh_core::probing::RoutedResults;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::raft::Applied;
+
+/// Runs until `shutdown` is cancelled.
+pub(crate) async fn run(
+    mut served: watch::Receiver<Applied>,
+    mut results: watch::Receiver<RoutedResults>,
+    onward: watch::Sender<Applied>,
+    shutdown: CancellationToken,
+) {
+    loop {
+        let failures = Arc::clone(&results.borrow_and_update().failures);
+        let mut next = served.borrow_and_update().clone();
+        if !failures.is_empty() {
+            Arc::make_mut(&mut next.state).set_local_failures(Arc::clone(&failures));
+        }
+        onward.send_replace(next);
+        let other = async { results.wait_for(|it| it.failures != failures).await.is_ok() };
+        tokio::select! {
+            biased;
+            () = shutdown.cancelled() => return,
+            Ok(()) = served.changed() => {}
+            true = other => {}
+        }
+    }
+}
