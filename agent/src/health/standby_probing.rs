@@ -128,7 +128,7 @@ mod tests {
         let shown = watch::Sender::new(Opinion::default());
         let mut seen = shown.subscribe();
         let duty = tokio::spawn(async move {
-            follow(state, checks, 9, &shown, &watch::Sender::default()).await
+            follow(state, checks, 9, &shown, &watch::Sender::default()).await;
         });
         let mut wait = async |what: fn(&Opinion) -> bool| {
             let seen = timeout(Duration::from_secs(60), seen.wait_for(what)).await;

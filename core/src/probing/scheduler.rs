@@ -231,16 +231,12 @@ impl ProbeScheduler {
             let before = self.due(&query);
             if let Some(asked) = self.asked.get_mut(key) {
                 let known = asked.known.as_ref().and_then(Unhealthy::failure).map(str::to_owned);
-                match asked.check(&query) {
-                    Some(check) if routed && check.own_fault().is_some() => {
-                        if check.deadline().is_some() {
-                            check.wait_until(now);
-                        }
+                if let Some(check) = asked.check(&query) {
+                    if !routed || check.own_fault().is_none() {
+                        *check = Check::new(Arc::clone(&query.settings), known.as_deref(), now);
+                    } else if check.deadline().is_some() {
+                        check.wait_until(now);
                     }
-                    Some(check) => {
-                        *check = Check::new(Arc::clone(&query.settings), known.as_deref(), now)
-                    }
-                    None => {}
                 }
             }
             if !self.under_way.contains_key(&query) {
