@@ -90,7 +90,7 @@ pub fn fleet_status(
 /// Shows no node as converged if a real server's readiness changed while the nodes were being asked: the services in `status` reflect the
 /// change, and the nodes' answers may not.
 pub(crate) fn discount_outdated(status: &mut v1::StatusResponse, asked_in: &State, now: &State) {
-    if asked_in.all_readiness().ne(now.all_readiness()) {
+    if asked_in.all_readiness() != now.all_readiness() {
         status.nodes.iter_mut().for_each(|node| node.converged = false);
     }
 }

@@ -21,6 +21,7 @@ mod override_map;
 mod pending_change;
 mod pool_quorum_hysteresis;
 mod queries;
+mod readiness_reports;
 mod removed_nodes;
 mod route_reports;
 mod slow_start;
@@ -45,6 +46,7 @@ use initial_health::{Before, waits};
 pub use local_journal::{Journal, Pending, is_operators};
 pub use pending_change::Trial;
 use pool_quorum_hysteresis::Short;
+pub use readiness_reports::ReadinessReports;
 use removed_nodes::Left;
 pub use route_reports::{RecordedRoute, Routes};
 use slow_start::Shares;
@@ -79,12 +81,12 @@ pub struct State {
     history: History,
     /// The cluster version, as entries have set it.
     version: u32,
-    members: BTreeMap<NodeId, Member>,
+    members: Arc<BTreeMap<NodeId, Member>>,
     /// Oldest first.
     departed: VecDeque<Member>,
     next_id: u64,
     /// Of members only.
-    readiness: BTreeMap<NodeId, Readiness>,
+    readiness: ReadinessReports,
     /// Why a real server is down; only of pools with a check, and of real servers that such a pool has.
     health: BTreeMap<(String, SocketAddr), Unhealthy>,
     /// Of real servers that are up, in pools with a slow start.
@@ -133,10 +135,10 @@ impl Default for State {
             fleet: String::new(),
             history: History::default(),
             version: OLDEST,
-            members: BTreeMap::new(),
+            members: Arc::default(),
             departed: VecDeque::new(),
             next_id: 1,
-            readiness: BTreeMap::new(),
+            readiness: ReadinessReports::default(),
             health: BTreeMap::new(),
             shares: Shares::default(),
             ratings: Ratings::default(),
@@ -218,6 +220,12 @@ impl State {
     /// All members, by rising id.
     pub fn members(&self) -> impl DoubleEndedIterator<Item = &Member> + ExactSizeIterator {
         self.members.values()
+    }
+
+    /// Whether both states have the same current and former members. Takes constant time for copies of one state.
+    #[must_use]
+    pub fn has_same_members(&self, other: &Self) -> bool {
+        self.members == other.members && self.departed == other.departed
     }
 
     /// The member with that id.
@@ -331,7 +339,7 @@ impl State {
         let pools = self.document().pools.iter();
         let mut listed = pools.flat_map(|pool| self.real_servers(pool)).map(|real| real.address);
         let ready =
-            |member: &Member| self.readiness.get(&member.id).is_some_and(|it| it.fault.is_none());
+            |member: &Member| self.readiness.get(member.id).is_some_and(|it| it.fault.is_none());
         candidate.roles.contains(&Role::RealServer)
             && listed
                 .any(|address| candidate.addresses.contains(&address) && !self.has_left(address))
@@ -349,9 +357,10 @@ impl State {
         let id = NodeId(self.next_id);
         self.next_id += 1;
         let Candidate { name, roles, addresses, grpc, lease } = candidate;
-        self.members.insert(id, Member { id, name, roles, addresses, grpc, lease });
+        Arc::make_mut(&mut self.members)
+            .insert(id, Member { id, name, roles, addresses, grpc, lease });
         if adopted {
-            self.readiness.insert(id, Readiness::adopted(id));
+            self.readiness.insert(Readiness::adopted(id));
         }
         self.forget_left();
         id
@@ -388,10 +397,10 @@ impl State {
     }
 
     fn depart(&mut self, id: NodeId) {
-        self.readiness.remove(&id);
+        self.readiness.remove(id);
         self.doors.forget(id);
         self.events.forget_node(id);
-        if let Some(member) = self.members.remove(&id) {
+        if let Some(member) = Arc::make_mut(&mut self.members).remove(&id) {
             self.routes.forget(&member.name);
             if self.departed.len() == DEPARTED {
                 self.departed.pop_front();
@@ -404,7 +413,7 @@ impl State {
         // A node that was removed meanwhile has nothing to say.
         if let Some(member) = self.members.get(&readiness.node) {
             let fault = readiness.fault.clone();
-            let before = self.readiness.insert(readiness.node, readiness);
+            let before = self.readiness.insert(readiness);
             let failed = before.is_some_and(|before| before.fault.is_some());
             if fault.is_some() != failed {
                 let kind = if failed { Kind::RealServerUp } else { Kind::RealServerDown };

@@ -2,8 +2,9 @@
 //!
 //! *In*: the applied state, the reconciler's last report, and the lease thread's own outlook. *Out*: orders to the lease thread, and Raft's priority.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
 
 use lvsmesh_core::lease::{Input, Standing};
 use lvsmesh_core::model::{Member, NodeId, Vip};
@@ -30,15 +31,13 @@ const WITNESS: i64 = -10;
 /// A director that could not hold: below the witnesses, who hand over as soon as a director can.
 const INELIGIBLE: i64 = -1000;
 
-/// Everything that the lease thread and Raft are told from here.
+/// What the lease thread and Raft are told from here, except for [`addresses`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct View {
     standing: Standing,
     priority: i64,
     vips: Vec<Vip>,
     down: BTreeSet<String>,
-    peers: BTreeMap<NodeId, SocketAddr>,
-    members: BTreeSet<IpAddr>,
     directors: Vec<BTreeSet<IpAddr>>,
     without: WithoutQuorum,
 }
@@ -72,23 +71,22 @@ async fn follow(
     set_priority: impl Fn(i64),
 ) {
     let mut told: Option<View> = None;
+    let mut introduced: Option<Arc<State>> = None;
     loop {
         let (voters, holds) =
             (status.borrow().voters.clone(), outlook.borrow_and_update().unleased.is_some());
-        let mut next =
-            view(&state.borrow_and_update().state, own, &report.borrow_and_update(), &voters);
+        let applied = Arc::clone(&state.borrow_and_update().state);
+        let mut next = view(&applied, own, &report.borrow_and_update(), &voters);
         next.vips = interfaces.vips(&next.vips);
         if holds {
             next.priority = HOLDS;
         }
         let before = told.as_ref();
         // Peers and VIPs first, and last the permission to hold them.
-        if before.is_none_or(|before| before.peers != next.peers) {
-            lease.order(Order::Peers(next.peers.clone()));
+        if !introduced.as_ref().is_some_and(|known| known.has_same_members(&applied)) {
+            addresses(&applied, own).into_iter().for_each(|order| lease.order(order));
         }
-        if before.is_none_or(|before| before.members != next.members) {
-            lease.order(Order::Members(next.members.clone()));
-        }
+        introduced = Some(applied);
         if before.is_none_or(|before| before.directors != next.directors) {
             lease.order(Order::Directors(next.directors.clone()));
         }
@@ -150,20 +148,24 @@ fn view(state: &State, own: NodeId, report: &NodeReport, voters: &BTreeSet<NodeI
         priority: priority(standing),
         vips: if director { state.document().held().cloned().collect() } else { vec![] },
         down: report.unclaimable.keys().cloned().collect(),
-        // A removed node counts until Raft's configuration no longer has it.
-        peers: state
-            .departed()
-            .chain(state.members())
-            .filter(|member| member.id != own)
-            .map(|member| (member.id, member.lease))
-            .collect(),
-        members: state.members().flat_map(|member| member.addresses.iter().copied()).collect(),
         directors: state
             .members()
             .filter(|member| member.id != own && member.is_director())
             .map(|member| member.addresses.iter().copied().collect())
             .collect(),
     }
+}
+
+/// Where the other nodes are. Not a part of [`View`], which is rebuilt for every log entry, because it grows with the fleet.
+fn addresses(state: &State, own: NodeId) -> [Order; 2] {
+    // A removed node counts until Raft's configuration no longer has it.
+    let peers = state.departed().chain(state.members()).filter(|member| member.id != own);
+    [
+        Order::Peers(peers.map(|member| (member.id, member.lease)).collect()),
+        Order::Members(
+            state.members().flat_map(|member| member.addresses.iter().copied()).collect(),
+        ),
+    ]
 }
 
 #[cfg(test)]
@@ -212,8 +214,11 @@ mod tests {
         let fleet = TestFleet::new();
         let director = view(&fleet.state, LVS_1, &report(None), &voters());
         assert_eq!(director.vips, [vip()]);
-        assert_eq!(director.peers.keys().copied().collect::<Vec<_>>(), [LVS_2, WEB_1]);
-        assert_eq!(director.members, BTreeSet::from([ip(3), ip(101), ip(102)]));
+        let [Order::Peers(peers), Order::Members(members)] = addresses(&fleet.state, LVS_1) else {
+            panic!("other orders")
+        };
+        assert_eq!(peers.keys().copied().collect::<Vec<_>>(), [LVS_2, WEB_1]);
+        assert_eq!(members, BTreeSet::from([ip(3), ip(101), ip(102)]));
         assert_eq!(director.directors, [BTreeSet::from([ip(102)])]);
         assert_eq!(view(&fleet.state, WEB_1, &report(None), &voters()).vips, []);
     }

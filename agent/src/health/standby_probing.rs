@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lvsmesh_core::model::Member;
+use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::probing::{Opinion, Opinions, ProbeScheduler, RoutedResults};
 use tokio::sync::watch;
 use tokio::time::interval;
@@ -33,11 +33,11 @@ pub async fn run(
 ) {
     let watch = async {
         loop {
-            until_needed(&serving, true).await;
+            until_needed(&serving, means.own, true).await;
             let checks = Checks::new(means.clone(), ProbeScheduler::sparse(means.most()));
             tokio::select! {
                 biased;
-                () = until_needed(&serving, false) => {}
+                () = until_needed(&serving, means.own, false) => {}
                 () = follow(serving.subscribe(), checks, means.most(), &shown, &routed) => return,
             }
             shown.send_replace(Opinion::default());
@@ -47,12 +47,14 @@ pub async fn run(
     shutdown.run_until_cancelled(watch).await;
 }
 
-async fn until_needed(serving: &ServedState, wanted: bool) {
+async fn until_needed(serving: &ServedState, own: NodeId, wanted: bool) {
     let mut state = serving.subscribe();
     loop {
-        let routed = state.borrow_and_update().state.document().routed().next().is_some();
+        let now = Arc::clone(&state.borrow_and_update().state);
+        let director = now.member(own).is_some_and(Member::is_director);
+        let routed = now.document().routed().next().is_some();
         let decides = serving.runs_checks();
-        if (routed || !decides) == wanted {
+        if (director && (routed || !decides)) == wanted {
             return;
         }
         tokio::select! {
@@ -82,9 +84,7 @@ async fn follow(
                     return;
                 }
                 let state = state.borrow_and_update().state.clone();
-                if state.member(checks.means.own).is_some_and(Member::is_director) {
-                    checks.update(&state);
-                }
+                checks.update(&state);
             }
             _ = looks.tick() => {
                 let opinion = opinions.look(&checks.rounds, checks.now());

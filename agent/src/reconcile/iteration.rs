@@ -246,7 +246,7 @@ impl<K: Kernel> Rounds<K> {
         }
         let state = &applied.state;
         self.report.revision = state.revision();
-        self.report.readiness = state.all_readiness().cloned().collect();
+        self.report.readiness = state.all_readiness().clone();
         self.report.warnings.clear();
         self.report.obstacles.clear();
         let Some(member) = state.member(self.own) else {

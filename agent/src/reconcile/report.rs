@@ -5,12 +5,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
-use lvsmesh_core::command::Readiness;
 use lvsmesh_core::doctor::Finding;
 use lvsmesh_core::plan::hash_schedulers::digest;
 use lvsmesh_core::plan::{Extent, NodePlan, Observed, ServiceKey};
 use lvsmesh_core::routed_vips::GroupTable;
-use lvsmesh_core::state::State;
+use lvsmesh_core::state::{ReadinessReports, State};
 
 /// Of more lines of one kind, only the first are listed.
 const LINES: usize = 16;
@@ -30,14 +29,14 @@ pub struct NodeReport {
     /// The revision that the round worked for.
     pub revision: u64,
     /// The real servers' readiness that the round worked for. It changes the table without changing the revision.
-    pub readiness: Vec<Readiness>,
+    pub readiness: ReadinessReports,
     /// The kernel matched the plan when it was read back.
     pub converged: bool,
     /// Digest of the realserver side that was checked.
     pub digest: u64,
     /// `None`: the realserver side is in place and was read back. Otherwise why not, in one line.
     pub real_server_fault: Option<String>,
-    /// The same for each item of the side, as in [`Readiness::items`].
+    /// The same for each item of the side, as in [`lvsmesh_core::command::Readiness::items`].
     pub items: BTreeMap<u64, Option<String>>,
     /// Why this node cannot become holder, in one line; `None`: it can.
     pub ineligible: Option<String>,
@@ -71,7 +70,7 @@ impl Default for NodeReport {
         let why = "the agent has not read the kernel state yet";
         Self {
             revision: 0,
-            readiness: vec![],
+            readiness: ReadinessReports::default(),
             converged: false,
             digest: 0,
             real_server_fault: Some(why.to_owned()),
@@ -100,7 +99,7 @@ impl NodeReport {
     pub fn converged_on(&self, state: &State) -> bool {
         self.converged
             && self.revision == state.revision()
-            && self.readiness.iter().eq(state.all_readiness())
+            && self.readiness == *state.all_readiness()
     }
 
     /// Adds VIP groups that cannot be claimed, of so many in all.

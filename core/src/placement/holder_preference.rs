@@ -1,5 +1,7 @@
 //! Who is to hold the VIPs rather than whom.
 
+use std::collections::BTreeSet;
+
 use crate::model::{Member, NodeId};
 use crate::state::State;
 
@@ -10,18 +12,14 @@ use crate::state::State;
 /// no member is a witness of the last rank.
 #[must_use]
 pub fn standing(state: &State, node: NodeId) -> (u8, bool) {
-    let mut order: Vec<&Member> = Vec::new();
     let preferred = state.document().vips.iter().flat_map(|vip| &vip.preference);
     let preferred = preferred.filter_map(|name| state.member_by_name(name));
-    let (directors, witnesses): (Vec<&Member>, Vec<&Member>) =
-        state.members().partition(|member| member.is_director());
-    for member in preferred.filter(|member| member.is_director()).chain(directors).chain(witnesses)
-    {
-        if !order.iter().any(|known| known.id == member.id) {
-            order.push(member);
-        }
-    }
-    let rank = order.iter().position(|member| member.id == node);
+    let mut listed: BTreeSet<NodeId> = BTreeSet::new();
+    let directors = preferred
+        .chain(state.members())
+        .filter(|member| member.is_director() && listed.insert(member.id));
+    let witnesses = state.members().filter(|member| !member.is_director());
+    let rank = directors.chain(witnesses).position(|member| member.id == node);
     (
         rank.and_then(|rank| u8::try_from(rank).ok()).unwrap_or(u8::MAX),
         !state.member(node).is_some_and(Member::is_director),

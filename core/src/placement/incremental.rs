@@ -145,11 +145,14 @@ fn differ_beside_table(one: &NodePlan, other: &NodePlan) -> bool {
 impl Last {
     /// Follows a change that touches services one by one. `None`: it may touch more; then the plan is as it was, and has to be made anew.
     fn follow(&mut self, own: NodeId, state: &Arc<State>, holding: bool) -> Option<Change> {
+        if holding == self.holding && Arc::ptr_eq(&self.state, state) {
+            return Some(Change::none());
+        }
         let before = Arc::clone(&self.state);
         let (was, is) = (before.document(), state.document());
         // On a node that forwards for what is on its own `lo`, holding counts for every service.
         let same = (holding == self.holding || self.plan.real_server.addresses.is_empty())
-            && before.members().eq(state.members())
+            && before.has_same_members(state)
             && before.is_same_view(state)
             && was.vips == is.vips
             && was.fleet == is.fleet;
@@ -158,7 +161,7 @@ impl Last {
         let known = is_followed(state, was);
         let services = Services { was: ByName::new(&was.services), is: ByName::new(&is.services) };
         let pools = Pools { was: ByName::new(&was.pools), is: ByName::new(&is.pools) };
-        let touched = self.touched_pools(&before, state, &pools);
+        let touched = self.touched_pools(&before, state, &pools, director);
         let same_document = Arc::ptr_eq(was, is);
         if same_document && touched.is_empty() {
             return Some(self.conclude(state, holding, director, Table::new(), &BTreeSet::new()));
@@ -275,6 +278,7 @@ impl Last {
         before: &'a State,
         state: &'a State,
         pools: &Pools<'a>,
+        director: bool,
     ) -> BTreeSet<&'a str> {
         let (was, is) = (before.document(), state.document());
         let mut touched = BTreeSet::new();
@@ -310,10 +314,9 @@ impl Last {
             touched.extend(eased.map(|pool| pool.name.as_str()));
         }
         let mut nodes = self.unconfirmed.clone();
-        for (one, other) in [(before, state), (state, before)] {
-            let reports =
-                one.reports().filter(|report| other.readiness(report.node) != Some(report));
-            nodes.extend(reports.map(|report| report.node));
+        // Readiness decides the table, which only directors have.
+        if director {
+            nodes.extend(before.all_readiness().differing(state.all_readiness()));
         }
         let mut addresses: BTreeSet<IpAddr> = nodes
             .iter()

@@ -139,8 +139,8 @@ impl State {
 
     /// The same of nodes that could not answer as real servers.
     fn unready_before(&self, before: &[&Event], after: &[&Event]) -> BTreeMap<String, String> {
-        let fault = |(id, it): (&_, &crate::command::Readiness)| {
-            Some((self.member(*id)?.name.clone(), it.fault.clone()?))
+        let fault = |it: &crate::command::Readiness| {
+            Some((self.member(it.node)?.name.clone(), it.fault.clone()?))
         };
         let mut faults: BTreeMap<String, String> =
             self.readiness.iter().filter_map(fault).collect();

@@ -122,12 +122,13 @@ impl State {
     /// What the node last said about its realserver side; `None` if it never did.
     #[must_use]
     pub fn readiness(&self, id: NodeId) -> Option<&Readiness> {
-        self.readiness.get(&id)
+        self.readiness.get(id)
     }
 
-    /// The latest readiness report of each node, by node.
-    pub fn all_readiness(&self) -> impl Iterator<Item = &Readiness> {
-        self.readiness.values()
+    /// The latest readiness report of each node.
+    #[must_use]
+    pub const fn all_readiness(&self) -> &super::ReadinessReports {
+        &self.readiness
     }
 
     /// The tenths of its weight that a real server has in its slow start; `None`: it has all.
@@ -159,11 +160,6 @@ impl State {
     /// Real servers that are down, by pool and address, and why.
     pub(crate) fn faults(&self) -> impl Iterator<Item = (&str, SocketAddr, &Unhealthy)> {
         self.health.iter().map(|((pool, at), fault)| (pool.as_str(), *at, fault))
-    }
-
-    /// What nodes last said about their realserver sides, by id.
-    pub(crate) fn reports(&self) -> impl Iterator<Item = &Readiness> {
-        self.readiness.values()
     }
 
     /// Why a real server gets no new connection of that service, or without one of any, whatever its weight; and what an operator has to name to take it

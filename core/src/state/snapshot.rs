@@ -1,5 +1,7 @@
 //! A state in parts, as snapshots keep it.
 
+use std::sync::Arc;
+
 use super::override_map::Placed;
 use super::{DEPARTED, Inconsistent, Left, Parts, Short, State};
 use crate::command::{HealthChange, WHOLE};
@@ -17,7 +19,7 @@ impl State {
             members: self.members.values().cloned().collect(),
             departed: self.departed.iter().cloned().collect(),
             next_id: self.next_id,
-            readiness: self.readiness.values().cloned().collect(),
+            readiness: self.readiness.iter().cloned().collect(),
             health: self
                 .health
                 .iter()
@@ -71,7 +73,7 @@ impl State {
             if known || id.0 == 0 || id.0 >= state.next_id {
                 return Err(Inconsistent::Member { id, name });
             }
-            state.members.insert(id, member);
+            Arc::make_mut(&mut state.members).insert(id, member);
         }
 
         for member in parts.departed {
