@@ -59,8 +59,8 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Queues {
     open: BTreeMap<NodeId, mpsc::Sender<Vec<u8>>>,
-    /// Whom the raft thread has written to without there being a stream.
-    wanted: BTreeSet<NodeId>,
+    /// Peers that the raft thread has written to without a stream, each with the last such message until its stream is opened.
+    wanted: BTreeMap<NodeId, Option<Vec<u8>>>,
 }
 
 impl Shared {
@@ -91,8 +91,9 @@ pub struct Origin {
     pub address: SocketAddr,
 }
 
-/// Keeps streams to the members that this node has to reach: the leader to all, the others to the voters. So the number of connections grows with the fleet and
-/// not with its square. To anybody else a stream is opened when there is a message for them; that one message is lost, which Raft makes up for.
+/// Keeps streams to the members that this node has to reach: the leader to all, a voter to the other voters, and a learner to the leader, or to all
+/// voters while it knows no leader. So the number of connections grows with the fleet and not with its square. A stream to any other member is opened
+/// when there is a message for it.
 #[derive(Debug)]
 pub struct Transport {
     origin: Origin,
@@ -121,7 +122,7 @@ impl Outbound for Outbox {
         for message in messages {
             let to = message.to;
             let Some(queue) = queues.open.get(&NodeId(to)) else {
-                if queues.wanted.insert(NodeId(to)) {
+                if queues.wanted.insert(NodeId(to), Some(message.encode_to_vec())).is_none() {
                     self.shared.wanted.notify_one();
                 }
                 continue;
@@ -167,9 +168,15 @@ impl Transport {
         introduced: &BTreeMap<NodeId, SocketAddr>,
     ) -> BTreeMap<NodeId, SocketAddr> {
         let counts = |id: &NodeId| status.voters.contains(id) || status.learners.contains(id);
-        let wanted = self.shared.queues().wanted.clone();
+        let wanted: BTreeSet<NodeId> = self.shared.queues().wanted.keys().copied().collect();
         let voters = status.voters_of(state);
-        let needed = |id: &NodeId| status.leading || voters.contains(id) || wanted.contains(id);
+        let all_voters = status.votes() || status.leader.is_none();
+        let needed = |id: &NodeId| {
+            status.leading
+                || status.leader == Some(*id)
+                || (all_voters && voters.contains(id))
+                || wanted.contains(id)
+        };
         let known = |id: &NodeId| {
             state.member(*id).is_some() || state.departed().any(|member| member.id == *id)
         };
@@ -203,6 +210,10 @@ impl Transport {
         for (peer, address) in members {
             links.entry(*peer).or_insert_with(|| {
                 let (sender, queue) = mpsc::channel(QUEUE);
+                if let Some(first) = queues.wanted.get_mut(peer).and_then(Option::take) {
+                    // A new queue has room.
+                    drop(sender.try_send(first));
+                }
                 queues.open.insert(*peer, sender);
                 let stream = Stream {
                     origin: self.origin.clone(),

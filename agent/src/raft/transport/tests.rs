@@ -444,6 +444,7 @@ fn only_the_leader_keeps_streams_to_those_who_do_not_vote() {
         leading,
         ..RaftStatus::default()
     };
+    let led = |own| RaftStatus { id: NodeId(own), leader: Some(NodeId(2)), ..status(false) };
     let reached = |own: u64, status: &RaftStatus, writes_to: Option<u64>| {
         let address = SocketAddr::from(([192, 168, 3, 1], 7400));
         let (mut outbox, transport) = transport(origin(NodeId(own), address), Connector::new(None));
@@ -456,10 +457,26 @@ fn only_the_leader_keeps_streams_to_those_who_do_not_vote() {
         ("a voter",                 reached(1, &status(false), None),           vec![2]),
         ("the leader",              reached(1, &status(true), None),            vec![2, 3, 4, 5, 6]),
         ("a learner",               reached(3, &status(false), None),           vec![1, 2]),
+        ("a learner with a leader", reached(3, &led(3), None),                  vec![2]),
+        ("a voter with a leader",   reached(1, &led(1), None),                  vec![2]),
         ("a voter with a message",  reached(1, &status(false), Some(3)),        vec![2, 3]),
         ("one that has just joined", reached(6, &RaftStatus::default(), None),  vec![1, 2, 4, 5]),
     ];
     for (who, found, expected) in cases {
         assert_eq!(found, expected, "{who}");
     }
+}
+
+#[tokio::test]
+async fn the_message_that_opens_a_stream_is_delivered() {
+    let mut peer = Host::found(listen("127.0.0.1:0").await);
+    let address = SocketAddr::from(([127, 0, 0, 1], 1));
+    let (mut outbox, transport) = transport(origin(NodeId(2), address), Connector::new(None));
+    outbox.send(vec![Message { to: 1, from: 2, ..Message::default() }]);
+    let mut links = BTreeMap::new();
+    transport.follow(&[(NodeId(1), peer.address)].into(), &mut links, &peer.raft);
+    assert_eq!(outbox.shared.queues().open[&NodeId(1)].capacity(), QUEUE - 1);
+    assert_eq!(peer.batch().await, ("test".to_owned(), 2, 1));
+    transport.follow(&BTreeMap::new(), &mut links, &peer.raft);
+    peer.end().await;
 }
