@@ -24,6 +24,9 @@ use lvsmesh_proto::v1::ExamineResponse;
 use tracing_appender::non_blocking::WorkerGuard;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
+/// The default is one for each core, which wastes memory on a large real server. The second works while the first waits for the disk.
+const REAL_SERVER_WORKERS: usize = 2;
+
 /// What failed, and what to do about it.
 struct Failure {
     error: String,
@@ -118,10 +121,11 @@ fn in_runtime(command: Command) -> Result<(), Failure> {
     let insecure = common.insecure;
     // Fails only if there is one already.
     drop(rustls::crypto::ring::default_provider().install_default());
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .map_err(failure(|_: &io::Error| None))?;
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    if !config.roles.contains(&Role::Director) {
+        runtime.worker_threads(REAL_SERVER_WORKERS);
+    }
+    let runtime = runtime.enable_all().build().map_err(failure(|_: &io::Error| None))?;
     let files: Vec<PathBuf> = config
         .tls
         .iter()
