@@ -22,7 +22,9 @@ use lvsmesh_tests::pki::Authority;
 use lvsmesh_tests::process::cpu_time;
 use lvsmesh_tests::{Lab, eventually};
 
-/// The fleet is left alone for this long, before and while it is looked at.
+/// After this time, agents have closed the connections that only the change needed.
+const SETTLE: Duration = Duration::from_secs(35);
+/// How long the idle fleet is measured.
 const REST: Duration = Duration::from_secs(20);
 /// Whatever takes longer has failed.
 const LIMIT: Duration = Duration::from_secs(600);
@@ -62,7 +64,7 @@ fn main() {
         let fleet = Fleet::start(machines);
         let founded = fleet.metric("lvsmesh_raft_term");
         let (first, _) = fleet.change(machines, 1);
-        std::thread::sleep(REST);
+        std::thread::sleep(SETTLE);
         // Without IPVS, the first service makes the leader ineligible, and it hands over.
         let term = fleet.metric("lvsmesh_raft_term");
         let (before, began) = (fleet.used(), Instant::now());
