@@ -6,6 +6,7 @@ use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use lvsmesh_kernel::raw::raise_open_files;
 use nix::net::if_::if_nametoindex;
 use tempfile::TempDir;
 
@@ -65,6 +66,8 @@ impl Lab {
 
     fn build(machines: &[(&str, Ipv4Addr)], ipv6: bool) -> Self {
         assert!(netns::permitted(), "the lab needs root: it makes network namespaces");
+        // The servers of finished tests keep their sockets until the test program ends.
+        raise_open_files().expect("a process may raise its soft limit");
         let switch = Namespace::new().expect("root may make a network namespace");
         quiet(&switch, false);
         let bridge = link::bridge(&switch);
