@@ -110,7 +110,30 @@ impl Service<'_> {
 pools: [{{ name: p{port}, {pool}, check: {check}{slow} }}, {{ name: sorry, {} }}]\n",
             listed(&[RS_1])
         );
-        Document { rest, ..self.cluster.document() }.yaml()
+        let mut document = Document { rest, ..self.cluster.document() };
+        document.fleet += match operation {
+            _ if protocol == "udp" => "",
+            // By default, a failover resets the connections that are open at that moment.
+            Operation::Failover => ", ipvs: { connections: keep }",
+            // By default, IPVS drops a SYN from a port whose last connection went to a server that has been removed.
+            Operation::Discovery | Operation::Sorry | Operation::Rollback => {
+                ", ipvs: { sysctls: { values: [{ name: expire_nodest_conn, value: 1 }] } }"
+            }
+            Operation::Drain | Operation::Failure => "",
+        };
+        document.yaml()
+    }
+
+    /// The name that a new TCP connection from that address gets.
+    fn connect(&self, client: SocketAddr) -> std::io::Result<[u8; 4]> {
+        let (patience, mut name) = (pace::scaled(Duration::from_secs(10)), [0; 4]);
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+        socket.set_reuse_address(true)?;
+        socket.bind(&client.into())?;
+        socket.connect_timeout(&SocketAddr::from((VIP, self.port)).into(), patience)?;
+        socket.set_read_timeout(Some(patience))?;
+        TcpStream::from(socket).read_exact(&mut name)?;
+        Ok(name)
     }
 
     /// Who answers a client. A lost packet is sent again, as clients do. Port 0 makes a new flow.
@@ -118,11 +141,7 @@ pools: [{{ name: p{port}, {pool}, check: {check}{slow} }}, {{ name: sorry, {} }}
         let (to, mut name) = (SocketAddr::from((VIP, self.port)), [0; 4]);
         let patience = pace::scaled(Duration::from_secs(1));
         if self.scenario.1 == "tcp" {
-            let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-            socket.bind(&SocketAddr::new(client.ip(), 0).into())?;
-            socket.connect_timeout(&to.into(), patience * 10)?;
-            socket.set_read_timeout(Some(patience * 10))?;
-            TcpStream::from(socket).read_exact(&mut name)?;
+            name = self.connect(SocketAddr::new(client.ip(), 0))?;
         } else {
             let socket = UdpSocket::bind(client)?;
             socket.connect(to)?;
@@ -267,6 +286,22 @@ fn a_drain_under_sh_refuses_nobody_and_udp_flows_leave_a_dead_server() {
 #[test]
 fn no_other_combination_refuses_a_client() {
     play(&cluster(), &SCENARIOS[2..]);
+}
+
+#[test]
+fn a_client_that_reuses_its_port_after_a_sorry_server_is_removed_gets_the_main_pool() {
+    let (cluster, scenario) = (cluster(), ("rr", "tcp", false, false, Operation::Sorry));
+    let service = Service { cluster: &cluster, ctl: cluster.ctl(LVS_1.0), scenario, port: 100 };
+    service.listen();
+    let _ready =
+        service.ctl.apply(&service.document(&[], 9), &["--yes", "--wait", "ready"]).succeeded();
+    let client = SocketAddr::from(([192, 168, 3, CLIENTS.start], 5000));
+    for (command, server) in [("drain", RS_1.0), ("undrain", RS_2.0)] {
+        let _done = service.ctl.run(&[command, &RS_2.1.to_string()]).succeeded();
+        service.served_by(&[server], 0);
+        let name = cluster.lab.node(CLIENT.0).namespace.inside(|| service.connect(client));
+        assert_eq!(name.expect("the connection is accepted"), server.as_bytes());
+    }
 }
 
 #[test]
