@@ -1,7 +1,7 @@
 //! Text as people and programs save it.
 //!
 //! *In*: a file or standard input, with or without a byte order mark, in UTF-8 or UTF-16, with line ends of any kind. *Out*: [`Text`], the same
-//! whatever it was saved with, or why there is none. [`yaml`] and [`json`] make core's tree of it.
+//! whatever it was saved with, or why there is none. [`yaml()`] and [`json`] make core's tree of it.
 //!
 //! Files in other encodings are read as well as they can be: most have them in comments alone. Whoever uses a value asks [`Text::damaged`].
 
