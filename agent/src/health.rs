@@ -13,6 +13,7 @@ pub mod probe_server;
 mod remote_probe;
 mod running_probes;
 mod second_opinion;
+mod self_connection;
 pub mod slow_start;
 mod source_address;
 pub mod standby_probing;

@@ -13,6 +13,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio_rustls::client::TlsStream;
 
+use super::self_connection;
 use super::source_address::ProbeSource;
 use crate::external_clients::tls::{Encryption, Unencrypted};
 
@@ -88,12 +89,11 @@ pub(super) async fn connect(target: &Target) -> Result<Box<dyn Connection>, Prob
             // This machine is the real server itself, and packets for the VIP stay here.
             at.set_ip(*real_server);
         }
-        if target.leaving.is_usual() {
-            return Ok(Box::new(TcpStream::connect(at).await?) as _);
-        }
         let socket = if at.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         target.leaving.prepare(&socket)?;
-        Ok(Box::new(socket.connect(at).await?) as _)
+        let stream = socket.connect(at).await?;
+        self_connection::refuse(&stream, at)?;
+        Ok(Box::new(stream) as _)
     }
     .await;
     connected.map_err(|error| unconnected(target.at, &error))
@@ -137,7 +137,8 @@ pub(super) async fn datagrams(target: &Target) -> Result<UdpSocket, ProbeResult>
     };
     let socket = open().map_err(|error| ProbeResult::Unasked(reason(&error)))?;
     let target = target.at;
-    let connected = socket.connect(target).await;
+    let connected =
+        socket.connect(target).await.and_then(|()| self_connection::refuse(&socket, target));
     connected.map_err(|error| unconnected(target, &error))?;
     Ok(socket)
 }

@@ -28,11 +28,6 @@ impl ProbeSource {
         Ok(Self { from: from.transpose()?, mark: check.fwmark })
     }
 
-    /// Whether sockets need nothing.
-    pub(super) fn is_usual(self) -> bool {
-        self == Self::default()
-    }
-
     pub(super) fn prepare(self, socket: &impl AsFd) -> io::Result<()> {
         if let Some(mark) = self.mark {
             setsockopt(socket, Mark, &mark)?;

@@ -12,6 +12,7 @@ use socket2::{Domain, SockRef, Socket, Type};
 use tokio::net::TcpStream;
 
 use super::connect::{ProbeResult, Target, reason, unconnected};
+use super::self_connection;
 
 /// A connection that has been asked for. Dropping it closes it with a FIN: servers log resets.
 #[derive(Debug)]
@@ -31,7 +32,7 @@ impl TcpConnect {
             socket.set_tcp_quickack(false)?;
             match socket.connect(&at.into()) {
                 Err(error) if error.raw_os_error() != Some(Errno::EINPROGRESS as i32) => Err(error),
-                Ok(()) | Err(_) => Ok(socket),
+                Ok(()) | Err(_) => self_connection::refuse(&socket, at).map(|()| socket),
             }
         };
         open().map(|socket| Self { socket, at }).map_err(|error| unconnected(at, &error))
