@@ -1,15 +1,15 @@
 //! Real servers are checked by what they answer.
 
-use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;
 
+use lvsmesh_tests::ctl::Status;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, RS_1, VIP};
 use lvsmesh_tests::fleet::{Options, machines};
 use lvsmesh_tests::peers::{HealthServer, MailServer, NameServer, Nginx};
 use lvsmesh_tests::pki::Authority;
-use lvsmesh_tests::{Fleet, eventually, link};
+use lvsmesh_tests::{Fleet, eventually, link, pace};
 
 /// Programs that checks may run.
 const COMMANDS: &str = r#"[checks.commands]
@@ -52,14 +52,10 @@ const CHECKS: [(u16, &str, &str); 41] = [
     ),
     (53, "{ kind: udp }", ""),
     (54, "{ kind: udp }", "a datagram to 192.168.3.10:54: Connection refused"),
-    (50051, "{ kind: grpc }", ""),
-    (
-        50051,
-        "{ kind: grpc, service: shop.Orders }",
-        "shop.Orders at 192.168.3.10:50051: NOT_SERVING",
-    ),
-    (50052, "{ kind: grpcs, verify: false }", ""),
-    (50051, "{ kind: grpcs, verify: false }", "TLS with 192.168.3.10:50051: "),
+    (9051, "{ kind: grpc }", ""),
+    (9051, "{ kind: grpc, service: shop.Orders }", "shop.Orders at 192.168.3.10:9051: NOT_SERVING"),
+    (9052, "{ kind: grpcs, verify: false }", ""),
+    (9051, "{ kind: grpcs, verify: false }", "TLS with 192.168.3.10:9051: "),
     (1, "{ kind: ping }", ""),
     (80, "{ kind: command, command: well }", ""),
     (80, "{ kind: command, command: ill }", "`ill`: exit status: 3: 192.168.3.10 is ill"),
@@ -71,8 +67,8 @@ const CHECKS: [(u16, &str, &str); 41] = [
     (80, "{ kind: http, path: /up, body: ^all is, through: vip }", ""),
     (443, "{ kind: https, path: /up, verify: false, through: vip }", ""),
     (25, "{ kind: smtp, through: vip }", ""),
-    (50051, "{ kind: grpc, through: vip }", ""),
-    (50052, "{ kind: grpcs, verify: false, through: vip }", ""),
+    (9051, "{ kind: grpc, through: vip }", ""),
+    (9052, "{ kind: grpcs, verify: false, through: vip }", ""),
     (
         54,
         "{ kind: tcp, through: vip }",
@@ -113,7 +109,7 @@ fn real_servers_are_up_or_down_for_each_pool_by_what_that_pool_asks() {
         let check = check.replace(" }", ", interval: 500ms, retries: 0 }");
         let check = check.replace("FILES", &files.display().to_string());
         rest += &format!(
-            "  - {{ name: p{number}, real_servers: [{{ address: {}, port: {port} }}], check: {check} }}\n",
+            "  - {{ name: p{number}, new_servers: down, real_servers: [{{ address: {}, port: {port} }}], check: {check} }}\n",
             CLIENT.1
         );
     }
@@ -129,24 +125,24 @@ fn real_servers_are_up_or_down_for_each_pool_by_what_that_pool_asks() {
     }
     fleet.apply(&Document { rest, ..Document::vip_alone() });
 
-    fleet.until("each pool says what is wrong", Duration::from_secs(30), |status| {
-        let reasons: BTreeMap<&str, &str> = status
-            .services
-            .iter()
-            .flat_map(|service| {
-                service
-                    .real_servers
-                    .iter()
-                    .map(|real| (service.name.as_str(), real.reason.as_str()))
-            })
-            .collect();
-        let said = |number: usize| reasons.get(format!("s{number}").as_str()).copied();
-        CHECKS.iter().enumerate().all(|(number, (_, _, fault))| {
-            said(number).is_some_and(|reason| {
-                if fault.is_empty() { !reason.contains("in a row") } else { reason.contains(fault) }
-            })
-        })
+    let mut wrong = vec!["no status".to_owned()];
+    let agreed = pace::within(Duration::from_secs(30), || {
+        wrong = mismatches(&fleet.ctl.status()?);
+        wrong.is_empty().then_some(())
     });
+    assert!(agreed.is_some(), "{wrong:#?}");
+}
+
+/// The entries of [`CHECKS`] for which the status gives another result.
+fn mismatches(status: &Status) -> Vec<String> {
+    let mismatch = |(number, (port, check, fault)): (usize, &(u16, &str, &str))| {
+        let service = status.services.iter().find(|it| it.name == format!("s{number}"));
+        let reason = service.and_then(|it| it.real_servers.first()).map(|it| it.reason.as_str());
+        let right =
+            reason.is_some_and(|it| it.contains(fault) && it.is_empty() == fault.is_empty());
+        (!right).then(|| format!("port {port}, {check}: expected {fault:?}, found {reason:?}"))
+    };
+    CHECKS.iter().enumerate().filter_map(mismatch).collect()
 }
 
 /// Who probes, and what is wrong with a page that the real server shows itself alone, at port 81, and with one that it shows all others alone, at port 82.

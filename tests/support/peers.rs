@@ -55,8 +55,10 @@ fn start(node: &Node, name: &str, command: &mut Command, log: PathBuf) -> Proces
 ///
 /// # Panics
 ///
-/// If nobody does within 20 s (scaled).
+/// If nobody does within 20 s (scaled), or if the port is an ephemeral one: any connection from that machine could take it before the server does, and the
+/// one made here could connect to itself.
 fn listens(node: &Node, port: u16) {
+    assert!(port < 32_768, "port {port} is in the ephemeral range");
     let at = format!("{}:{port}", node.address);
     pace::eventually(&format!("somebody listens on {at}"), Duration::from_secs(20), || {
         node.namespace.inside(|| std::net::TcpStream::connect(&at)).ok()

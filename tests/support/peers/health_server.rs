@@ -7,7 +7,7 @@ use crate::lab::{Lab, Node};
 use crate::pki::Files;
 use crate::process::Process;
 
-/// A gRPC server that is well, whose service `shop.Orders` is not. Port 50051, and 50052 with TLS.
+/// A gRPC server that is well, whose service `shop.Orders` is not. Port 9051, and 9052 with TLS.
 #[derive(Debug)]
 pub struct HealthServer {
     _process: Process,
@@ -23,11 +23,11 @@ impl HealthServer {
     pub fn start(lab: &Lab, node: &Node, certificate: &Files) -> Self {
         let mut command = Command::new(venv("grpc_health").join("bin/python"));
         command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/support/peers/health_server.py"));
-        command.args(["0.0.0.0", "50051", "50052"]);
+        command.args(["0.0.0.0", "9051", "9052"]);
         command.args([&certificate.cert, &certificate.key]);
         let log = lab.directory(&node.name).join("grpc.log");
         let process = start(node, "the gRPC server", &mut command, log);
-        listens(node, 50_052);
+        listens(node, 9052);
         Self { _process: process }
     }
 }
