@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use lvsmesh_core::model::Check;
 use lvsmesh_core::probing::{Query, SecondOpinion};
 use lvsmesh_proto::internal::v1::SecondOpinionRequest;
 use tokio::sync::Notify;
@@ -31,16 +32,21 @@ struct Timing {
     limit: Duration,
 }
 
+impl Timing {
+    fn of(check: &Check) -> Self {
+        let timeout = check.timeout;
+        match passes_by_silence(check) {
+            // Each director's probe takes the whole timeout to pass.
+            true => Self { head_start: timeout * 3, limit: timeout * 3 },
+            // A silent real server is removed no later than without a second opinion.
+            false => Self { head_start: timeout / 4, limit: timeout },
+        }
+    }
+}
+
 impl Question {
     pub(super) fn new(second: SecondOpinion, query: &Query, channels: &Channels) -> Self {
-        let timeout = query.settings.timeout;
-        let timing = match passes_by_silence(&query.settings) {
-            // Each director's probe takes the whole timeout to pass.
-            true => Timing { head_start: timeout * 3, limit: timeout * 3 },
-            // A silent real server is removed no later than without a second opinion.
-            false => Timing { head_start: timeout / 4, limit: timeout },
-        };
-        Self { channels: channels.clone(), second, timing }
+        Self { channels: channels.clone(), second, timing: Timing::of(&query.settings) }
     }
 
     /// The result of `own`, unless that fails and the probe passes on another director.
@@ -102,6 +108,8 @@ mod tests {
     use std::future::{pending, ready};
 
     use futures_util::FutureExt as _;
+    use lvsmesh_core::model::CheckKind;
+    use tokio::time::sleep_until;
 
     use super::*;
 
@@ -131,6 +139,15 @@ mod tests {
     async fn a_probe_that_passes_asks_nobody() {
         let others = async { unreachable!("another director was asked") };
         assert_eq!(hedge(ready(ProbeResult::Well), others, LONG).await, ProbeResult::Well);
+    }
+
+    #[tokio::test]
+    async fn a_udp_probe_without_a_reply_passes_elsewhere_after_its_whole_timeout() {
+        let check = Check { timeout: Duration::from_millis(200), ..Check::new(CheckKind::Udp) };
+        let answered = Instant::now() + check.timeout * 2;
+        let others = sleep_until(answered).map(|()| Some(ProbeResult::Well));
+        let found = hedge(ready(failed("own")), others, Timing::of(&check)).await;
+        assert_eq!(found, ProbeResult::Well);
     }
 
     #[tokio::test]
