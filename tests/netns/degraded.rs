@@ -128,16 +128,22 @@ fn logs_that_fail_everywhere_keep_the_vip_up_and_recover_when_there_is_room() {
     }
     cluster.disks.values().for_each(|disk| disk.resize(5 << 10));
     cluster.settle();
+    let handovers = || cluster.agents[LVS_1.0].logged().matches("it was handed over").count();
+    let before = handovers();
     cluster.disks.values().for_each(|disk| disk.fill());
     let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
+    // A full disk may still take one write, and then fail those of the election.
+    let refused = cluster.ctl(LVS_1.0).run(&["failover", "--to", LVS_2.0]);
+    assert_ne!(refused.code, 0, "{refused:?}");
     let servers: Vec<String> =
         (1..=9000).map(|port| format!("{{ address: 10.9.0.1, port: {port} }}")).collect();
     let rest = format!("pools: [{{ name: bulk, real_servers: [{}] }}]\n", servers.join(", "));
     let bulky = Document { rest, ..cluster.document() }.yaml();
     assert_ne!(cluster.ctl(LVS_1.0).apply(&bulky, &["--timeout", "3s"]).code, 0);
     cluster.until(LVS_2.0, "the status says why", warns("No space left on device"));
-    // The VIP may move to the standby, whose log fails in turn.
-    std::thread::sleep(Duration::from_secs(3));
+    pace::throughout("the holder keeps the VIP", Duration::from_secs(4), || {
+        (handovers() != before).then(|| "it handed over".to_owned())
+    });
     eventually("the VIP is served", Duration::from_secs(5), || clients.served_by());
 
     cluster.disks.values().for_each(|disk| disk.resize(64 << 10));

@@ -5,9 +5,9 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt as _, StreamExt as _};
 use lvsmesh_core::command::Command;
 use lvsmesh_core::director_ranking::{Criterion, Deficit, Fitness};
 use lvsmesh_core::events::Fact;
@@ -125,15 +125,17 @@ pub async fn to(
         // It may have the lease and not the VIPs yet.
         return arrived(&handover.fleet, from, &target, started, deadline).await;
     }
-    // An entry that is committed, and that the target has, shows that the disks would do for an election.
-    let mut explained = pin!(explain(&handover.fleet, wish.why(&target.name)).fuse());
+    let mut explained = pin!(explain(&handover.fleet, wish.why(&target.name)));
     let mut slow = Duration::ZERO;
-    if timeout(EXPLANATION, &mut explained).await != Ok(true) && !from.is_empty() {
+    let finished = timeout(EXPLANATION, &mut explained).await.is_ok();
+    if !from.is_empty() {
         let asked = Instant::now();
         electable(&handover.fleet, &target, deadline.min(asked + SYNC)).await?;
         // Raft does not hand over while the entry is on its way to a slow disk.
         slow = asked.elapsed() * 2;
-        let _committed = timeout(slow, explained).await;
+        if !finished {
+            let _committed = timeout(slow, explained).await;
+        }
     }
     catch_up(&handover.fleet, &target, deadline.min(Instant::now() + CATCH_UP + slow)).await?;
     announce(handover, &target, wish).await;
@@ -200,7 +202,7 @@ async fn explain(fleet: &FleetHandle, why: String) -> bool {
     }
 }
 
-/// Has the voters write to their logs, until the target and a majority have. A frozen disk shows no fault before that.
+/// Has the voters write to their logs, until the target and a majority have. A frozen or full disk shows no fault before that.
 async fn electable(fleet: &FleetHandle, target: &Member, until: Instant) -> Result<(), CallError> {
     let (state, voters) = (fleet.applied(), fleet.raft.status.borrow().voters.clone());
     let writes = async |member: &Member| {
@@ -223,7 +225,7 @@ async fn electable(fleet: &FleetHandle, target: &Member, until: Instant) -> Resu
             return Ok(());
         }
     }
-    let reason = "it cannot win an election: it and a majority of the voters must be able to write their Raft logs";
+    let reason = "it cannot win an election: it and a majority of the voters must be able to write their Raft logs; check their disks with `lvsctl doctor`";
     Err(CallError::Unfit { name: target.name.clone(), reason: reason.to_owned() })
 }
 

@@ -378,7 +378,9 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
                 continue;
             }
             let effects = self.writes.timed(|| match write {
-                Write::Sync => self.node.sync().map(|()| Some(Vec::new())),
+                Write::Sync => {
+                    self.node.sync().map(|()| self.node.store().has_room().then(Vec::new))
+                }
                 Write::Exclude(_) if self.retired => Ok(None),
                 Write::Exclude(peer) => self.node.exclude(peer),
             })?;

@@ -133,7 +133,7 @@ impl RaftHandle {
         patiently(answer).await
     }
 
-    /// Whether a write to the log succeeds. A disk that is frozen or full shows no fault until something is written.
+    /// Whether a write to the log succeeds and leaves room for an election. A disk that is frozen or full shows no fault until something is written.
     pub async fn sync(&self) -> bool {
         self.write(Write::Sync).await
     }

@@ -101,6 +101,11 @@ pub trait LogStore: Storage {
     /// If the device still fails, or has lost an earlier write.
     fn reopen(&mut self) -> Result<(), StoreError>;
 
+    /// Whether the device has space left for the writes of an election. A full one may take a write and fail the next.
+    fn has_room(&self) -> bool {
+        true
+    }
+
     /// The stored snapshot, with its data; `None` if there is none.
     ///
     /// # Errors

@@ -8,9 +8,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::time::{Duration, Instant};
 
 use nix::fcntl::{FallocateFlags, fallocate};
+use nix::sys::statvfs::fstatvfs;
 
 /// More than the 10,000 ordinary entries after which the log is compacted.
 const BYTES: u64 = 8 << 20;
+
+/// Enough for the few writes of an election.
+const ELECTION_BYTES: u64 = 256 << 10;
 
 /// After a failed allocation.
 const RETRY: Duration = Duration::from_secs(5);
@@ -29,6 +33,16 @@ impl Reserve {
         let mut reserve = Self { file, length: None, failed: None };
         reserve.top_up();
         reserve
+    }
+
+    /// Whether [`ELECTION_BYTES`] are preallocated or free. Also `true` on a file system that does not report its size.
+    pub(super) fn has_room(&self) -> bool {
+        let (Ok(file), Ok(disk)) = (self.file.metadata(), fstatvfs(&self.file)) else {
+            return true;
+        };
+        let preallocated = (file.blocks() * 512).saturating_sub(file.len());
+        let free = disk.blocks_available().saturating_mul(disk.fragment_size());
+        disk.blocks() == 0 || preallocated.max(free) >= ELECTION_BYTES
     }
 
     /// Allocates what is missing. Shrinking a file frees the space behind its end.

@@ -257,6 +257,10 @@ impl LogStore for RedbStore {
         })
     }
 
+    fn has_room(&self) -> bool {
+        self.reserve.as_ref().is_none_or(Reserve::has_room)
+    }
+
     fn stored_snapshot(&self) -> Result<Option<Snapshot>, StoreError> {
         read_snapshot(self.db()?)
             .map_err(|error| io("read", &self.path, error))?
