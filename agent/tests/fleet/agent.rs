@@ -10,6 +10,7 @@ use lvsmesh_proto::internal::v1::{SelfRequest, SelfResponse};
 use lvsmesh_proto::v1::control_client::ControlClient;
 use lvsmesh_proto::v1::{StatusRequest, StatusResponse};
 use nix::sys::signal::Signal;
+use nix::unistd::Pid;
 use rcgen::string::Ia5String;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, SanType};
 use tempfile::TempDir;
@@ -319,10 +320,13 @@ impl Agent {
             .unwrap();
     }
 
-    fn signal(&self, signal: Signal) {
+    pub(crate) fn pid(&self) -> Pid {
         let id = self.child.as_ref().and_then(Child::id).unwrap();
-        let id = nix::unistd::Pid::from_raw(i32::try_from(id).unwrap());
-        nix::sys::signal::kill(id, signal).unwrap();
+        Pid::from_raw(i32::try_from(id).unwrap())
+    }
+
+    fn signal(&self, signal: Signal) {
+        nix::sys::signal::kill(self.pid(), signal).unwrap();
     }
 
     /// SIGTERM, and an orderly end.
