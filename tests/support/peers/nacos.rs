@@ -101,9 +101,8 @@ impl Nacos {
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/peers/bin/rnacos");
         assert!(program.exists(), "Nacos: `tests/install nacos` not found brings it");
         let data = self.directory.join("nacos");
-        let _absent = std::fs::remove_dir_all(&data);
         let mut command = Command::new(program);
-        command.current_dir(&self.directory).env("RNACOS_DATA_DIR", data).envs([
+        command.current_dir(&self.directory).env("RNACOS_DATA_DIR", &data).envs([
             ("RUST_LOG", "warn"),
             ("RNACOS_ENABLE_OPEN_API_AUTH", "true"),
             ("RNACOS_INIT_ADMIN_USERNAME", "lvs"),
@@ -113,13 +112,23 @@ impl Nacos {
             ("RNACOS_NAMING_HEALTH_TIMEOUT_SECOND", "3600"),
             ("RNACOS_NAMING_INSTANCE_TIMEOUT_SECOND", "7200"),
         ]);
-        self.process =
-            Some(start(&self.node, "rnacos", &mut command, self.directory.join("nacos.log")));
+        let log = self.directory.join("nacos.log");
+        let mut launch = || {
+            let _absent = (std::fs::remove_dir_all(&data), std::fs::remove_file(&log));
+            start(&self.node, "rnacos", &mut command, log.clone())
+        };
+        let mut process = launch();
         let login = format!("auth/login?username=lvs&password={}", Self::PASSWORD);
-        self.token = pace::eventually("Nacos lets its user in", Duration::from_secs(30), || {
+        let token = pace::eventually("Nacos lets its user in", Duration::from_secs(30), || {
+            // On a busy machine r-nacos 0.8.8 may apply its log before it is initialised. It panics, and stays up without its user.
+            if process.output().contains("panicked at") {
+                process.end(Signal::SIGKILL);
+                process = launch();
+            }
             let answer: serde_json::Value =
                 serde_json::from_str(&self.ask("POST", &login)?).ok()?;
             answer["accessToken"].as_str().map(str::to_owned)
         });
+        (self.process, self.token) = (Some(process), token);
     }
 }
