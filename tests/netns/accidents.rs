@@ -58,6 +58,8 @@ accidents![
     the_holder_dies_some_time_after_the_witness,
     the_management_switch_fails,
     the_holder_of_a_pair_dies,
+    the_holder_of_a_pair_loses_two_networks_and_then_dies,
+    the_last_director_of_a_pair_loses_a_link_for_three_seconds,
     the_holder_of_a_pair_is_stopped,
     the_standby_of_a_pair_is_stopped,
 ];

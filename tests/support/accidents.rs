@@ -120,6 +120,10 @@ fn with_slow_disks(it: &mut Cluster) {
     it.slow_disk(RS_1.0, Duration::from_millis(1500));
 }
 
+fn await_second_vip_on(it: &Cluster, name: &str) {
+    NewClients::start(it.lab.node(CLIENT.0), SECOND_VIP).await_answer_of(name);
+}
+
 const REAL_SERVER: Accident = Accident {
     name: "a_real_server_dies_and_all_disks_are_full",
     prepare: |it| {
@@ -267,6 +271,30 @@ pub const ACCIDENTS: &[Accident] = &[
         ..HARMLESS
     },
     Accident { name: "the_holder_of_a_pair_dies", majority: false, ..PAIR },
+    Accident {
+        name: "the_holder_of_a_pair_loses_two_networks_and_then_dies",
+        happen: |it| {
+            it.lab.at_switch(&format!(
+                "ip link set eth1-{HOLDER} down; ip link set eth2-{HOLDER} down"
+            ));
+            await_second_vip_on(it, STANDBY);
+            it.power_off(HOLDER);
+        },
+        majority: false,
+        ..PAIR
+    },
+    Accident {
+        name: "the_last_director_of_a_pair_loses_a_link_for_three_seconds",
+        happen: |it| {
+            it.power_off(HOLDER);
+            await_second_vip_on(it, STANDBY);
+            it.lab.unplug(STANDBY);
+            sleep(Duration::from_secs(3));
+            it.lab.plug(STANDBY);
+        },
+        majority: false,
+        ..PAIR
+    },
     Accident { name: "the_holder_of_a_pair_is_stopped", happen: |it| it.stop(HOLDER), ..PAIR },
     Accident {
         name: "the_standby_of_a_pair_is_stopped",

@@ -134,7 +134,7 @@ pub enum Input {
     Sighted,
     /// An arbiter answered.
     Arbiter,
-    /// The forwarding table stands.
+    /// The forwarding table is in place. Counts only while [probing](State::Probing), so it has to be repeated for each probe.
     Ready,
     /// The machine was suspended, or its clock went back.
     Suspended,

@@ -4,7 +4,7 @@ use lvsmesh_core::lease::{Effect, Effects, Message, Phase, Standing};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::no_quorum_fallback;
 
-use super::state::Thread;
+use super::state::{Thread, UnleasedTenure};
 use crate::lease::commands::WithoutQuorum;
 use crate::lease::status::Tenure;
 use crate::lease::vip_group::{Group, NodeTerms};
@@ -49,19 +49,17 @@ impl Thread {
 
     /// The forwarding table is in place. Matters if it was asked for without a lease, under this number.
     pub(super) fn table_ready_without_lease(&mut self, epoch: u64) {
-        if self.hold.unleased_epoch == Some(epoch) {
-            self.with_groups(|group, tools| {
-                group.step_fallback(no_quorum_fallback::Input::Ready, tools);
-            });
+        if let Some(tenure) = self.hold.unleased.as_mut().filter(|tenure| tenure.epoch == epoch) {
+            tenure.table_ready = true;
         }
     }
 
-    /// Publishes what the groups hold without a lease.
+    /// Publishes what the groups hold without a lease, and tells those that probe whether the forwarding table is in place.
     pub(super) fn settle(&mut self) {
         let now = self.clock.now();
         match self.lease.status(now).phase {
             Some(Phase::Preparing { .. } | Phase::Holding) => {
-                self.hold.unleased_epoch = None;
+                self.hold.unleased = None;
                 return;
             }
             Some(Phase::Asking) | None => {}
@@ -73,11 +71,20 @@ impl Thread {
             self.keep_bound(Mono(0), held);
         }
         let tenure = if wanted {
-            // No lease of this node has this number.
-            let epoch = *self.hold.unleased_epoch.get_or_insert(self.lease.status(now).voted_term);
+            let new =
+                UnleasedTenure { epoch: self.lease.status(now).voted_term, table_ready: false };
+            let tenure = self.hold.unleased.get_or_insert(new);
+            // A sticky holder still has the table of its lease.
+            tenure.table_ready |= held;
+            let UnleasedTenure { epoch, table_ready } = *tenure;
+            if table_ready {
+                self.with_groups(|group, tools| {
+                    group.step_fallback(no_quorum_fallback::Input::Ready, tools);
+                });
+            }
             if held { Tenure::Holding { epoch } } else { Tenure::Preparing { epoch } }
         } else {
-            self.hold.unleased_epoch = None;
+            self.hold.unleased = None;
             Tenure::None
         };
         let news = self.shown.tenure.send_if_modified(|before| {

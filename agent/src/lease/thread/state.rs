@@ -101,12 +101,21 @@ pub(super) struct Hold {
     pub(super) lapsed: Option<Mono>,
     /// The tenure that is held and not published yet.
     pub(super) unsaid: Option<u64>,
-    /// The number of the tenure without a lease.
-    pub(super) unleased_epoch: Option<u64>,
+    /// While a group is held without a lease, or probes in order to be.
+    pub(super) unleased: Option<UnleasedTenure>,
     /// An earlier run may have left VIPs.
     pub(super) leftovers: bool,
     /// How long before the lease's end the release begins, as the lease machine was told.
     pub(super) release_margin: Duration,
+}
+
+/// The tenure that all groups without a lease share.
+#[derive(Clone, Copy)]
+pub(super) struct UnleasedTenure {
+    /// No lease of this node has this number.
+    pub(super) epoch: u64,
+    /// The reconciler reports this only while the tenure is prepared, but a group may begin to probe at any time.
+    pub(super) table_ready: bool,
 }
 
 /// Where others see what this thread does.
@@ -197,7 +206,7 @@ impl Thread {
                 leased: false,
                 lapsed: None,
                 unsaid: None,
-                unleased_epoch: None,
+                unleased: None,
                 leftovers: left.is_some_and(|bound| bound.holding),
                 release_margin: config.timing.release_margin,
             },
