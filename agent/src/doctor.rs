@@ -1,6 +1,6 @@
 //! Reads this machine for [`lvsmesh_core::doctor`], which judges it.
 //!
-//! *In*: the agent's configuration, and what the machine is for. *Out*: what was read; what cannot be read is left out. `own.rs` is for the running agent,
+//! *In*: the agent's configuration, and what the machine is for. *Out*: what was read; what cannot be read is left out. `agent_self_check.rs` is for the running agent,
 //! `lvs-agent doctor` ([`crate::setup::doctor`]) for a machine without one.
 
 mod agent_self_check;

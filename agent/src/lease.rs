@@ -7,10 +7,10 @@
 //! |---|---|
 //! | `thread.rs`, `thread/` | the loop, and the lease machine ([`lvsmesh_core::lease`]) with its effects |
 //! | `vip_group.rs`, `vip_group/` | one VIP group: claimed or not, beside foreign masters, without a quorum |
-//! | `segment.rs`, `interface.rs`, `responder.rs` | a group's sockets, and its packets |
-//! | `gate.rs` | the deadline in the packet path |
-//! | `takeover.rs` | the moments of a failover, for its trace |
-//! | `schedule.rs`, `clock.rs`, `promise.rs`, `realtime.rs` | when to emit; time; promises on record; priority |
+//! | `sockets.rs`, `interface.rs`, `arp_responder.rs` | a group's sockets, and its packets |
+//! | `egress_filter.rs` | the deadline in the packet path |
+//! | `failover_timing.rs` | the moments of a failover, for its trace |
+//! | `advert_schedule.rs`, `clock.rs`, `persisted_lease_promise.rs`, `realtime.rs` | when to send; time; promises on disk; scheduling priority |
 
 mod advert_mismatch;
 mod advert_schedule;

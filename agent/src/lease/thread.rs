@@ -3,8 +3,8 @@
 //! Only this thread emits packets for the VIPs and puts them on interfaces, and it checks the lease against the clock before each of these. It never waits
 //! for a disk, a name, a script or another thread.
 //!
-//! Each file below needs only those above it: `state.rs`, `fallback.rs` (without a lease), `machine.rs` (the lease), `groups.rs` (which VIP groups there
-//! are), `obey.rs` (orders). `opening.rs` has the thread that opens sockets.
+//! Each of these files uses only those before it: `state.rs`, `hold_without_quorum.rs`, `state_machine_step.rs`, `vip_group_setup.rs`,
+//! `handle_commands.rs`. `socket_opener.rs` has the thread that opens sockets.
 
 mod handle_commands;
 mod hold_without_quorum;

@@ -1,16 +1,16 @@
-//! One VIP group in the hands of the lease thread.
+//! One VIP group, as the lease thread manages it.
 //!
 //! Each file below needs only those above it:
 //!
 //! | file | what |
 //! |---|---|
-//! | `tools.rs` | sockets, clock and lease, and whether anything may be emitted now |
-//! | `terms.rs`, `state.rs` | what this node may do without a quorum; what is kept of a group |
-//! | `emit.rs` | adverts, announcements and answers of a claimed group |
-//! | `claim.rs` | a claim put in place, and taken away |
-//! | `coexist.rs` | with a lease, beside foreign masters |
-//! | `fallback.rs` | without a lease |
-//! | `lodgers.rs`, `hear.rs`, `view.rs` | other programs on this machine; what is heard; what an operator is told |
+//! | `send_context.rs` | sockets, clock and lease, and whether anything may be emitted now |
+//! | `no_quorum_policy.rs`, `state.rs` | what this node may do without a quorum; what is kept of a group |
+//! | `send.rs` | adverts, announcements and answers of a claimed group |
+//! | `claim_and_release.rs` | adding and removing the VIPs |
+//! | `vrrp_coexistence.rs` | with a lease, beside foreign masters |
+//! | `hold_without_quorum.rs` | without a lease |
+//! | `local_vip_conflicts.rs`, `receive.rs`, `warnings.rs` | other programs on this machine; what is heard; what an operator is told |
 
 mod claim_and_release;
 mod hold_without_quorum;

@@ -1,4 +1,4 @@
-//! Who is at the other end, as their certificate says. What they may do says the table in `api/authority.rs`.
+//! The peer's identity, from its certificate. Its permissions are in `api/authorization.rs`.
 
 use std::fmt;
 
