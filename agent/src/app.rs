@@ -56,10 +56,10 @@ use crate::node::identity::Identity;
 use crate::node::listening_sockets::Listeners;
 use crate::pki::key_store::KeyStore;
 use crate::pki::lease_keyring::LeaseKeyring;
+use crate::raft::applied_index::AppliedIndex;
 use crate::raft::transport::Origin;
 use crate::raft::{self, RaftConfig, RaftError};
 use crate::reconcile::NodeReport;
-use crate::reconcile::applied_index::AppliedIndex;
 use crate::setup::bootstrap::{self, BootstrapError};
 use crate::setup::rejoin;
 use crate::status::local_node::LocalNode;
@@ -147,7 +147,7 @@ impl Parts {
         }
         make_run_dir(&config.run_dir)?;
         let api = api.and_locally(&config.run_dir);
-        let seen = AppliedIndex::open(&config.run_dir, &identity.fleet, identity.id)
+        let applied = AppliedIndex::open(&config.run_dir, &identity.fleet, identity.id)
             .map_err(system("open the applied index file"))?;
         let guard = start_guard(config).await?;
 
@@ -167,7 +167,7 @@ impl Parts {
         let to_lease = inputs.clone();
         let tell_lease = Box::new(move |input| to_lease.send(input));
         let (raft, raft_thread) =
-            raft::spawn(&RaftConfig { log, priority: 0 }, tell_lease, outbox)?;
+            raft::spawn(&RaftConfig { log, priority: 0 }, applied, tell_lease, outbox)?;
         let channels = Channels::new(connector);
         let timeouts = Timeouts::from(&config.beat.timing);
         let membership = MembershipState::new(raft.clone());
@@ -271,7 +271,7 @@ impl Parts {
         if let Some(guard) = parts.guard.clone() {
             spawn.part("guard supervisor", tend(guard, stop()));
         }
-        let links = wiring.reconciler(spawn, kernel, report, seen, parts.guard.clone());
+        let links = wiring.reconciler(spawn, kernel, report, parts.guard.clone());
         wiring.health_checks(spawn, links);
         wiring.integrations(spawn, &parts.stopping.subscribe());
         wiring.pki(spawn);

@@ -9,6 +9,7 @@
 //!                           └─▶ transport ═ Peer.Raft ═▶ peers
 //! ```
 
+pub mod applied_index;
 mod disk_health;
 mod driver;
 mod error;
@@ -24,6 +25,7 @@ pub mod transport;
 use std::path::PathBuf;
 use std::thread::JoinHandle;
 
+use applied_index::AppliedIndex;
 pub use disk_health::clear_regressed;
 pub(crate) use disk_health::is_regressed;
 pub use driver::{Outbound, TellLease};
@@ -55,10 +57,18 @@ pub struct RaftConfig {
 /// If the log cannot be opened or read, or there is no thread to be had.
 pub fn spawn(
     config: &RaftConfig,
+    applied: AppliedIndex,
     lease: TellLease,
     outbound: impl Outbound,
 ) -> Result<(RaftHandle, JoinHandle<Result<(), RaftError>>), RaftError> {
     let store = storage::RedbStore::open_to_serve(&config.log)?;
     disk_health::check_not_regressed(&store)?;
-    driver::spawn(store, config.priority, driver::Compaction::default(), lease, outbound)
+    driver::spawn(
+        store,
+        Some(applied),
+        config.priority,
+        driver::Compaction::default(),
+        lease,
+        outbound,
+    )
 }

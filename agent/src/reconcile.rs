@@ -4,9 +4,8 @@
 //! [`lvsmesh_core::plan`] decides what to change; this module decides when to look.
 //!
 //! A round observes, plans, records, performs and reads back (`iteration.rs`). `table_cache.rs` says how much of the table it reads, `execute.rs` carries out the
-//! operations, `interface_monitor.rs` follows the kernel's events, and `applied_index.rs` keeps a restarted agent from acting on an older state.
+//! operations, and `interface_monitor.rs` follows the kernel's events.
 
-pub mod applied_index;
 mod execute;
 mod interface_monitor;
 mod iteration;
@@ -42,7 +41,7 @@ use crate::telemetry::propagate::set_parent;
 
 // Paths of earlier releases.
 #[doc(hidden)]
-pub use crate::reconcile::applied_index as seen;
+pub use crate::raft::applied_index as seen;
 
 /// Depth of the channel of [`Reconciler::news`].
 pub const NEWS: usize = 256;

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients};
 use lvsmesh_tests::disk::Small;
-use lvsmesh_tests::document::{Document, FLEET, LVS_1, LVS_2, RS_1, VIP};
+use lvsmesh_tests::document::{CLIENT, Document, FLEET, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::{Fleet, eventually, link, pace};
 use nix::sys::signal::Signal;
 
@@ -126,4 +127,20 @@ fn a_node_whose_disk_is_full_says_so_and_keeps_its_kernel_up_while_the_others_go
     assert!(carries());
     fleet.agent_mut(RS_1.0).end(Signal::SIGTERM);
     drop(small);
+}
+
+/// The run directory survives, with the index of the old fleet's last log entry.
+#[test]
+fn a_fleet_that_is_created_again_without_a_reboot_serves() {
+    let mut cluster = Cluster::fleet("auto", false);
+    // The old log must be longer than the new one.
+    for _ in 0..20 {
+        let _token = cluster.token("director");
+    }
+    for name in DIRECTORS {
+        cluster.stop(name);
+        std::fs::remove_dir_all(cluster.agents[name].data()).unwrap();
+    }
+    cluster.boot(false);
+    NewClients::start(cluster.lab.node(CLIENT.0), VIP).await_answer_of(LVS_1.0);
 }

@@ -295,6 +295,21 @@ pub const ACCIDENTS: &[Accident] = &[
         majority: false,
         ..PAIR
     },
+    Accident {
+        name: "the_last_director_of_a_pair_crashes_right_after_a_change",
+        happen: |it| {
+            if !it.agents.is_empty() {
+                // A log entry whose commit index is not on disk yet.
+                let _token = it.token("director");
+            }
+            it.kill(HOLDER);
+            it.power_off(STANDBY);
+            it.start(HOLDER);
+        },
+        survivor: HOLDER,
+        majority: false,
+        ..PAIR
+    },
     Accident { name: "the_holder_of_a_pair_is_stopped", happen: |it| it.stop(HOLDER), ..PAIR },
     Accident {
         name: "the_standby_of_a_pair_is_stopped",

@@ -31,8 +31,7 @@ use crate::node::owned_kernel_objects::OwnerRecord;
 use crate::notify::{delivery, hooks};
 use crate::pki::handle::Pki;
 use crate::pki::{lease_key_sync, renewal, rotation};
-use crate::raft::Applied;
-use crate::reconcile::applied_index::{self, AppliedIndex};
+
 use crate::reconcile::{self, NodeReport, Reconciler, RoutedRound};
 use crate::status::diagnostics::Diagnostics;
 use crate::status::ipvs_table::KernelReader;
@@ -166,14 +165,15 @@ impl Wiring {
         spawn: &mut Spawner<'_>,
         kernel: Linux,
         report: watch::Sender<NodeReport>,
-        seen: AppliedIndex,
+
         guard: Option<Guard>,
     ) -> watch::Receiver<reconcile::Links> {
         let (fleet, interfaces) = (&self.handles.fleet, &self.local.config.interfaces);
         let (links_sender, links) = watch::channel(reconcile::Links::default());
         let (news_sender, news) = mpsc::channel(reconcile::NEWS);
         let (unordered, out_of_order) = mpsc::channel(1);
-        let (applied_sender, applied) = watch::channel(Applied::default());
+        let served = fleet.serving.subscribe();
+        let (applied_sender, applied) = watch::channel(served.borrow().clone());
         let (faults, routing_faults) = watch::channel(reconcile::routing::Faults::default());
         if self.is_director() {
             let routing = reconcile::routing::Routing {
@@ -212,14 +212,13 @@ impl Wiring {
             report,
             routed: self.rounds.clone(),
         };
-        let served = fleet.serving.subscribe();
-        let (own_sender, own) = watch::channel(served.borrow().clone());
+
         let probed = self.local.observer.routed_results.subscribe();
         spawn.part(
             "local failures",
-            reconcile::local_failures::run(served, probed, own_sender, self.stop()),
+            reconcile::local_failures::run(served, probed, applied_sender, self.stop()),
         );
-        spawn.part("applied index", applied_index::run(seen, own, applied_sender, self.stop()));
+
         spawn.part("kernel monitor", reconcile::monitor(links_sender, news_sender, self.stop()));
         spawn.fallible("reconciler", reconcile::run(reconciler, self.stop()));
         spawn.part(

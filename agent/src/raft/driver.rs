@@ -20,6 +20,7 @@ use lvsmesh_kernel::raw::favour;
 use raft::eraftpb::Message;
 use tokio::sync::{oneshot, watch};
 
+use super::applied_index::AppliedIndex;
 use super::disk_health::{self, Writes};
 use super::error::{ProposeError, RaftError};
 use super::handle::RaftHandle;
@@ -79,6 +80,7 @@ enum Answer {
 struct Driver<S: LogStore, O> {
     node: Node<S>,
     machine: Machine,
+    applied: Option<AppliedIndex>,
     outlet: Outlet,
     outbound: O,
     lease: TellLease,
@@ -106,6 +108,7 @@ struct Told {
 /// Opens the node, brings its state back, and starts the thread.
 pub(super) fn spawn<S>(
     store: S,
+    applied: Option<AppliedIndex>,
     priority: i64,
     compaction: Compaction,
     lease: TellLease,
@@ -117,12 +120,16 @@ where
     let voted_before = may_have_voted(&store)?;
     let proposer = getrandom::u64().map_err(|error| RaftError::System(error.into()))?;
     let (inbox, outlet) = inbox(proposer);
-    let (node, effects) = Node::new(store, priority)?;
+    let (mut node, mut effects) = Node::new(store, priority)?;
+    if let Some(committed) = applied.as_ref().and_then(AppliedIndex::recovered) {
+        effects.extend(node.step(committed)?);
+    }
     let (state, state_seen) = watch::channel(Applied::default());
     let (status, status_seen) = watch::channel(RaftStatus::default());
     let mut driver = Driver {
         node,
         machine: Machine::default(),
+        applied,
         outlet,
         outbound,
         lease,
@@ -282,7 +289,7 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
 
         let mut answers: Vec<(u64, Answer)> = Vec::new();
         let (mut changed, mut heard, mut wanted) = (false, false, false);
-        let mut view = None;
+        let (mut view, mut newest) = (None, None);
         for effect in rest {
             match effect {
                 NodeEffect::Send(_) => {}
@@ -294,6 +301,7 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
                 }
                 NodeEffect::Apply(committed) => {
                     let outcome = self.machine.apply(&committed)?;
+                    newest = Some((committed.index, committed.term));
                     answers.extend(committed.request.map(|id| (id, Answer::Outcome(outcome))));
                     changed = true;
                 }
@@ -316,6 +324,10 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
         if heard {
             self.heard.fetch_add(1, Ordering::Relaxed);
             (self.lease)(Input::LeaderHeard);
+        }
+        if let (Some(applied), Some((index, term))) = (&self.applied, newest) {
+            // Before anything acts on the new state.
+            applied.record(index, term);
         }
         if changed {
             self.state.send_replace(self.machine.published());

@@ -203,6 +203,11 @@ impl<S: LogStore> Node<S> {
             NodeInput::HandOver { term, to } => self.hand_over(term, to),
             NodeInput::SetPriority(priority) => self.raw.set_priority(priority),
             NodeInput::Snapshot { index, data, keep } => self.snapshot = Some((index, data, keep)),
+            NodeInput::Committed { index, term } => {
+                if index <= self.last_log().1 {
+                    self.raw.raft.raft_log.maybe_commit(index, term);
+                }
+            }
             NodeInput::Unreachable(id) => self.unreachable(id.0),
         }
     }

@@ -61,7 +61,7 @@ impl Running {
     ) -> Self {
         let (tell, inputs) = mpsc::channel();
         let wired = Wired { own, wire: Arc::clone(wire) };
-        let (handle, thread) = spawn(store, 0, compaction, into(tell), wired).unwrap();
+        let (handle, thread) = spawn(store, None, 0, compaction, into(tell), wired).unwrap();
         wire.lock().unwrap().insert(own, handle.clone());
         let told = Arc::new(Mutex::new(Vec::new()));
         let (gate, gated) = mpsc::channel();
@@ -331,7 +331,7 @@ async fn a_log_of_nobody_and_an_entry_of_a_newer_version_are_refused() {
     let refusal = |id| {
         let store = RedbStore::open(&fleet.log(NodeId(id))).unwrap();
         let wired = Wired { own: NodeId(id), wire: Wire::default() };
-        spawn(store, 0, Compaction::default(), Box::new(|_| ()), wired).unwrap_err()
+        spawn(store, None, 0, Compaction::default(), Box::new(|_| ()), wired).unwrap_err()
     };
     let error = refusal(5);
     assert!(matches!(error, RaftError::Store(StoreError::Vacant { .. })), "{error:?}");

@@ -62,6 +62,13 @@ pub enum NodeInput {
         /// How many entries before it stay, for followers that lag a little.
         keep: u64,
     },
+    /// This entry is committed, as an earlier run knew. Ignored unless the log has it.
+    Committed {
+        /// Its index.
+        index: u64,
+        /// Its term.
+        term: u64,
+    },
     /// Messages to this node are lost: what is in flight to it must be sent again.
     Unreachable(NodeId),
 }

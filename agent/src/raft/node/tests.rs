@@ -451,6 +451,24 @@ fn a_restarted_node_has_its_state_before_it_hears_from_anyone() {
 }
 
 #[test]
+fn a_restarted_node_recovers_its_commit_index_only_for_an_entry_of_its_log() {
+    let mut fleet = Fleet::voters(3);
+    fleet.elect(1);
+    fleet.propose(1, 0, "unsaved");
+    fleet.settle();
+    let (index, term) = (fleet.view(1).applied, fleet.view(1).term);
+    fleet.crash(1);
+    fleet.cut.insert(1);
+    fleet.start(1);
+    for (index, term) in [(index, term + 1), (index + 1, term), (index + 1, 0)] {
+        fleet.step(1, NodeInput::Committed { index, term });
+        assert_eq!(fleet.state(1), Vec::<&str>::new());
+    }
+    fleet.step(1, NodeInput::Committed { index, term });
+    assert_eq!(fleet.state(1), ["unsaved"]);
+}
+
+#[test]
 fn a_whole_fleet_that_lost_power_goes_on_where_it_was() {
     let mut fleet = Fleet::voters(3);
     fleet.elect(1);

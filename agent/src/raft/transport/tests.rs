@@ -264,7 +264,7 @@ impl Host {
         let (tell, inputs) = std::sync::mpsc::channel();
         let tell = Box::new(move |input| drop(tell.send(input)));
         let (raft, _thread) =
-            driver::spawn(store, 0, Compaction::default(), tell, outbox.clone()).unwrap();
+            driver::spawn(store, None, 0, Compaction::default(), tell, outbox.clone()).unwrap();
         let lease = raft.clone();
         std::thread::spawn(move || {
             while let Ok(input) = inputs.recv() {
