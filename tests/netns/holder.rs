@@ -4,7 +4,8 @@ use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use lvsmesh_tests::capture::{Capture, Frame};
-use lvsmesh_tests::document::{Document, LVS_1, LVS_2, VIP};
+use lvsmesh_tests::cluster::{Cluster, NewClients, Software};
+use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, VIP};
 use lvsmesh_tests::probe::{ArpProber, Echo, Prober};
 use lvsmesh_tests::{Fleet, eventually, pace, scaled};
 use nix::sys::signal::Signal;
@@ -182,4 +183,20 @@ fn an_idle_fleet_keeps_its_holder() {
     assert_eq!(epoch(), before, "one tenure");
     let held: Ipv4Addr = VIP;
     assert_eq!(watched.capture.answering(held).len(), 1, "one node answers");
+}
+
+/// Interface queries wait for the kernel's RTNL lock, which a driver may hold for seconds. Each query opens a socket, so a slow `socket` stands for that.
+#[test]
+fn slow_interface_queries_do_not_move_the_vip() {
+    // strace slows every system call of the thread.
+    let mut cluster = Cluster::new(Software::Lvsmesh("strict"), "wan", false);
+    cluster.boot(true);
+    let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
+    clients.await_answer_of(LVS_1.0);
+    let holder = &cluster.agents[LVS_1.0];
+    let _slow = holder.delay_system_calls("lease", "socket", Duration::from_secs(5));
+    pace::throughout("the VIP stays", Duration::from_secs(7), || {
+        clients.served_by().filter(|by| by != LVS_1.0)
+    });
+    clients.await_answer_of(LVS_1.0);
 }

@@ -357,6 +357,28 @@ impl Agent {
         }
     }
 
+    /// Delays these system calls of one thread until the result is dropped.
+    ///
+    /// # Panics
+    ///
+    /// Without strace.
+    #[must_use]
+    pub fn delay_system_calls(&self, thread: &str, calls: &str, delay: Duration) -> Process {
+        let thread = self.thread(thread);
+        let inject = format!("inject={calls}:delay_enter={}", delay.as_micros());
+        let mut command = Command::new("strace");
+        command.args(["-o", "/dev/null", "-e", &format!("trace={calls}"), "-e", &inject, "-p"]);
+        command.args(thread.file_name());
+        let log = self.directory.join("strace.out");
+        let strace = Process::start(&self.namespace, "strace", &mut command, &log)
+            .expect("strace is installed");
+        pace::eventually("strace has attached", Duration::from_secs(10), || {
+            let status = std::fs::read_to_string(thread.join("status")).ok()?;
+            (!status.contains("TracerPid:\t0\n")).then_some(())
+        });
+        strace
+    }
+
     /// Everything that it has logged.
     #[must_use]
     pub fn logged(&self) -> String {

@@ -350,8 +350,7 @@ pools:
 
     /// Delays each sync of a machine's log until [`Self::thaw`]. keepalived makes none.
     pub fn slow_disk(&mut self, name: &str, delay: Duration) {
-        let namespace = &self.lab.node(name).namespace;
-        self.delays.extend(self.agents.get(name).map(|agent| disk::slow(namespace, agent, delay)));
+        self.delays.extend(self.agents.get(name).map(|agent| disk::slow(agent, delay)));
     }
 
     /// Ends all delays.

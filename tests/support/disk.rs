@@ -3,14 +3,14 @@
 use std::fs::File;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
+
 use std::process::Command;
 use std::time::Duration;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 
 use crate::agent::Agent;
-use crate::netns::Namespace;
-use crate::pace::eventually;
+
 use crate::process::Process;
 
 /// A file system of its own in place of a directory.
@@ -75,18 +75,6 @@ impl Drop for Small {
 ///
 /// Without strace.
 #[must_use]
-pub fn slow(namespace: &Namespace, agent: &Agent, delay: Duration) -> Process {
-    let raft = agent.thread("raft");
-    let inject = format!("inject=fsync,fdatasync:delay_enter={}", delay.as_micros());
-    let mut command = Command::new("strace");
-    command.args(["-o", "/dev/null", "-e", "trace=fsync,fdatasync", "-e", &inject, "-p"]);
-    command.args(raft.file_name());
-    let log = agent.directory().join("strace.out");
-    let strace =
-        Process::start(namespace, "strace", &mut command, &log).expect("strace is installed");
-    eventually("strace has attached", Duration::from_secs(10), || {
-        let status = std::fs::read_to_string(raft.join("status")).ok()?;
-        (!status.contains("TracerPid:\t0\n")).then_some(())
-    });
-    strace
+pub fn slow(agent: &Agent, delay: Duration) -> Process {
+    agent.delay_system_calls("raft", "fsync,fdatasync", delay)
 }

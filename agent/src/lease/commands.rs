@@ -32,6 +32,8 @@ pub enum Order {
     Vips(Vec<Vip>),
     /// The sockets of changed VIP groups are open.
     Opened,
+    /// The interfaces of the VIP groups were read.
+    InterfacesPolled,
     /// The keys of lease datagrams that count, the one first that seals.
     Keys(Vec<LeaseKey>),
     /// Where the lease sockets of the members listen.

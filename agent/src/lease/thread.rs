@@ -4,10 +4,11 @@
 //! for a disk, a name, a script or another thread.
 //!
 //! Each of these files uses only those before it: `state.rs`, `hold_without_quorum.rs`, `state_machine_step.rs`, `vip_group_setup.rs`,
-//! `handle_commands.rs`. `socket_opener.rs` has the thread that opens sockets.
+//! `handle_commands.rs`. `socket_opener.rs` and `interface_poller.rs` have threads for calls that may block.
 
 mod handle_commands;
 mod hold_without_quorum;
+mod interface_poller;
 mod socket_opener;
 mod state;
 mod state_machine_step;

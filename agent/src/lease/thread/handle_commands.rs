@@ -43,6 +43,7 @@ impl Thread {
                 }
             }
             Order::Opened => self.take_opened(),
+            Order::InterfacesPolled => self.take_polled(),
             Order::Peers(peers) => {
                 self.wire.peers = peers;
                 self.introduce_voters();

@@ -13,6 +13,7 @@ use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_kernel::vip_netlink_socket::RouteSocket;
 use tokio::sync::watch;
 
+use super::interface_poller::InterfacePoller;
 use super::socket_opener::Opening;
 use crate::guard::{Credentials, Guard, SharedMemory};
 use crate::lease::clock::Clock;
@@ -48,6 +49,7 @@ pub(super) struct Thread {
     pub(super) wire: Wire,
     pub(super) groups: Vec<Group>,
     pub(super) opening: Opening,
+    pub(super) poller: InterfacePoller,
     pub(super) kernel: Kernel,
     pub(super) fleet: Fleet,
     pub(super) hold: Hold,
@@ -193,6 +195,7 @@ impl Thread {
             },
             groups: vec![],
             opening: Opening::new(config.inputs.clone()),
+            poller: InterfacePoller::start(config.inputs.clone()).map_err(system("thread"))?,
             fleet: Fleet {
                 voters: BTreeSet::new(),
                 members: BTreeSet::new(),

@@ -1,7 +1,6 @@
 //! Keeps the VIP groups in step with the applied state and with the interfaces.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lvsmesh_core::lease::Input;
@@ -9,11 +8,10 @@ use lvsmesh_core::model::{Attach, Vip};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
-use lvsmesh_kernel::interface::look_up;
-use lvsmesh_kernel::macvlan;
-
+use super::interface_poller::{all_vips, local_addresses};
 use super::state::{LOOK, RENEW, Thread};
-use crate::lease::vip_group::{Group, LocalAddresses};
+use crate::lease::interface::resolve;
+use crate::lease::vip_group::Group;
 
 impl Thread {
     /// Checks what causes no event: new or changed interfaces, foreign masters that have fallen silent.
@@ -23,13 +21,37 @@ impl Thread {
             return;
         }
         self.pace.look_at = now.after(LOOK);
-        let vips = all_vips(self.groups.iter().map(|group| &group.vip));
-        let outdated: Vec<usize> = (0..self.groups.len())
-            .filter(|index| self.groups[*index].is_outdated(&vips, &self.fleet.terms))
-            .collect();
-        for index in outdated {
-            let vip = self.groups[index].vip.clone();
-            let new = Group::new(vip, &vips, &self.fleet.directors, &self.fleet.terms, now);
+        if !self.groups.is_empty() {
+            self.poller.poll(self.vips(), self.fleet.terms.policy);
+        }
+        self.with_groups(Group::retire);
+        if now >= self.pace.renew_at {
+            self.pace.renew_at = now.after(RENEW);
+            self.renew();
+            // VIPs that an earlier run has left expire after three seconds, so their gates can go by now.
+            self.kernel.gates.sweep();
+        }
+        self.shown.counters.stopped.set(self.kernel.gates.stopped());
+        self.publish();
+    }
+
+    /// Follows changes of the groups' interfaces, if the poller has seen any.
+    pub(super) fn take_polled(&mut self) {
+        let Some(polled) = self.poller.take() else { return };
+        let differs = |(group, resolved): (&Group, _)| {
+            group.is_outdated(resolved) || group.has_new_conflict_state(&polled.addresses)
+        };
+        if !self.groups.iter().zip(&polled.resolved).any(differs) {
+            return;
+        }
+        // Read again: groups may have been claimed, released or replaced since the poller's reading.
+        let (vips, now) = (self.vips(), self.clock.now());
+        let all = all_vips(&vips);
+        for (index, vip) in vips.iter().enumerate() {
+            if !self.groups[index].is_outdated(&resolve(vip, &all, self.fleet.terms.policy)) {
+                continue;
+            }
+            let new = Group::new(vip.clone(), &all, &self.fleet.directors, &self.fleet.terms, now);
             let mut old = std::mem::replace(&mut self.groups[index], new);
             self.succeed(index, &mut old);
             dispose(old);
@@ -39,18 +61,15 @@ impl Thread {
             }
         }
         self.with_groups(Group::retire);
-        let home = home(&self.groups);
+        let home = local_addresses(&vips);
         for group in &mut self.groups {
             group.look_at_home(&home);
         }
-        if now >= self.pace.renew_at {
-            self.pace.renew_at = now.after(RENEW);
-            self.renew();
-            // VIPs that an earlier run has left expire after three seconds, so their gates can go by now.
-            self.kernel.gates.sweep();
-        }
-        self.shown.counters.stopped.set(self.kernel.gates.stopped());
         self.publish();
+    }
+
+    fn vips(&self) -> Vec<Vip> {
+        self.groups.iter().map(|group| group.vip.clone()).collect()
     }
 
     /// Keeps the gate attached to the groups' interfaces, and to no others.
@@ -141,7 +160,7 @@ impl Thread {
             }
         }
         // VIPs that are still on an interface now belong to a group that goes on, or to another program. Checked before anything is claimed below.
-        let home = home(&self.groups);
+        let home = local_addresses(&self.vips());
         for (index, before) in &new {
             if before.is_none() {
                 self.groups[*index].look_at_home(&home);
@@ -196,24 +215,4 @@ fn dispose(group: Group) {
         // The group went with the closure.
         tracing::debug!(%error, "cannot start a thread to close the VIP sockets; lease heartbeats may be delayed briefly");
     }
-}
-
-/// The addresses on the groups' interfaces. An interface that cannot be looked up is reported by its groups.
-fn home(groups: &[Group]) -> LocalAddresses {
-    let names: BTreeSet<&String> = groups.iter().map(|group| &group.vip.interface).collect();
-    let listed = names.into_iter().flat_map(|name| {
-        let addresses = look_up(name).into_iter().flat_map(|found| found.addresses);
-        addresses.map(|address| (name.clone(), address.addr()))
-    });
-    // A keepalived with `use_vmac` has the VIPs on a device of its own.
-    let on_macvlans = groups.iter().flat_map(|group| {
-        let devices = group.vip.virtual_mac().into_iter().flat_map(macvlan::foreign);
-        let addresses = devices.flat_map(|name| look_up(&name)).flat_map(|found| found.addresses);
-        addresses.map(|address| (group.vip.interface.clone(), address.addr()))
-    });
-    listed.chain(on_macvlans).collect()
-}
-
-fn all_vips<'a>(vips: impl IntoIterator<Item = &'a Vip>) -> BTreeSet<IpAddr> {
-    vips.into_iter().flat_map(|vip| vip.addresses.iter().copied()).collect()
 }

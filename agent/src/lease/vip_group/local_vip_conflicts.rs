@@ -19,14 +19,23 @@ pub(crate) type LocalAddresses = BTreeSet<(String, IpAddr)>;
 impl Group {
     /// Checks whether another program has one of the VIPs on the group's interface.
     pub(crate) fn look_at_home(&mut self, home: &LocalAddresses) {
+        self.lodged = self.conflict(home);
+    }
+
+    /// Whether [`Self::look_at_home`] would change anything.
+    pub(crate) fn has_new_conflict_state(&self, home: &LocalAddresses) -> bool {
+        self.lodged != self.conflict(home)
+    }
+
+    fn conflict(&self, home: &LocalAddresses) -> Option<IpAddr> {
         let on_interface = self.segment.as_ref().is_ok_and(|segment| segment.responder.is_none());
         if on_interface && !self.is_attached() && (self.is_checking() || self.armed.is_some()) {
             // The address may be left from this group's predecessor.
-            return;
+            return self.lodged;
         }
         let ours = self.is_attached() && on_interface;
         let has = |vip: &&IpAddr| home.contains(&(self.vip.interface.clone(), **vip));
-        self.lodged = self.vip.addresses.iter().find(has).copied().filter(|_| !ours);
+        self.vip.addresses.iter().find(has).copied().filter(|_| !ours)
     }
 
     /// The warning that another program on this machine has one of the VIPs.

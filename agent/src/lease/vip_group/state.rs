@@ -16,7 +16,7 @@ use crate::lease::advert_mismatch::Mismatches;
 use crate::lease::advert_schedule::Schedule;
 use crate::lease::arp_responder::Responder;
 use crate::lease::egress_filter::Armed;
-use crate::lease::interface::resolve;
+use crate::lease::interface::{Interface, resolve};
 use crate::lease::sockets::{Segment, Sighting};
 
 /// One group.
@@ -123,12 +123,12 @@ impl Group {
     }
 
     /// Whether the interface has changed, so that the group has to be opened again.
-    pub(crate) fn is_outdated(&self, vips: &BTreeSet<IpAddr>, node_terms: &NodeTerms) -> bool {
-        match (&self.segment, resolve(&self.vip, vips, node_terms.policy)) {
-            (Ok(segment), Ok(interface)) => segment.interface != interface,
+    pub(in crate::lease) fn is_outdated(&self, resolved: &Result<Interface, String>) -> bool {
+        match (&self.segment, resolved) {
+            (Ok(segment), Ok(interface)) => segment.interface != *interface,
             // A group that cannot be claimed is tried again as a whole: its sockets may have been the trouble.
             (Err(_), Ok(_)) | (Ok(_), Err(_)) => true,
-            (Err(known), Err(fault)) => *known != fault,
+            (Err(known), Err(fault)) => known != fault,
         }
     }
 
