@@ -160,6 +160,7 @@ fn vips(state: &State, answers: &Answers) -> Vec<v1::VipStatus> {
             |answer: &SelfResponse| answer.vips_attached.iter().any(|on| addresses.contains(on));
         let down = |answer| Fitness::from(answer).unclaimable.contains_key(&vip.name);
         let silent = holder.is_some_and(|(_, answer)| !has(answer) || down(answer));
+        let cut_off = |answer| Fitness::from(answer).connected.get(&vip.name) == Some(&false);
         let also_on = heard(answers)
             .filter(|(id, _)| holder.is_none_or(|(holder, _)| holder != *id))
             .filter(|(_, answer)| has(answer))
@@ -176,6 +177,7 @@ fn vips(state: &State, answers: &Answers) -> Vec<v1::VipStatus> {
                 .map_or(0, |(_, answer)| answer.promise_ms),
             also_on,
             silent,
+            disconnected: holder.is_some_and(|(_, answer)| cut_off(answer)),
             routed: None,
             authority: holder.map(|(_, answer)| authority(answer)).unwrap_or_default(),
             failback: holder.and_then(|(_, answer)| answer.failback.clone()),

@@ -172,6 +172,16 @@ fn a_director_that_is_cut_off_is_named_and_refused_and_a_dead_network_is_an_outa
     cluster.lab.restore(LVS_2.0);
     cluster.until(LVS_1.0, "all is well", |status| status.warnings.is_empty());
 
+    // The group has no service whose verdict would show this.
+    DIRECTORS.iter().for_each(|name| cluster.lab.cut(name));
+    eventually("status fails", Duration::from_secs(20), || {
+        let run = cluster.ctl(LVS_1.0).run(&["status"]);
+        (run.code == 3 && run.err.contains("VIP group web may be down: its holder")).then_some(())
+    });
+    DIRECTORS.iter().for_each(|name| cluster.lab.restore(name));
+    cluster.until(LVS_1.0, "all is well again", |status| status.warnings.is_empty());
+    cluster.settle();
+
     let ports = |state: &str| {
         DIRECTORS
             .iter()

@@ -259,6 +259,8 @@ pub(crate) fn degraded(status: &StatusResponse) -> Vec<String> {
             lines.push(routed_vips::dark(vip));
         } else if vip.silent {
             lines.push(format!("VIP group {name} is held but not announced by {}", vip.holder));
+        } else if vip.disconnected {
+            lines.push(format!("VIP group {name} may be down: its holder {} reaches neither the gateway nor an arbiter", vip.holder));
         } else if !vip_holder::is_leased(vip) {
             lines.push(format!("VIP group {name} is held without a lease"));
         }

@@ -48,6 +48,7 @@ fn reference() -> StatusResponse {
             ungated_reason: String::new(),
             also_on: vec![],
             silent: false,
+            disconnected: false,
             authority: "lease".into(),
             failback: None,
             routed: None,

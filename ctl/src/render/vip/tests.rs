@@ -27,6 +27,7 @@ fn status(holder: &str) -> StatusResponse {
         promise_ms: if holder.is_empty() { 0 } else { 200 },
         also_on: vec![],
         silent: false,
+        disconnected: false,
         authority: if holder.is_empty() { String::new() } else { "lease".into() },
         failback: None,
         gated: false,
