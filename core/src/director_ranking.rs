@@ -103,10 +103,10 @@ pub struct Deficit {
 }
 
 impl Deficit {
-    /// Whether the holder gives up its lease even if no successor can be elected: it serves nothing, and the policy lets the other take over without one.
+    /// Whether the holder gives up its lease even if no successor can be elected: it fails a VIP group, and the policy lets the other take that over without one.
     #[must_use]
     pub fn outweighs_lease(&self, policy: Policy) -> bool {
-        self.criterion == Criterion::AnyGroup && policy == Policy::Vrrp
+        matches!(self.criterion, Criterion::AnyGroup | Criterion::Groups) && policy == Policy::Vrrp
     }
 }
 

@@ -61,6 +61,7 @@ accidents![
     the_holder_of_a_pair_loses_two_networks_and_then_dies,
     the_last_director_of_a_pair_loses_a_link_for_three_seconds,
     the_last_director_of_a_pair_crashes_right_after_a_change,
+    the_holder_of_a_pair_loses_one_network_and_its_disk_is_frozen,
     the_holder_of_a_pair_is_stopped,
     the_standby_of_a_pair_is_stopped,
 ];

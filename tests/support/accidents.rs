@@ -120,8 +120,10 @@ fn with_slow_disks(it: &mut Cluster) {
     it.slow_disk(RS_1.0, Duration::from_millis(1500));
 }
 
+/// Gives up after a while, because under `strict` nobody takes over.
 fn await_second_vip_on(it: &Cluster, name: &str) {
-    NewClients::start(it.lab.node(CLIENT.0), SECOND_VIP).await_answer_of(name);
+    let clients = NewClients::start(it.lab.node(CLIENT.0), SECOND_VIP);
+    crate::pace::within(Duration::from_secs(10), || clients.served_by().filter(|by| by == name));
 }
 
 const REAL_SERVER: Accident = Accident {
@@ -304,9 +306,20 @@ pub const ACCIDENTS: &[Accident] = &[
             }
             it.kill(HOLDER);
             it.power_off(STANDBY);
+            // keepalived does not start while a child of its last run is still stopping.
+            sleep(Duration::from_secs(2));
             it.start(HOLDER);
         },
         survivor: HOLDER,
+        majority: false,
+        ..PAIR
+    },
+    Accident {
+        name: "the_holder_of_a_pair_loses_one_network_and_its_disk_is_frozen",
+        happen: |it| {
+            it.slow_disk(HOLDER, Duration::from_secs(600));
+            it.lab.unplug(HOLDER);
+        },
         majority: false,
         ..PAIR
     },

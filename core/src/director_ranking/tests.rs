@@ -122,6 +122,19 @@ fn a_better_director_succeeds_only_if_it_and_a_majority_can_write_their_logs() {
 }
 
 #[test]
+fn without_an_election_only_vrrp_fallback_moves_a_group_that_the_holder_cannot_serve() {
+    let unclaimable = [("web".to_owned(), "no carrier".to_owned())].into();
+    let cut_off = Fitness { unclaimable, ..Fitness::default() };
+    let failing = Fitness { programs: Programs::Fail("haproxy".into()), ..Fitness::default() };
+    let moves = |holder, groups, policy| {
+        successor(holder, vec![((), Fitness::default())], groups, false, policy).is_some()
+    };
+    assert!(moves(&cut_off, 1, Policy::Vrrp) && moves(&cut_off, 2, Policy::Vrrp));
+    assert!(!moves(&cut_off, 2, Policy::Sticky));
+    assert!(!moves(&failing, 2, Policy::Vrrp), "it would take the VIPs again without a lease");
+}
+
+#[test]
 fn the_director_on_which_fewer_programs_fail_is_better() {
     let with = |failing| Fitness {
         programs: Programs::Fail("proxy".into()),
