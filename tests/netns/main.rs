@@ -18,6 +18,7 @@ mod doctor;
 mod documents;
 mod drift;
 mod failback;
+mod fault_sequences;
 mod forms;
 mod gate;
 mod groups;

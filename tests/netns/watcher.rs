@@ -22,13 +22,14 @@
 //! `LVSMESH_ROUNDS=50` is the long run; `LVSMESH_SEED` repeats the moments of an earlier one, as far as a machine repeats anything.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use lvsmesh_core::lease::Profile;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options, machines};
 use lvsmesh_tests::peers::{Instance, Keepalived};
 use lvsmesh_tests::probe::Echo;
+use lvsmesh_tests::random::Random;
 use lvsmesh_tests::watcher::{Claim, Mark, Watcher, Way};
 use lvsmesh_tests::{Lab, eventually, link, pace, split_brain};
 use nix::sys::signal::{Signal, kill};
@@ -56,32 +57,6 @@ enum Fault {
     Deaf,
     /// It can receive and not send.
     Mute,
-}
-
-/// Random numbers that a seed repeats (Steele, Lea and Flood's SplitMix64).
-struct Random(u64);
-
-impl Random {
-    fn new() -> Self {
-        let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
-        let seed = std::env::var("LVSMESH_SEED").ok().map(|text| text.parse().expect("a number"));
-        let seed = seed.unwrap_or_else(|| u64::try_from(now() & 0xffff_ffff).unwrap_or(1));
-        pace::note(&format!("LVSMESH_SEED={seed}"));
-        Self(seed)
-    }
-
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn up_to(&mut self, most: Duration) -> Duration {
-        let most = u64::try_from(most.as_micros()).unwrap_or(u64::MAX).max(1);
-        Duration::from_micros(self.next() % most)
-    }
 }
 
 fn rounds() -> u32 {
@@ -115,7 +90,14 @@ impl Site {
         let watcher = Watcher::start(&fleet.lab, fleet.client(), VIP);
         let profile = Profile::named(pace::profile()).expect("the lab's profile is one");
         let promise = profile.span().promise;
-        Self { watcher, _echoes: echoes, fleet, random: Random::new(), promise, gate }
+        Self {
+            watcher,
+            _echoes: echoes,
+            fleet,
+            random: Random::new(Random::any_seed()),
+            promise,
+            gate,
+        }
     }
 
     /// Every tenure in which the VIP was claimed, by the agents' logs: its number, which grows, and who held.
@@ -174,7 +156,7 @@ impl Site {
             Fault::Frozen => {
                 let guard = guard_of(&self.fleet, holder).expect("a stopped guard stays");
                 let agent = self.fleet.agent(holder).process().pid();
-                let guard_first = self.random.next().is_multiple_of(2);
+                let guard_first = self.random.below(2) == 0;
                 for pid in if guard_first { [guard, agent] } else { [agent, guard] } {
                     kill(pid, Signal::SIGCONT).expect("nobody ended it, or waited for its end");
                 }
@@ -321,7 +303,7 @@ fn an_address_without_a_gate_of_a_holder_that_is_killed_is_never_one_of_two() {
 fn keepalived_answers_twice(what: &str, mut fault: impl FnMut(&mut Option<Keepalived>)) {
     let lab = Lab::new(&[LVS_1, LVS_2, CLIENT]).tolerating(&[LVS_1.0, LVS_2.0]);
     let watcher = Watcher::start(&lab, lab.node(CLIENT.0), VIP);
-    let mut random = Random::new();
+    let mut random = Random::new(Random::any_seed());
     for round in 1..=rounds() {
         let start = |(name, priority): (&str, u8)| {
             let instance = Instance { priority, ..Instance::backup(3, "0.1", &[VIP.into()]) };

@@ -218,6 +218,14 @@ impl Lab {
         self.ports(node).for_each(|port| link::set_up(&self.switch, port, true));
     }
 
+    /// Sets both the carrier of a machine's `eth0` and whether the switch forwards its frames. Unlike [`Self::cut`], that survives a change of carrier.
+    pub fn set_port(&self, node: &str, carrier: bool, forwards: bool) {
+        let number = self.nodes.iter().take_while(|it| it.name != node).count();
+        let state = if carrier { "up" } else { "down" };
+        let bridge = if forwards { "master br0" } else { "nomaster" };
+        self.at_switch(&format!("ip link set port{number} {state} {bridge}"));
+    }
+
     /// Takes a machine's interface down, or up again, as an operator on it would.
     pub fn set_interface(&self, node: &str, up: bool) {
         link::set_own_up(&self.node(node).namespace, up);

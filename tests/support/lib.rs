@@ -39,6 +39,7 @@ pub mod peers;
 pub mod pki;
 pub mod probe;
 pub mod process;
+pub mod random;
 pub mod reference;
 pub mod routed;
 pub mod site;

@@ -1,0 +1,244 @@
+//! Random sequences of faults and repairs under `vrrp-fallback`, with two VIP groups on two networks.
+//!
+//! After every few steps, each VIP that can be served is served by one director, and `status` fails while a VIP is not served. In the end everything is
+//! repaired, and the fleet must become healthy without help. `LVSMESH_SEED` chooses another sequence, and `LVSMESH_ROUNDS` a longer one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::thread::sleep;
+use std::time::Duration;
+
+use lvsmesh_tests::cluster::{Cluster, DIRECTORS, NewClients, SECOND_VIP, Software};
+use lvsmesh_tests::document::{CLIENT, Document, RS_1, VIP};
+use lvsmesh_tests::process::Process;
+use lvsmesh_tests::random::Random;
+use lvsmesh_tests::{disk, pace};
+use nix::sys::signal::Signal;
+
+const VIPS: [(Ipv4Addr, &str); 2] = [(VIP, "eth0"), (SECOND_VIP, "eth2")];
+
+/// Something that is broken on a machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Fault {
+    Stopped,
+    Killed,
+    PoweredOff,
+    Paused,
+    FrozenDisk,
+    Unplugged(&'static str),
+    /// `eth0` has carrier, and the switch drops its frames.
+    Cut,
+    /// On `eth2`.
+    AddressLost,
+}
+
+impl Fault {
+    const ALL: [Self; 10] = [
+        Self::Stopped,
+        Self::Killed,
+        Self::PoweredOff,
+        Self::Paused,
+        Self::FrozenDisk,
+        Self::Unplugged("eth0"),
+        Self::Unplugged("eth1"),
+        Self::Unplugged("eth2"),
+        Self::Cut,
+        Self::AddressLost,
+    ];
+
+    /// An agent has at most one such fault.
+    fn affects_the_agent(self) -> bool {
+        self <= Self::FrozenDisk
+    }
+}
+
+struct Site {
+    /// Dropped first: an agent cannot end while its write is delayed.
+    frozen: BTreeMap<&'static str, Process>,
+    clients: BTreeMap<Ipv4Addr, NewClients>,
+    cluster: Cluster,
+    faults: BTreeSet<(&'static str, Fault)>,
+}
+
+impl Site {
+    fn start(witness: bool) -> Self {
+        // Two directors may answer for a moment when a network is repaired.
+        let mut cluster = Cluster::new(Software::Lvsmesh("vrrp-fallback"), pace::profile(), true);
+        cluster.boot(witness);
+        let clients =
+            VIPS.map(|(vip, _)| (vip, NewClients::start(cluster.lab.node(CLIENT.0), vip)));
+        Self { frozen: BTreeMap::new(), clients: clients.into(), cluster, faults: BTreeSet::new() }
+    }
+
+    fn has(&self, machine: &'static str, fault: Fault) -> bool {
+        self.faults.contains(&(machine, fault))
+    }
+
+    fn has_carrier(&self, machine: &'static str, link: &'static str) -> bool {
+        !self.has(machine, Fault::PoweredOff) && !self.has(machine, Fault::Unplugged(link))
+    }
+
+    fn has_link(&self, machine: &'static str, link: &'static str) -> bool {
+        let silent = if link == "eth0" { Fault::Cut } else { Fault::AddressLost };
+        self.has_carrier(machine, link) && !self.has(machine, silent)
+    }
+
+    /// Sets the machine's switch ports as its faults demand.
+    fn wire(&self, machine: &'static str) {
+        let lab = &self.cluster.lab;
+        for link in ["eth1", "eth2"] {
+            let state = if self.has_carrier(machine, link) { "up" } else { "down" };
+            lab.at_switch(&format!("ip link set {link}-{machine} {state}"));
+        }
+        lab.set_port(machine, self.has_carrier(machine, "eth0"), !self.has(machine, Fault::Cut));
+    }
+
+    fn inject(&mut self, machine: &'static str, fault: Fault) {
+        let taken = |other: &Fault| other.affects_the_agent() && self.has(machine, *other);
+        let conflicts = fault.affects_the_agent() && Fault::ALL.iter().any(taken);
+        if conflicts || !self.faults.insert((machine, fault)) {
+            return;
+        }
+        pace::note(&format!("{machine}: {fault:?}"));
+        let agent = &self.cluster.agents[machine];
+        match fault {
+            Fault::Stopped => self.cluster.stop(machine),
+            Fault::Killed => self.cluster.kill(machine),
+            Fault::PoweredOff => self.cluster.power_off(machine),
+            Fault::Paused => agent.process().signal(Signal::SIGSTOP),
+            Fault::FrozenDisk => {
+                self.frozen.insert(machine, disk::slow(agent, Duration::from_secs(600)));
+            }
+            Fault::Unplugged(_) | Fault::Cut => self.wire(machine),
+            Fault::AddressLost => self.cluster.lab.on(machine, "ip -4 address flush dev eth2"),
+        }
+    }
+
+    fn repair(&mut self, (machine, fault): (&'static str, Fault)) {
+        pace::note(&format!("{machine}: no longer {fault:?}"));
+        self.faults.remove(&(machine, fault));
+        self.wire(machine);
+        match fault {
+            Fault::Stopped | Fault::Killed | Fault::PoweredOff => self.cluster.start(machine),
+            Fault::Paused => {
+                let agent = self.cluster.agents.get_mut(machine).expect("it is a member");
+                agent.process().signal(Signal::SIGCONT);
+                // The guard kills a paused holder, and systemd would restart it.
+                pace::within(Duration::from_secs(1), || agent.start_again_if_ended().then_some(()));
+            }
+            Fault::FrozenDisk => drop(self.frozen.remove(machine)),
+            Fault::Unplugged(_) | Fault::Cut => {}
+            Fault::AddressLost => {
+                let last = self.cluster.lab.node(machine).address.octets()[3];
+                self.cluster
+                    .lab
+                    .on(machine, &format!("ip address add 192.168.4.{last}/24 dev eth2"));
+            }
+        }
+    }
+
+    /// Changes the document, if there is a quorum.
+    fn attach_by(&self, attach: &'static str) {
+        let Some(director) = self.running_directors().pop() else { return };
+        let document = Document { attach, ..self.cluster.document() };
+        let code = self.cluster.ctl(director).apply(&document.yaml(), &["--timeout", "3s"]).code;
+        pace::note(&format!("{director}: apply `attach: {attach}` exits with {code}"));
+    }
+
+    /// The more is broken, the likelier is a repair.
+    fn step(&mut self, random: &mut Random, machines: &[&'static str]) {
+        let broken: Vec<_> = self.faults.iter().copied().collect();
+        if random.below(5) < broken.len() as u64 {
+            return self.repair(random.pick(&broken));
+        }
+        if random.below(10) == 0 {
+            return self.attach_by(random.pick(&["address", "responder"]));
+        }
+        self.inject(random.pick(machines), random.pick(&Fault::ALL));
+    }
+
+    fn running_directors(&self) -> Vec<&'static str> {
+        let runs = |name: &&'static str| {
+            self.cluster.agents[*name].runs() && !self.has(name, Fault::Paused)
+        };
+        DIRECTORS.into_iter().filter(runs).collect()
+    }
+
+    /// All groups move together, so a VIP may be down if the directors lack different networks.
+    fn must_serve(&self, link: &'static str) -> bool {
+        let running = self.running_directors();
+        let complete = |name: &&'static str| VIPS.iter().all(|(_, link)| self.has_link(name, link));
+        running.iter().any(complete)
+            || (!running.is_empty() && running.iter().all(|name| self.has_link(name, link)))
+    }
+
+    /// What is wrong for the next three seconds.
+    fn violation(&self) -> Option<String> {
+        let capture = self.cluster.lab.capture();
+        for _ in 0..6 {
+            sleep(Duration::from_millis(500));
+            let down = |(vip, link): &&(Ipv4Addr, &'static str)| {
+                self.must_serve(link) && self.clients[vip].served_by().is_none()
+            };
+            if let Some((vip, _)) = VIPS.iter().find(down) {
+                return Some(format!("{vip} is not served"));
+            }
+        }
+        if !capture.answered_twice(VIP).is_empty() {
+            return Some(format!("two directors answer for {VIP}"));
+        }
+        let (vip, _) = self.clients.iter().find(|(_, clients)| clients.served_by().is_none())?;
+        let green = self.running_directors().into_iter().find(|name| self.is_healthy(name))?;
+        Some(format!("status on {green} exits with 0 while {vip} is not served"))
+    }
+
+    fn is_healthy(&self, machine: &str) -> bool {
+        self.cluster.ctl(machine).run(&["status"]).code == 0
+    }
+
+    fn check(&self, also: impl Fn() -> Option<String>) {
+        let mut last = None;
+        let settled = pace::within(Duration::from_secs(40), || {
+            last = self.violation().or_else(&also);
+            last.is_none().then_some(())
+        });
+        if settled.is_none() {
+            for name in self.running_directors() {
+                pace::note(&format!("on {name}:\n{}", self.cluster.ctl(name).run(&["status"]).out));
+            }
+            panic!("{}, with {:?}", last.unwrap_or_default(), self.faults);
+        }
+    }
+}
+
+fn survives(witness: bool, seed: u64) {
+    let mut random = Random::new(seed);
+    let rounds: u32 = std::env::var("LVSMESH_ROUNDS").map_or(5, |it| it.parse().expect("a number"));
+    let mut machines = DIRECTORS.repeat(2);
+    machines.extend(witness.then_some(RS_1.0));
+    let mut site = Site::start(witness);
+    for _ in 0..rounds * 3 {
+        for _ in 0..=random.below(3) {
+            site.step(&mut random, &machines);
+            sleep(random.up_to(Duration::from_secs(2)));
+        }
+        site.check(|| None);
+    }
+    while let Some(fault) = site.faults.first().copied() {
+        site.repair(fault);
+    }
+    site.check(|| {
+        let unhealthy = DIRECTORS.into_iter().find(|name| !site.is_healthy(name))?;
+        Some(format!("status on {unhealthy} fails after all repairs"))
+    });
+}
+
+#[test]
+fn in_a_pair() {
+    survives(false, 1);
+}
+
+#[test]
+fn with_a_witness() {
+    survives(true, 2);
+}
