@@ -137,7 +137,10 @@ async fn a_third_director_takes_over_the_witnesses_vote() {
     // A realserver beyond that only learns.
     let five = fleet.joined("n5", &["realserver"], &one).await;
     five.until("n5 has the state", |status| status.quorum && status.nodes.len() == 5).await;
-    let status = one.until("all answer", |status| status.nodes.iter().all(|node| node.reachable));
+    // `Watch` may begin with a cached status from before n5 joined.
+    let status = one.until("all five answer", |status| {
+        status.nodes.iter().filter(|node| node.reachable).count() == 5
+    });
     assert_eq!(raft(&status.await, "n5"), Some("learner"));
 }
 
