@@ -100,13 +100,17 @@ pub struct Deficit {
     pub criterion: Criterion,
     /// What is wrong with the worse one, in one line.
     pub reason: String,
+    /// It serves a VIP group whose arbiters answer neither director. Nobody may hold that group without a lease.
+    pub needs_lease: bool,
 }
 
 impl Deficit {
     /// Whether the holder gives up its lease even if no successor can be elected: it fails a VIP group, and the policy lets the other take that over without one.
     #[must_use]
     pub fn outweighs_lease(&self, policy: Policy) -> bool {
-        matches!(self.criterion, Criterion::AnyGroup | Criterion::Groups) && policy == Policy::Vrrp
+        matches!(self.criterion, Criterion::AnyGroup | Criterion::Groups)
+            && !self.needs_lease
+            && policy == Policy::Vrrp
     }
 }
 
@@ -151,6 +155,10 @@ impl Fitness {
             let told = self.real_servers.told().filter(|_| self.real_servers.is_cut_off());
             told.map_or_else(unreached, |told| format!("it {told}"))
         });
+        let needs_lease = self
+            .connected
+            .iter()
+            .any(|(group, connected)| !connected && !own.contains_key(group.as_str()));
         let deficits = [
             (Criterion::AnyGroup, lacking.clone().filter(|_| own.len() >= groups)),
             (Criterion::Programs, failing),
@@ -158,9 +166,9 @@ impl Fitness {
             (Criterion::RealServers, cut_off),
             (Criterion::Log, self.log.clone().filter(|_| other.log.is_none())),
         ];
-        deficits
-            .into_iter()
-            .find_map(|(criterion, reason)| Some(Deficit { criterion, reason: reason? }))
+        deficits.into_iter().find_map(|(criterion, reason)| {
+            Some(Deficit { criterion, reason: reason?, needs_lease })
+        })
     }
 
     /// The groups that it would not serve. Silent arbiters count only where `other` has an answer: otherwise they may be down themselves.

@@ -31,7 +31,6 @@ use crate::node::owned_kernel_objects::OwnerRecord;
 use crate::notify::{delivery, hooks};
 use crate::pki::handle::Pki;
 use crate::pki::{lease_key_sync, renewal, rotation};
-
 use crate::reconcile::{self, NodeReport, Reconciler, RoutedRound};
 use crate::status::diagnostics::Diagnostics;
 use crate::status::ipvs_table::KernelReader;
@@ -165,7 +164,6 @@ impl Wiring {
         spawn: &mut Spawner<'_>,
         kernel: Linux,
         report: watch::Sender<NodeReport>,
-
         guard: Option<Guard>,
     ) -> watch::Receiver<reconcile::Links> {
         let (fleet, interfaces) = (&self.handles.fleet, &self.local.config.interfaces);
@@ -212,13 +210,11 @@ impl Wiring {
             report,
             routed: self.rounds.clone(),
         };
-
         let probed = self.local.observer.routed_results.subscribe();
         spawn.part(
             "local failures",
             reconcile::local_failures::run(served, probed, applied_sender, self.stop()),
         );
-
         spawn.part("kernel monitor", reconcile::monitor(links_sender, news_sender, self.stop()));
         spawn.fallible("reconciler", reconcile::run(reconciler, self.stop()));
         spawn.part(

@@ -131,6 +131,9 @@ fn without_an_election_only_vrrp_fallback_moves_a_group_that_the_holder_cannot_s
     };
     assert!(moves(&cut_off, 1, Policy::Vrrp) && moves(&cut_off, 2, Policy::Vrrp));
     assert!(!moves(&cut_off, 2, Policy::Sticky));
+    let connected = [("mail".to_owned(), false)].into();
+    let without_gateway = Fitness { connected, ..cut_off.clone() };
+    assert!(!moves(&without_gateway, 2, Policy::Vrrp), "nobody could hold its other group");
     assert!(!moves(&failing, 2, Policy::Vrrp), "it would take the VIPs again without a lease");
 }
 
