@@ -30,7 +30,7 @@ use error::system;
 use preflight::{make_run_dir, warn_without_ipvs};
 use reload::Reloader;
 use systemd::{Signals, notify, watchdog};
-use tasks::{Ended, Spawner, why_ended};
+use tasks::{Spawner, TaskExit, why_ended};
 use wiring::Wiring;
 
 use crate::api::Api;
@@ -119,7 +119,7 @@ struct Parts {
     stopping: watch::Sender<bool>,
     shutdown: CancellationToken,
     /// Tasks that end when `shutdown` is cancelled; none of them ends before.
-    tasks: JoinSet<Ended>,
+    tasks: JoinSet<TaskExit>,
     raft: JoinHandle<Result<(), RaftError>>,
     lease: JoinHandle<()>,
     guard: Option<Guard>,

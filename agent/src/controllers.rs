@@ -4,7 +4,7 @@
 //! |---|---|
 //! | the leader | [`membership`], [`cluster_event_recorder`], [`auto_rollback`], [`override_expiry`] |
 //! | the holder | [`failback`], [`director_ranking`], [`failover_trace`] |
-//! | directors | [`uplinks`], [`real_server_order_sync`] |
+//! | directors | [`uplinks`], [`hash_scheduler_sync`] |
 //! | every node | [`election_priority`], [`real_server_readiness`], [`failover_readiness`], [`local_journal_commit`] |
 //!
 //! [`vip_handover`] is a planned failover: for an operator, for [`failback`] and [`director_ranking`], and when the holder's agent stops.
@@ -16,10 +16,10 @@ pub mod election_priority;
 pub mod failback;
 pub mod failover_readiness;
 pub mod failover_trace;
+pub mod hash_scheduler_sync;
 pub mod local_journal_commit;
 pub mod membership;
 pub mod override_expiry;
-pub mod real_server_order_sync;
 pub mod real_server_readiness;
 pub mod uplinks;
 pub mod vip_handover;

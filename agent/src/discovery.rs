@@ -60,9 +60,9 @@ const PACE: Duration = Duration::from_secs(1);
 /// A file may have the same fault half a million times.
 const MOST_LOGGED: usize = 100;
 
-/// What every source's task needs beside the log.
+/// Handles that every source's task needs, besides the Raft log.
 #[derive(Clone, Debug)]
-struct Means<U> {
+struct SourceContext<U> {
     remarks: SourceWarnings,
     secrets: Secrets,
     pushed: PushQueues,
@@ -77,7 +77,7 @@ pub async fn run(
     secrets: Secrets,
     shutdown: CancellationToken,
 ) {
-    let means = Means { remarks, secrets, pushed, usage: fleet.clone() };
+    let means = SourceContext { remarks, secrets, pushed, usage: fleet.clone() };
     leader_task::run(fleet.raft, shutdown, |proposer, state| lead(proposer, state, means.clone()))
         .await;
 }
@@ -86,11 +86,11 @@ pub async fn run(
 async fn lead<P: Proposer, U: Usage>(
     proposer: P,
     mut state: watch::Receiver<Applied>,
-    means: Means<U>,
+    means: SourceContext<U>,
 ) {
     means.remarks.retain(|_| false);
     let mut tasks = JoinSet::new();
-    let mut running: BTreeMap<String, (Asked, AbortHandle)> = BTreeMap::new();
+    let mut running: BTreeMap<String, (SourceConfig, AbortHandle)> = BTreeMap::new();
     state.mark_changed();
     while state.changed().await.is_ok() {
         let wanted = sources(&state.borrow_and_update().state);
@@ -118,10 +118,10 @@ async fn lead<P: Proposer, U: Usage>(
     }
 }
 
-/// A pool's source, and how far it is believed.
-type Asked = (Discovery, Guard);
+/// A pool's discovery source and its safeguards.
+type SourceConfig = (Discovery, Guard);
 
-fn sources(state: &State) -> BTreeMap<String, Asked> {
+fn sources(state: &State) -> BTreeMap<String, SourceConfig> {
     let pools = state.document().pools.iter();
     let asking = pools.filter_map(|pool| match &pool.source {
         PoolSource::Discovery(source) => Some((pool.name.clone(), (source.clone(), pool.guard))),
@@ -154,7 +154,7 @@ struct Follower<P, U> {
     intake: Safeguards,
     proposer: P,
     state: watch::Receiver<Applied>,
-    means: Means<U>,
+    means: SourceContext<U>,
 }
 
 impl<P: Proposer, U: Usage> Follower<P, U> {

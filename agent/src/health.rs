@@ -13,11 +13,11 @@ pub mod probe_server;
 mod remote_probe;
 mod running_probes;
 mod second_opinion;
-mod self_connection;
 pub mod slow_start;
 mod source_address;
 pub mod standby_probing;
 mod tcp_probe;
+mod tcp_self_connect;
 #[cfg(test)]
 mod tests;
 pub mod track;

@@ -49,6 +49,7 @@
 pub mod api;
 pub mod app;
 pub mod arguments;
+mod compat_reexports;
 pub mod config;
 pub mod controllers;
 pub mod discovery;
@@ -60,7 +61,6 @@ pub mod fleet;
 pub mod guard;
 pub mod health;
 pub mod lease;
-mod legacy_module_paths;
 pub mod metrics;
 pub mod node;
 pub mod notify;
@@ -79,4 +79,4 @@ pub mod ui;
 
 // Paths of earlier releases.
 #[doc(hidden)]
-pub use legacy_module_paths::{duties, wire};
+pub use compat_reexports::{duties, wire};

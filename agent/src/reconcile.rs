@@ -26,7 +26,7 @@ use lvsmesh_core::placement::Interfaces;
 use lvsmesh_kernel::Kernel;
 use lvsmesh_kernel::address::Event;
 pub use report::{NodeReport, RoutedRound};
-use table_cache::Look;
+use table_cache::ReadDepth;
 pub use teardown::{TeardownError, teardown};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
@@ -109,7 +109,7 @@ pub async fn run<K: Kernel>(
     loop {
         let mut cause = String::new();
         let mut stopping = false;
-        let mut look = Look::Known;
+        let mut look = ReadDepth::Known;
         let mut put_back = None;
         tokio::select! {
             biased;
@@ -118,7 +118,7 @@ pub async fn run<K: Kernel>(
             Ok(()) = applied.changed() => {
                 cause = applied.borrow().traceparent.clone();
                 // After a change of the desired state nothing is read first, so that it takes effect sooner.
-                look = Look::Change;
+                look = ReadDepth::Change;
             }
             Ok(()) = links.changed() => {}
             Ok(()) = routing.changed() => {}
@@ -132,7 +132,7 @@ pub async fn run<K: Kernel>(
                 look = wanted;
             }
             Some(servers) = out_of_order.recv() => put_back = Some(servers),
-            () = sleep_until(next) => look = Look::Part,
+            () = sleep_until(next) => look = ReadDepth::Part,
         }
         if let Some(servers) = put_back {
             // A holder's own order is the right one, and its real servers are in use.
@@ -144,14 +144,14 @@ pub async fn run<K: Kernel>(
         }
         // Frequent changes must not postpone the regular look.
         if Instant::now() >= next {
-            look = look.max(Look::Part);
+            look = look.max(ReadDepth::Part);
         }
         let tenure = *lease.tenure.borrow_and_update();
         let state = applied.borrow_and_update().clone();
         let seen = links.borrow_and_update().clone();
         if stopping {
             if rounds.must_clear(tenure) {
-                rounds.run(&state, tenure, &seen, Look::Part).await;
+                rounds.run(&state, tenure, &seen, ReadDepth::Part).await;
             }
             return Ok(());
         }
@@ -202,14 +202,18 @@ pub async fn run<K: Kernel>(
             *report = latest;
             changed
         });
-        if look >= Look::Part || !observed {
+        if look >= ReadDepth::Part || !observed {
             next = Instant::now() + rounds.pause();
         }
     }
 }
 
 /// Whether an event of the kernel needs a round, and how much of the table that round has to read.
-fn heed<K: Kernel>(rounds: &mut Rounds<K>, lease: &LeaseHandle, event: &Event) -> Option<Look> {
+fn heed<K: Kernel>(
+    rounds: &mut Rounds<K>,
+    lease: &LeaseHandle,
+    event: &Event,
+) -> Option<ReadDepth> {
     let matters = match event {
         Event::AddressGone { interface, address } => {
             // The lease thread takes an address out of `attached` before it removes it, so this one was removed by someone else.
@@ -224,9 +228,9 @@ fn heed<K: Kernel>(rounds: &mut Rounds<K>, lease: &LeaseHandle, event: &Event) -
         // Links have their own channel.
         Event::Link(_) | Event::LinkGone { .. } => false,
         // Events were lost, so everything is read.
-        Event::Resync => return Some(Look::Whole),
+        Event::Resync => return Some(ReadDepth::Whole),
     };
-    matters.then_some(Look::Known)
+    matters.then_some(ReadDepth::Known)
 }
 
 /// Warnings of the lease thread, one line each.

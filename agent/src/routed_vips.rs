@@ -8,8 +8,8 @@ mod bgp_session_monitor;
 mod bird;
 pub(crate) mod director_heartbeat;
 mod frr;
+mod hash_scheduler_sync;
 mod packet_rates;
-mod real_server_order_sync;
 mod task_context;
 
 use lvsmesh_core::routed_vips::Freshness;
@@ -32,7 +32,7 @@ pub(crate) async fn run(task: RoutedVips, shutdown: CancellationToken) {
             addresses::keep(&shared),
             director_heartbeat::send(&shared),
             bgp_session_monitor::follow(&shared),
-            real_server_order_sync::follow(&shared),
+            hash_scheduler_sync::follow(&shared),
             packet_rates::measure(&shared),
         )
     };

@@ -23,7 +23,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::external_clients::delivery_failures::{DeliveryFailures, Forgetful};
+use crate::external_clients::delivery_failures::{ClearOnDrop, DeliveryFailures};
 use crate::external_clients::secret_files::Secrets;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local_service_health::Observer;
@@ -52,7 +52,7 @@ pub async fn run(
     secrets: Secrets,
     shutdown: CancellationToken,
 ) {
-    let means = Means { observer, troubles, secrets };
+    let means = RegistryContext { observer, troubles, secrets };
     let (status, outlook) = (fleet.raft.status.clone(), fleet.lease.outlook.clone());
     let state = fleet.serving.subscribe();
     shutdown
@@ -60,9 +60,9 @@ pub async fn run(
         .await;
 }
 
-/// What every registry's task needs beside the state.
+/// Handles that every registry's task needs, besides the state.
 #[derive(Clone, Debug)]
-struct Means {
+struct RegistryContext {
     observer: Observer,
     troubles: DeliveryFailures,
     secrets: Secrets,
@@ -115,8 +115,8 @@ struct Running {
 }
 
 /// Keeps one task for each registry. Returns when the state will never change again.
-async fn lead(mut state: watch::Receiver<Applied>, means: Means) {
-    let troubles = Forgetful(means.troubles.clone());
+async fn lead(mut state: watch::Receiver<Applied>, means: RegistryContext) {
+    let troubles = ClearOnDrop(means.troubles.clone());
     troubles.0.forget(|_| false);
     let mut tasks = JoinSet::new();
     let mut running: Vec<Running> = Vec::new();
@@ -170,7 +170,7 @@ struct Publisher {
     fleet: String,
     leaving: bool,
     state: watch::Receiver<Applied>,
-    means: Means,
+    means: RegistryContext,
 }
 
 impl Publisher {

@@ -35,7 +35,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
-use sampler::Remembering;
+use sampler::RecordingSampler;
 use trace_buffer::TraceBuffer;
 
 use crate::config::{LogFormat, Telemetry as Config};
@@ -165,7 +165,7 @@ impl Telemetry {
         let exemplars = Exemplars::default();
         let mut traces = SdkTracerProvider::builder()
             .with_resource(resource.clone())
-            .with_sampler(Remembering::of(|name| std::env::var(name).ok()))
+            .with_sampler(RecordingSampler::of(|name| std::env::var(name).ok()))
             .with_span_processor(memory.clone());
         if let Some(exporter) = spans {
             traces = traces.with_batch_exporter(exporter).with_span_processor(exemplars.clone());

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 pub use damping::{CONFIRM, Damping};
 
-use crate::probing::Opinion;
+use crate::probing::HealthView;
 use crate::vrrp::no_quorum_fallback::Policy;
 
 /// What a director knows about its own ability to serve.
@@ -28,7 +28,7 @@ pub struct Fitness {
     /// How many of them fail, and their weights.
     pub score: Score,
     /// Which real servers it reaches, compared with the leader.
-    pub real_servers: Opinion,
+    pub real_servers: HealthView,
     /// Why its log cannot be written.
     pub log: Option<String>,
 }

@@ -13,7 +13,7 @@ use crate::command::{Discovered, SourceStatus};
 use crate::model::{Document, RealServer};
 
 pub use file_sd::{Targets, targets};
-pub use safeguards::{Safeguards, Taken};
+pub use safeguards::{SafeguardedResult, Safeguards};
 
 /// Takes out of an answer what can be no real server of this document, and says why, a line for each.
 ///
@@ -109,7 +109,7 @@ pub fn note_unhealthy(
 
 // Names of earlier releases.
 #[doc(hidden)]
-pub use Safeguards as Intake;
+pub use {SafeguardedResult as Taken, Safeguards as Intake};
 
 #[cfg(test)]
 mod tests {

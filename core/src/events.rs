@@ -15,7 +15,7 @@ pub use node_monitor::{Leads, Look, NodeMonitor};
 
 // Paths of earlier releases.
 #[doc(hidden)]
-pub use crate::notify::batching::{Batcher, Patience, Turn};
+pub use crate::notify::batching::{BatchAction as Turn, BatchTiming as Patience, Batcher};
 
 /// One thing that happened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

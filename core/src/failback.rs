@@ -84,9 +84,9 @@ struct Candidate {
     seen: Mono,
 }
 
-/// Vain moves to one director.
+/// Failbacks to one director that did not last.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Vain {
+struct FailedAttempts {
     pause: Duration,
     until: Mono,
 }
@@ -102,7 +102,7 @@ pub struct Machine {
     /// Who was unfit since.
     freed: BTreeSet<NodeId>,
     candidates: BTreeMap<NodeId, Candidate>,
-    vain: BTreeMap<NodeId, Vain>,
+    vain: BTreeMap<NodeId, FailedAttempts>,
     /// The last move that succeeded, until it is known to have lasted.
     given: Option<(NodeId, Mono)>,
 }
@@ -194,7 +194,7 @@ impl Machine {
             Some(vain) => (vain.pause * 2).min(LONGEST_PAUSE),
             None => FIRST_PAUSE,
         };
-        self.vain.insert(to, Vain { pause, until: now.after(pause) });
+        self.vain.insert(to, FailedAttempts { pause, until: now.after(pause) });
         // What it was before the attempt says nothing about what it is after.
         self.candidates.remove(&to);
     }

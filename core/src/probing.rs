@@ -3,7 +3,7 @@
 mod encapsulation;
 mod forwarding_paths;
 mod probe_location;
-mod query;
+mod probe_spec;
 mod routed_pools;
 mod routed_results;
 mod scheduler;
@@ -16,14 +16,17 @@ mod tests;
 pub use encapsulation::wrap;
 pub use forwarding_paths::ForwardingPath;
 pub use probe_location::Delegate;
-pub use query::{Query, queries};
+pub use probe_spec::{Query, queries};
 pub(crate) use routed_pools::of as routed_pools;
 pub use routed_results::{Reach, RoutedResults};
 pub use scheduler::{Change, ProbeScheduler};
 pub use second_opinion::SecondOpinion;
 pub use slow_start::SlowStart;
-pub use standby_results::{Differing, Opinion, Opinions};
+pub use standby_results::{Differing, HealthView, HealthViewTracker};
 
 // Names of earlier releases.
 #[doc(hidden)]
-pub use {ForwardingPath as Way, ProbeScheduler as Rounds, SlowStart as Easing};
+pub use {
+    ForwardingPath as Way, HealthView as Opinion, HealthViewTracker as Opinions,
+    ProbeScheduler as Rounds, SlowStart as Easing,
+};

@@ -6,7 +6,6 @@ mod apply;
 mod audit_log;
 mod change_confirmation;
 mod derive_events;
-mod director_view;
 mod discovery_reported_health;
 mod document_diff;
 mod drains_and_overrides;
@@ -16,6 +15,7 @@ mod historical_state;
 mod history;
 mod idempotency;
 mod initial_health;
+mod local_health_overlay;
 mod local_journal;
 mod override_map;
 mod pending_change;
@@ -47,7 +47,7 @@ pub use local_journal::{Journal, Pending, is_operators};
 pub use pending_change::Trial;
 use pool_quorum_hysteresis::Short;
 pub use readiness_reports::ReadinessReports;
-use removed_nodes::Left;
+use removed_nodes::RemovedAddresses;
 pub use route_reports::{RecordedRoute, Routes};
 use slow_start::Shares;
 pub use snapshot_contents::Parts;
@@ -96,7 +96,7 @@ pub struct State {
     /// Only of pools with a source.
     discovered: BTreeMap<String, Discovered>,
     /// Addresses that pools name and whose agents have left.
-    left: Left,
+    left: RemovedAddresses,
     /// What operators say of real servers.
     said: DrainsAndOverrides,
     /// Names of pools that were below their quorum when last weighed; only of pools with a hysteresis.
@@ -143,7 +143,7 @@ impl Default for State {
             shares: Shares::default(),
             ratings: Ratings::default(),
             discovered: BTreeMap::new(),
-            left: Left::default(),
+            left: RemovedAddresses::default(),
             said: DrainsAndOverrides::default(),
             short: Short::default(),
             doors: JoinTokens::default(),

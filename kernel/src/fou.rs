@@ -10,7 +10,7 @@ use neli::types::Buffer;
 use nix::errno::Errno;
 
 use crate::error::{KernelError, describe_path, load_module};
-use crate::genl::{Ask, Family, attribute, values};
+use crate::genl::{Family, RequestKind, attribute, values};
 
 // <linux/fou.h>
 const FAMILY: &str = "fou";
@@ -33,7 +33,7 @@ pub(crate) async fn list() -> Result<Option<BTreeMap<GuePort, bool>>, KernelErro
         Err(Errno::ENOENT) => return Ok(None),
         Err(errno) => return Err(error(errno)),
     };
-    let answers = family.ask(Ask::List, FOU_CMD_GET, vec![]).await.map_err(error)?;
+    let answers = family.ask(RequestKind::List, FOU_CMD_GET, vec![]).await.map_err(error)?;
     Ok(Some(answers.iter().filter_map(|answer| port(values(answer))).collect()))
 }
 
@@ -77,7 +77,7 @@ async fn perform(
     let (operation, object) = describe_path(action);
     let done = async {
         let mut family = Family::open(FAMILY, VERSION).await?;
-        family.ask(Ask::Once, command, attributes).await
+        family.ask(RequestKind::Once, command, attributes).await
     };
     done.await.map(drop).map_err(|errno| KernelError::refused(operation, object, errno))
 }

@@ -24,9 +24,9 @@ use crate::TIMEOUT;
 /// Attributes of one level.
 pub(crate) type Attributes = GenlBuffer<u16, Buffer>;
 
-/// Whether a question asks for one thing or for a list.
+/// Whether a request is for one object or for a dump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ask {
+pub(crate) enum RequestKind {
     /// It is acknowledged.
     Once,
     /// Everything that there is (`NLM_F_DUMP`).
@@ -59,7 +59,7 @@ impl Family {
             NlSocketHandle::connect(NlFamily::Generic, None, Groups::empty()).map_err(errno)?;
         let mut family = Self { handle, id: GENL_ID_CTRL, version: CTRL_VERSION, sequence: 0 };
         let name = attribute(CTRL_ATTR_FAMILY_NAME, &[name.as_bytes(), &[0]].concat());
-        let answers = family.ask(Ask::Once, CTRL_CMD_GETFAMILY, vec![name]).await?;
+        let answers = family.ask(RequestKind::Once, CTRL_CMD_GETFAMILY, vec![name]).await?;
         let ids = answers.iter().flat_map(values);
         let mut ids = ids.filter(|(kind, _)| *kind == CTRL_ATTR_FAMILY_ID);
         let id = ids.find_map(|(_, value)| value.try_into().ok()).ok_or(Errno::EBADMSG)?;
@@ -78,7 +78,7 @@ impl Family {
     /// The kernel's; `ETIMEDOUT` without an answer within [`TIMEOUT`], `EBADMSG` for one that cannot be read.
     pub(crate) async fn ask(
         &mut self,
-        ask: Ask,
+        ask: RequestKind,
         command: u8,
         attributes: Vec<Nlattr<u16, Buffer>>,
     ) -> Result<Vec<Attributes>, Errno> {
@@ -90,8 +90,8 @@ impl Family {
             .build()
             .expect("command and version are set");
         let flags = match ask {
-            Ask::Once => NlmF::REQUEST | NlmF::ACK,
-            Ask::List => NlmF::REQUEST | NlmF::DUMP,
+            RequestKind::Once => NlmF::REQUEST | NlmF::ACK,
+            RequestKind::List => NlmF::REQUEST | NlmF::DUMP,
         };
         let message: Nlmsghdr<u16, Genlmsghdr<u8, u16>> = NlmsghdrBuilder::default()
             .nl_type(self.id)

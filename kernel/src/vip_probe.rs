@@ -44,12 +44,12 @@ pub struct Passages(Mutex<Sockets>);
 struct Sockets {
     outlet: Option<Arc<Outlet>>,
     links: Option<Arc<Addresses>>,
-    ears: BTreeMap<IpAddr, Ear>,
+    ears: BTreeMap<IpAddr, ReplyListener>,
 }
 
-/// Hears what comes to one of this machine's addresses, until it is dropped.
+/// Receives packets for one of this machine's addresses, until it is dropped.
 #[derive(Debug)]
-struct Ear {
+struct ReplyListener {
     socket: Arc<AnswerSocket>,
     from: BTreeSet<IpAddr>,
     waiting: Waiting,
@@ -167,8 +167,12 @@ impl Passages {
         let (socket, waiting) = (Arc::new(AnswerSocket::open(own, &[vip])?), Waiting::default());
         let mut reader = JoinSet::new();
         reader.spawn(read(Arc::clone(&socket), Arc::clone(&waiting)));
-        let ear =
-            Ear { socket, from: [vip].into(), waiting: Arc::clone(&waiting), _reader: reader };
+        let ear = ReplyListener {
+            socket,
+            from: [vip].into(),
+            waiting: Arc::clone(&waiting),
+            _reader: reader,
+        };
         sockets.ears.insert(own, ear);
         Ok(waiting)
     }

@@ -11,7 +11,7 @@ use lvsmesh_core::model::{
     Check, CheckKind, Document, Fleet, NodeId, Pool, RealServer, Role, Service, Sorry, Vip,
 };
 use lvsmesh_core::placement::wanted;
-use lvsmesh_core::probing::{Opinions, ProbeScheduler};
+use lvsmesh_core::probing::{HealthViewTracker, ProbeScheduler};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
 
@@ -29,7 +29,7 @@ const TICK: Duration = Duration::from_millis(250);
 /// What one director sees.
 struct Director {
     rounds: ProbeScheduler,
-    opinions: Opinions,
+    opinions: HealthViewTracker,
     /// Real servers that it does not reach.
     lost: BTreeSet<u8>,
     /// It has no processor time before that moment.
@@ -94,7 +94,7 @@ impl Site {
         assert_eq!(outcome, lvsmesh_core::command::Outcome::Applied { revision: 1 });
         let director = |_| Director {
             rounds: ProbeScheduler::sparse(usize::MAX),
-            opinions: Opinions::default(),
+            opinions: HealthViewTracker::default(),
             lost: BTreeSet::new(),
             stalls: Mono(0),
         };

@@ -24,7 +24,7 @@ use Access::{Anybody, Node, Role, RoleOrOwn};
 use OperatorRole::{Admin, Editor, Operator, Viewer};
 
 use crate::fleet::call_error::CallError;
-use crate::fleet::leader_forwarding::Behalf;
+use crate::fleet::leader_forwarding::ForwardedCaller;
 use crate::fleet::removal_detection::NonMember;
 use crate::raft::Applied;
 use crate::telemetry::propagate;
@@ -165,7 +165,7 @@ impl Authorization {
         &self,
         path: &str,
         certificate: Option<&[u8]>,
-        behalf: Option<Behalf>,
+        behalf: Option<ForwardedCaller>,
     ) -> Result<(Caller, Grant, Rpc), CallError> {
         let rpc = RPCS
             .into_iter()
@@ -242,7 +242,7 @@ fn operator(
 /// A node's agent, perhaps for somebody who has asked it.
 fn node(
     rpc: Rpc,
-    behalf: Option<Behalf>,
+    behalf: Option<ForwardedCaller>,
     peer: &Peer,
     certificate: &[u8],
     state: &State,
@@ -265,7 +265,7 @@ fn node(
     };
     match (rpc.grant(role, own), behalf) {
         (Ok(grant), _) => Ok(grant.unwrap_or(Grant { role, only: None })),
-        (Err(needed), Some(Behalf { author, role })) if believed => {
+        (Err(needed), Some(ForwardedCaller { author, role })) if believed => {
             Err(lack(author, role, needed, state))
         }
         (Err(_), _) => Err(CallError::NoOperator { peer: peer.clone() }),
@@ -352,7 +352,7 @@ where
                 .get::<TlsConnectInfo<TcpConnectInfo>>()
                 .and_then(TlsConnectInfo::peer_certs);
             let leaf = certificates.as_ref().and_then(|chain| chain.first());
-            let behalf = Behalf::of(request.headers());
+            let behalf = ForwardedCaller::of(request.headers());
             self.authority.decide(request.uri().path(), leaf.map(CertificateDer::as_ref), behalf)
         };
         let (caller, grant, rpc) = match decision {
@@ -452,8 +452,8 @@ mod tests {
         Pem::iter_from_buffer(&pem).next().unwrap().unwrap().contents
     }
 
-    fn passed_on(role: OperatorRole) -> Option<Behalf> {
-        Some(Behalf { author: "operator/ada".into(), role })
+    fn passed_on(role: OperatorRole) -> Option<ForwardedCaller> {
+        Some(ForwardedCaller { author: "operator/ada".into(), role })
     }
 
     #[test]

@@ -22,8 +22,8 @@ pub(crate) struct Traces {
     pub(crate) memory: TraceBuffer,
 }
 
-/// What one node has said.
-struct Heard {
+/// One node's response.
+struct NodeSpans {
     member: Member,
     answer: Result<(RecallResponse, Offset), String>,
 }
@@ -60,7 +60,7 @@ pub(super) async fn trace(
 
     let mut trace_id = String::new();
     let (mut steps, mut nodes) = (Vec::new(), Vec::new());
-    for Heard { member, answer } in heard {
+    for NodeSpans { member, answer } in heard {
         let node = member.name;
         let (answer, offset) = match answer {
             Ok(answer) => answer,
@@ -129,7 +129,7 @@ async fn ask(
     context: &CallContext,
     members: Vec<Member>,
     revision: u64,
-) -> Vec<Heard> {
+) -> Vec<NodeSpans> {
     let until = context.deadline.min(Instant::now() + traces.fleet.timeouts.answer);
     let mut tasks = JoinSet::new();
     for member in members {
@@ -138,7 +138,7 @@ async fn ask(
             let request = RecallRequest { revision };
             if member.id == traces.fleet.identity.id {
                 let answer = Ok((recall(&traces, &request), Offset::default()));
-                return Heard { member, answer };
+                return NodeSpans { member, answer };
             }
             let mut peer = traces.fleet.channels.peer(member.grpc);
             let asked = now_us();
@@ -151,7 +151,7 @@ async fn ask(
                 Ok(Err(status)) => Err(fault(&status)),
                 Err(_) => Err("request timed out".to_owned()),
             };
-            Heard { member, answer }
+            NodeSpans { member, answer }
         });
     }
     let mut heard = tasks.join_all().await;

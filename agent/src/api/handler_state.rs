@@ -3,7 +3,7 @@
 use super::pending_change::Changes;
 use crate::api::change_trace::Traces;
 use crate::api::push_pool_members::PoolSync;
-use crate::controllers::real_server_order_sync::HashOrder;
+use crate::controllers::hash_scheduler_sync::HashOrder;
 use crate::controllers::vip_handover::Handover;
 use crate::doctor::Doctor;
 use crate::fleet::clone_detection::CloneDetector;

@@ -28,15 +28,15 @@ use crate::tls::peer_identity::{Caller, PeerKind};
 /// Longest life of a certificate.
 const LONGEST: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
-/// What is asked for.
-struct Wish {
+/// A validated request for an operator's certificate.
+struct CertificateRequest {
     name: String,
     role: OperatorRole,
     lifetime: Duration,
     request: issuer::Request,
 }
 
-impl Wish {
+impl CertificateRequest {
     fn of(message: &v1::CreateOperatorRequest) -> Result<Self, CallError> {
         let wrong = |field, reason: String| CallError::Field { field, reason };
         let v1::CreateOperatorRequest { name, role, lifetime_ms, request } = message;
@@ -67,7 +67,7 @@ pub(super) async fn create(
     let keys = pki.keys.as_ref().ok_or(CallError::NoOperators)?;
     let context = CallContext::from_call(&request, "", false);
     let message = request.into_inner();
-    let wish = Wish::of(&message)?;
+    let wish = CertificateRequest::of(&message)?;
     pki.fleet
         .leader
         .call(
@@ -103,7 +103,7 @@ pub(super) async fn renew(
     let issuer =
         pki.keys.iter().flat_map(KeyStore::issuers).find(|issuer| issuer.pin() == to.into());
     let Some((own, issuer)) = own.max_by_key(|it| it.end_ms).zip(issuer) else { return Ok(None) };
-    let wish = Wish::of(&v1::CreateOperatorRequest {
+    let wish = CertificateRequest::of(&v1::CreateOperatorRequest {
         name: own.name.clone(),
         role: own.role.to_string(),
         lifetime_ms: own.end_ms.saturating_sub(unix_ms()),
@@ -117,7 +117,7 @@ async fn issue(
     fleet: &FleetHandle,
     issuer: &Issuer,
     ahead_by: Option<ca_rotation::Pin>,
-    wish: &Wish,
+    wish: &CertificateRequest,
     context: &CallContext,
 ) -> Result<v1::CreateOperatorResponse, CallError> {
     let fleet_name = fleet.identity.fleet.clone();
@@ -259,7 +259,7 @@ mod tests {
             lifetime_ms: 1000,
             request: issuer::Request::write(&KeyPair::generate().unwrap()).unwrap(),
         };
-        assert!(Wish::of(&good()).is_ok());
+        assert!(CertificateRequest::of(&good()).is_ok());
         #[rustfmt::skip]
         let cases = [
             ("name",        v1::CreateOperatorRequest { name: "Ada Lovelace".into(), ..good() }),
@@ -270,7 +270,7 @@ mod tests {
             ("request",     v1::CreateOperatorRequest { request: vec![1], ..good() }),
         ];
         for (expected, message) in cases {
-            let Err(CallError::Field { field, .. }) = Wish::of(&message) else {
+            let Err(CallError::Field { field, .. }) = CertificateRequest::of(&message) else {
                 panic!("{message:?} was taken")
             };
             assert_eq!(field, expected);

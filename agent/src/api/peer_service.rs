@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::handler_state::Handles;
 use super::real_server_readiness::Reports;
 use super::{ca, change_trace, dry_run, enrolment};
-use crate::controllers::{failback, local_journal_commit, real_server_order_sync};
+use crate::controllers::{failback, hash_scheduler_sync, local_journal_commit};
 use crate::doctor::state_consistency;
 use crate::fleet::call_error::CallError;
 use crate::fleet::leader_forwarding::CallContext;
@@ -424,7 +424,7 @@ impl Peer for PeerService {
     ) -> Result<Response<wire::OrderResponse>, Status> {
         let doing = "read the order of real servers";
         let answer =
-            real_server_order_sync::told(&self.handles.hash_order, &request.into_inner()).await;
+            hash_scheduler_sync::told(&self.handles.hash_order, &request.into_inner()).await;
         Ok(Response::new(answer.map_err(|error| failed(&self.handles.fleet, doing, error))?))
     }
 }

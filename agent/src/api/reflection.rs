@@ -35,31 +35,33 @@ fn builder() -> Result<Builder<'static>, Error> {
 /// The service for clients of today.
 pub(super) fn current(
     shutdown: &CancellationToken,
-) -> Result<Ending<v1::ServerReflectionServer<impl v1::ServerReflection + use<>>>, Error> {
-    Ok(Ending { inner: builder()?.build_v1()?, shutdown: shutdown.clone() })
+) -> Result<UntilShutdown<v1::ServerReflectionServer<impl v1::ServerReflection + use<>>>, Error> {
+    Ok(UntilShutdown { inner: builder()?.build_v1()?, shutdown: shutdown.clone() })
 }
 
 /// The one for older clients.
 pub(super) fn older(
     shutdown: &CancellationToken,
-) -> Result<Ending<v1alpha::ServerReflectionServer<impl v1alpha::ServerReflection + use<>>>, Error>
-{
-    Ok(Ending { inner: builder()?.build_v1alpha()?, shutdown: shutdown.clone() })
+) -> Result<
+    UntilShutdown<v1alpha::ServerReflectionServer<impl v1alpha::ServerReflection + use<>>>,
+    Error,
+> {
+    Ok(UntilShutdown { inner: builder()?.build_v1alpha()?, shutdown: shutdown.clone() })
 }
 
 /// A service whose clients have asked their last question when the agent stops. They keep their streams open for as long as they run, and the server waits for
 /// every stream.
 #[derive(Clone, Debug)]
-pub(super) struct Ending<S> {
+pub(super) struct UntilShutdown<S> {
     inner: S,
     shutdown: CancellationToken,
 }
 
-impl<S: NamedService> NamedService for Ending<S> {
+impl<S: NamedService> NamedService for UntilShutdown<S> {
     const NAME: &'static str = S::NAME;
 }
 
-impl<S: Service<Request<Body>>> Service<Request<Body>> for Ending<S> {
+impl<S: Service<Request<Body>>> Service<Request<Body>> for UntilShutdown<S> {
     type Response = S::Response;
     type Error = S::Error;
     type Future = S::Future;

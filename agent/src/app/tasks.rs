@@ -9,11 +9,11 @@ use tokio::task::{JoinError, JoinSet};
 
 use super::error::{AppError, system};
 
-/// A task that ended: its name, and how.
-pub(super) type Ended = (&'static str, Result<(), AppError>);
+/// The name and result of a task that has finished.
+pub(super) type TaskExit = (&'static str, Result<(), AppError>);
 
 /// Starts tasks, each with the name that an error gives it.
-pub(super) struct Spawner<'a>(pub(super) &'a mut JoinSet<Ended>);
+pub(super) struct Spawner<'a>(pub(super) &'a mut JoinSet<TaskExit>);
 
 impl Spawner<'_> {
     pub(super) fn part(
@@ -63,7 +63,7 @@ impl Spawner<'_> {
     }
 }
 
-pub(super) fn why_ended(ended: Option<Result<Ended, JoinError>>) -> AppError {
+pub(super) fn why_ended(ended: Option<Result<TaskExit, JoinError>>) -> AppError {
     match ended {
         Some(Ok((_, Err(error)))) => error,
         Some(Ok((part, Ok(())))) => AppError::Ended { part },

@@ -14,7 +14,7 @@ use crate::api::{Changes, Handles, PoolSync, Traces};
 use crate::controllers::failover_readiness;
 use crate::controllers::{
     auto_rollback, cluster_event_recorder, director_ranking, election_priority, failback,
-    failover_trace, local_journal_commit, membership, override_expiry, real_server_order_sync,
+    failover_trace, hash_scheduler_sync, local_journal_commit, membership, override_expiry,
     real_server_readiness, uplinks, vip_handover,
 };
 use crate::discovery::push_queue::PushQueues;
@@ -96,7 +96,7 @@ impl Wiring {
                 tracked: local.tracked.clone(),
                 failback: local.failback.clone(),
             },
-            hash_order: real_server_order_sync::HashOrder {
+            hash_order: hash_scheduler_sync::HashOrder {
                 fleet: fleet.clone(),
                 rounds: rounds.subscribe(),
                 report: local.report.clone(),
@@ -219,7 +219,7 @@ impl Wiring {
         spawn.fallible("reconciler", reconcile::run(reconciler, self.stop()));
         spawn.part(
             "hash order",
-            self.once_needed(real_server_order_sync::run(
+            self.once_needed(hash_scheduler_sync::run(
                 self.handles.hash_order.clone(),
                 unordered,
                 self.stop(),

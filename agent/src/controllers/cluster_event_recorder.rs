@@ -9,7 +9,7 @@ use std::time::Duration;
 use lvsmesh_core::command::{Command, SourceStatus};
 use lvsmesh_core::events::{Fact, Leads, Look, NodeMonitor, Partner, Partners};
 use lvsmesh_core::model::{Member, NodeId, redacted};
-use lvsmesh_core::probing::Opinion;
+use lvsmesh_core::probing::HealthView;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
@@ -154,8 +154,8 @@ fn failing(monitor: &EventMonitor, state: &State) -> BTreeMap<Partner, String> {
     sources.chain(registries).chain(targets).collect()
 }
 
-fn opinion(answer: &SelfResponse) -> Opinion {
-    answer.opinion.clone().map(Opinion::from).unwrap_or_default()
+fn opinion(answer: &SelfResponse) -> HealthView {
+    answer.opinion.clone().map(HealthView::from).unwrap_or_default()
 }
 
 fn leads(status: &RaftStatus) -> Leads {

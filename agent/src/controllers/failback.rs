@@ -44,7 +44,7 @@ async fn watch_over(handover: &Handover) {
     let mut tenure = handover.fleet.lease.tenure.clone();
     let mut looks = interval(LOOK);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut guide = Guide::default();
+    let mut guide = FailbackController::default();
     let mut heard = 0;
     loop {
         tokio::select! {
@@ -63,15 +63,15 @@ async fn watch_over(handover: &Handover) {
     }
 }
 
-/// What is kept between two looks.
+/// State that is kept between two evaluations.
 #[derive(Debug, Default)]
-struct Guide {
+struct FailbackController {
     machine: Machine,
     /// When connections were last compared, with whom, and the outcome.
     compared: Option<(Instant, Member, Result<(), String>)>,
 }
 
-impl Guide {
+impl FailbackController {
     async fn turn(&mut self, handover: &Handover) {
         // Without a quorum nothing can be moved, and what is seen meanwhile must not count towards a move.
         let unleased = handover.fleet.lease.outlook.borrow().unleased.is_some();

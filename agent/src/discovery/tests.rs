@@ -95,7 +95,7 @@ impl Usage for Idle {
 async fn follows(log: Log, seen: watch::Receiver<RaftStatus>, remarks: SourceWarnings) {
     let state = log.state.subscribe();
     let secrets = Secrets::below("/".as_ref());
-    let means = Means { remarks, secrets, pushed: PushQueues::default(), usage: Idle };
+    let means = SourceContext { remarks, secrets, pushed: PushQueues::default(), usage: Idle };
     while_leading(log, state, seen, |proposer, state| lead(proposer, state, means.clone())).await;
 }
 

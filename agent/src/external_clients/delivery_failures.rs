@@ -61,9 +61,9 @@ impl DeliveryFailures {
 }
 
 /// Forgets all failures when it is dropped: a node that no longer sends has no failing targets.
-pub(crate) struct Forgetful(pub(crate) DeliveryFailures);
+pub(crate) struct ClearOnDrop(pub(crate) DeliveryFailures);
 
-impl Drop for Forgetful {
+impl Drop for ClearOnDrop {
     fn drop(&mut self) {
         self.0.forget(|_| false);
     }

@@ -147,16 +147,16 @@ impl CallContext {
     }
 }
 
-/// Somebody for whom another agent asks.
+/// The caller whose request another agent has forwarded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Behalf {
+pub(crate) struct ForwardedCaller {
     /// As the other agent says.
     pub(crate) author: String,
     /// What they may do: everything, where a version before roles says nothing of them. A role that only a later version knows allows no more than to look.
     pub(crate) role: OperatorRole,
 }
 
-impl Behalf {
+impl ForwardedCaller {
     /// `None`: nobody has passed the call on.
     pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
         let role = match headers.get(ROLE) {
@@ -438,7 +438,7 @@ mod tests {
             let pairs = pairs.iter().map(|(name, value)| {
                 (http::HeaderName::from_static(name), http::HeaderValue::from_static(value))
             });
-            Behalf::of(&pairs.collect()).map(|behalf| behalf.role)
+            ForwardedCaller::of(&pairs.collect()).map(|behalf| behalf.role)
         };
         assert_eq!(headers(&[(ROLE, "admin")]), None, "nobody has passed it on");
         assert_eq!(headers(&[(FORWARDED, "1")]), Some(OperatorRole::Admin));

@@ -8,7 +8,7 @@ use lvsmesh_core::director_ranking::{self, Fitness};
 use lvsmesh_core::model::{Member, NodeId, Role};
 use lvsmesh_core::placement::ListenAddress;
 use lvsmesh_core::plan::ServiceKey;
-use lvsmesh_core::probing::Opinion;
+use lvsmesh_core::probing::HealthView;
 use lvsmesh_core::{placement, state::State};
 use lvsmesh_proto::convert::{Entry, decode_entry};
 use lvsmesh_proto::internal::v1::{SelfRequest, SelfResponse};
@@ -89,7 +89,7 @@ impl FleetHandle {
         // Standbys compare their health checks with the log, which may be behind the holder.
         let local = uncommitted(&answers).map(|entry| entry.command).collect::<Vec<_>>();
         for wire in answers.values_mut().flatten().filter_map(|answer| answer.opinion.as_mut()) {
-            let mut opinion = Opinion::from(wire.clone());
+            let mut opinion = HealthView::from(wire.clone());
             opinion.discount(&local);
             *wire = (&opinion).into();
         }

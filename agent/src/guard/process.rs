@@ -26,7 +26,7 @@ use nix::sys::signal::{SigSet, Signal};
 
 use super::liveness_lock::{LOCK, outlive, take_lock};
 use super::protocol::{Credentials, Goodbye};
-use super::shared_memory::{LOOKS, SharedMemory, Standstill};
+use super::shared_memory::{HangDetector, LOOKS, SharedMemory};
 use super::{Line, Vip};
 use crate::transport::lease_hmac::Authenticator;
 
@@ -157,7 +157,7 @@ struct Watcher {
     agent: Option<ProcessHandle>,
     /// The guard has killed the agent.
     killed: bool,
-    standstill: Standstill,
+    standstill: HangDetector,
     /// The beginning of a line whose end has not come yet.
     rest: Vec<u8>,
     /// Where the agent's lock shows that it lives.

@@ -79,9 +79,9 @@ impl SharedMemory {
     }
 }
 
-/// Finds out whether the lease thread hangs, by looking at the page at regular intervals.
+/// Detects a hung lease thread by polling the shared memory.
 #[derive(Debug, Default)]
-pub(super) struct Standstill {
+pub(super) struct HangDetector {
     turns: u64,
     looks: u32,
 }
@@ -90,7 +90,7 @@ pub(super) struct Standstill {
 /// processor itself draws no wrong conclusion.
 pub(super) const LOOKS: u32 = 8;
 
-impl Standstill {
+impl HangDetector {
     /// Looks once. Returns whether the lease thread hangs.
     pub(super) fn look(&mut self, page: &SharedMemory) -> bool {
         let turns = page.turns();
@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn only_a_holder_that_makes_no_turn_stands_still() {
         let page = page();
-        let mut standstill = Standstill::default();
+        let mut standstill = HangDetector::default();
         for _ in 0..100 {
             assert!(!standstill.look(&page), "it holds nothing");
         }

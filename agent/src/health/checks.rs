@@ -18,7 +18,7 @@ use super::connect::ProbeResult;
 use super::pending_results::Progress;
 use super::probe::{Probe, ProbeKind};
 use super::remote_probe::RemoteProbe;
-use super::second_opinion::Question;
+use super::second_opinion::HedgedProbe;
 use crate::transport::channels::Channels;
 
 /// Of the descriptors that this process may open, probes take one in so many: the rest is for other agents, clients and the kernel.
@@ -118,9 +118,9 @@ impl Checks {
     }
 
     /// Whom to ask before a failure of that probe counts.
-    pub(super) fn second_opinion(&self, query: &Query) -> Option<Question> {
+    pub(super) fn second_opinion(&self, query: &Query) -> Option<HedgedProbe> {
         let second = self.decides.then(|| self.rounds.second_opinion(query, self.means.own))??;
-        Some(Question::new(second, query, &self.means.channels))
+        Some(HedgedProbe::new(second, query, &self.means.channels))
     }
 
     /// Takes the probes that are due, but no more than `most`.

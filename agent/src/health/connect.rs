@@ -13,8 +13,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpSocket, TcpStream, UdpSocket};
 use tokio_rustls::client::TlsStream;
 
-use super::self_connection;
 use super::source_address::ProbeSource;
+use super::tcp_self_connect;
 use crate::external_clients::tls::{Encryption, Unencrypted};
 
 /// What a probe has found, with the reason in a few words that are the same for the same trouble.
@@ -92,7 +92,7 @@ pub(super) async fn connect(target: &Target) -> Result<Box<dyn Connection>, Prob
         let socket = if at.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         target.leaving.prepare(&socket)?;
         let stream = socket.connect(at).await?;
-        self_connection::refuse(&stream, at)?;
+        tcp_self_connect::refuse(&stream, at)?;
         Ok(Box::new(stream) as _)
     }
     .await;
@@ -138,7 +138,7 @@ pub(super) async fn datagrams(target: &Target) -> Result<UdpSocket, ProbeResult>
     let socket = open().map_err(|error| ProbeResult::Unasked(reason(&error)))?;
     let target = target.at;
     let connected =
-        socket.connect(target).await.and_then(|()| self_connection::refuse(&socket, target));
+        socket.connect(target).await.and_then(|()| tcp_self_connect::refuse(&socket, target));
     connected.map_err(|error| unconnected(target, &error))?;
     Ok(socket)
 }

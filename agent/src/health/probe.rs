@@ -24,7 +24,7 @@ use super::remote_probe::RemoteProbe;
 use super::source_address::ProbeSource;
 use super::tcp_probe::TcpConnect;
 use crate::external_clients::tls::Encryption;
-use http_get::Question;
+use http_get::HttpProbe;
 
 /// What is to be probed, and how.
 #[derive(Clone, Debug)]
@@ -41,19 +41,19 @@ pub(super) enum ProbeKind {
     /// Opens a connection, with a TLS handshake or without, and closes it.
     Connect(Option<Encryption>),
     /// Asks for a page.
-    Page(Arc<Question>, Option<Encryption>),
+    Page(Arc<HttpProbe>, Option<Encryption>),
     /// Runs the program of that name; `dynamic`: its exit status may be a weight.
     Command { allowed: Arc<AllowedPrograms>, name: String, dynamic: bool },
     /// Reads that file.
     File(Arc<Path>),
     /// Asks for a DNS record.
-    Lookup(Arc<dns::Question>),
+    Lookup(Arc<dns::DnsProbe>),
     /// Greets a mail server, under that name.
     Mail(Option<String>),
     /// Sends a datagram.
-    Datagram(Arc<udp::Question>),
+    Datagram(Arc<udp::UdpProbe>),
     /// Asks a gRPC server for its health.
-    Health(Arc<grpc::Question>, Option<Encryption>),
+    Health(Arc<grpc::GrpcProbe>, Option<Encryption>),
     /// Asks the machine for an echo.
     Ping,
     /// Has the real server's own agent probe.
@@ -75,7 +75,7 @@ impl ProbeKind {
             CheckKind::Http | CheckKind::Https => {
                 let page = check.page.clone().unwrap_or_default();
                 Self::Page(
-                    Arc::new(Question::new(check.host.clone(), page, Arc::clone(allowed))),
+                    Arc::new(HttpProbe::new(check.host.clone(), page, Arc::clone(allowed))),
                     encryption,
                 )
             }
@@ -89,16 +89,16 @@ impl ProbeKind {
             }
             CheckKind::Dns => {
                 let lookup = check.lookup.clone().unwrap_or_default();
-                Self::Lookup(Arc::new(dns::Question::from(&lookup)))
+                Self::Lookup(Arc::new(dns::DnsProbe::from(&lookup)))
             }
             CheckKind::Smtp => Self::Mail(check.helo.clone()),
             CheckKind::Udp => {
                 let exchange = check.exchange.clone().unwrap_or_default();
-                Self::Datagram(Arc::new(udp::Question::from(&exchange)))
+                Self::Datagram(Arc::new(udp::UdpProbe::from(&exchange)))
             }
             CheckKind::Grpc | CheckKind::Grpcs => {
                 let service = check.service.clone().unwrap_or_default();
-                let question = grpc::Question { host: check.host.clone(), service };
+                let question = grpc::GrpcProbe { host: check.host.clone(), service };
                 Self::Health(Arc::new(question), encryption)
             }
             CheckKind::Ping => Self::Ping,
@@ -114,7 +114,7 @@ impl ProbeKind {
             Self::File(file) => format!("reading {}", file.display()),
             Self::Lookup(question) => question.what(target),
             Self::Mail(_) => smtp::what(target),
-            Self::Datagram(_) => udp::Question::what(target),
+            Self::Datagram(_) => udp::UdpProbe::what(target),
             Self::Health(question, _) => question.what(target),
             Self::Ping => ping::what(target),
             Self::Delegate(_) | Self::Unable(_) => format!("a probe of {target}"),
@@ -202,7 +202,7 @@ impl Probe {
 /// Whether a probe of that check passes when its timeout ends.
 pub(super) fn passes_by_silence(check: &Check) -> bool {
     check.kind == CheckKind::Udp
-        && udp::Question::from(&check.exchange.clone().unwrap_or_default()).needs_no_answer()
+        && udp::UdpProbe::from(&check.exchange.clone().unwrap_or_default()).needs_no_answer()
 }
 
 /// Makes a probe.

@@ -16,8 +16,8 @@ use super::probe::passes_by_silence;
 use super::remote_probe::found;
 use crate::transport::channels::Channels;
 
-/// The question for one probe.
-pub(super) struct Question {
+/// A probe that the other directors repeat if it fails or is slow.
+pub(super) struct HedgedProbe {
     channels: Channels,
     second: SecondOpinion,
     timing: Timing,
@@ -44,7 +44,7 @@ impl Timing {
     }
 }
 
-impl Question {
+impl HedgedProbe {
     pub(super) fn new(second: SecondOpinion, query: &Query, channels: &Channels) -> Self {
         Self { channels: channels.clone(), second, timing: Timing::of(&query.settings) }
     }

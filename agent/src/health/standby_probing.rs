@@ -2,14 +2,14 @@
 //!
 //! With routed VIP groups the leader runs it too, because a second opinion can overrule its own probes.
 //!
-//! *In*: the pools that ask for checks, and the results of probes. *Out*: an [`Opinion`], which this node tells whoever asks for its status, and the
+//! *In*: the pools that ask for checks, and the results of probes. *Out*: an [`HealthView`], which this node tells whoever asks for its status, and the
 //! [`RoutedResults`] for its own table and routes.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::model::{Member, NodeId};
-use lvsmesh_core::probing::{Opinion, Opinions, ProbeScheduler, RoutedResults};
+use lvsmesh_core::probing::{HealthView, HealthViewTracker, ProbeScheduler, RoutedResults};
 use tokio::sync::watch;
 use tokio::time::interval;
 use tokio_util::sync::CancellationToken;
@@ -27,7 +27,7 @@ const LOOK: Duration = Duration::from_secs(1);
 pub async fn run(
     serving: ServedState,
     means: CheckResources,
-    shown: Arc<watch::Sender<Opinion>>,
+    shown: Arc<watch::Sender<HealthView>>,
     routed: watch::Sender<RoutedResults>,
     shutdown: CancellationToken,
 ) {
@@ -40,7 +40,7 @@ pub async fn run(
                 () = until_needed(&serving, means.own, false) => {}
                 () = follow(serving.subscribe(), checks, means.most(), &shown, &routed) => return,
             }
-            shown.send_replace(Opinion::default());
+            shown.send_replace(HealthView::default());
             routed.send_replace(RoutedResults::default());
         }
     };
@@ -69,11 +69,11 @@ async fn follow(
     mut state: watch::Receiver<Applied>,
     mut checks: Checks,
     most: usize,
-    shown: &watch::Sender<Opinion>,
+    shown: &watch::Sender<HealthView>,
     routed: &watch::Sender<RoutedResults>,
 ) {
     let mut probes = InFlight::new(most);
-    let mut opinions = Opinions::default();
+    let mut opinions = HealthViewTracker::default();
     let mut looks = interval(LOOK);
     state.mark_changed();
     loop {
@@ -125,12 +125,12 @@ mod tests {
         let mut fleet = TestFleet::with(document);
         let (sender, state) = watch::channel(fleet.applied());
         let checks = Checks::new(means(LVS_2), ProbeScheduler::sparse(99));
-        let shown = watch::Sender::new(Opinion::default());
+        let shown = watch::Sender::new(HealthView::default());
         let mut seen = shown.subscribe();
         let duty = tokio::spawn(async move {
             follow(state, checks, 9, &shown, &watch::Sender::default()).await;
         });
-        let mut wait = async |what: fn(&Opinion) -> bool| {
+        let mut wait = async |what: fn(&HealthView) -> bool| {
             let seen = timeout(Duration::from_secs(60), seen.wait_for(what)).await;
             seen.expect("the opinion changes").unwrap().clone()
         };

@@ -12,7 +12,7 @@ use socket2::{Domain, SockRef, Socket, Type};
 use tokio::net::TcpStream;
 
 use super::connect::{ProbeResult, Target, reason, unconnected};
-use super::self_connection;
+use super::tcp_self_connect;
 
 /// A connection that has been asked for. Dropping it closes it with a FIN: servers log resets.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ impl TcpConnect {
             socket.set_tcp_quickack(false)?;
             match socket.connect(&at.into()) {
                 Err(error) if error.raw_os_error() != Some(Errno::EINPROGRESS as i32) => Err(error),
-                Ok(()) | Err(_) => self_connection::refuse(&socket, at).map(|()| socket),
+                Ok(()) | Err(_) => tcp_self_connect::refuse(&socket, at).map(|()| socket),
             }
         };
         open().map(|socket| Self { socket, at }).map_err(|error| unconnected(at, &error))

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 use super::command::{AllowedPrograms, found};
 use super::connect::{ProbeResult, reason};
 use super::probe::file;
-use super::self_connection;
+use super::tcp_self_connect;
 use super::track::results::Reading;
 use super::track::results::Tracked;
 use crate::config::Config;
@@ -183,7 +183,7 @@ impl Follower<'_> {
             Target::Port(address) => {
                 let connected = TcpStream::connect(address).await;
                 connected
-                    .and_then(|stream| self_connection::refuse(&stream, *address))
+                    .and_then(|stream| tcp_self_connect::refuse(&stream, *address))
                     .map_err(|error| format!("connecting to {address}: {}", reason(&error)))
             }
         }

@@ -68,11 +68,11 @@ const MOST: usize = 16;
 /// The odd adverts that one group has heard.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Mismatches {
-    seen: BTreeMap<(IpAddr, Reason), Oddity>,
+    seen: BTreeMap<(IpAddr, Reason), MismatchRecord>,
 }
 
 #[derive(Clone, Debug)]
-struct Oddity {
+struct MismatchRecord {
     /// Of the first, so that the line stays the same while they come.
     text: String,
     last: Mono,
@@ -89,7 +89,7 @@ impl Mismatches {
         if self.seen.len() >= MOST {
             return false;
         }
-        self.seen.insert((source, reason), Oddity { text: text.to_owned(), last: now });
+        self.seen.insert((source, reason), MismatchRecord { text: text.to_owned(), last: now });
         true
     }
 

@@ -29,9 +29,9 @@ pub(super) struct Armed {
     things: BTreeSet<Guarded>,
 }
 
-/// What the attaching thread is to do.
+/// A job for the thread that attaches the filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Errand {
+enum FilterJob {
     Attach(u32),
     Detach(u32),
     /// Remove gates that an earlier run has left, except on these interfaces.
@@ -43,7 +43,7 @@ enum Errand {
 pub(super) struct Gates {
     /// `Err`: why there is none.
     gate: Result<Gate, Ungated>,
-    errands: Option<(Sender<Errand>, JoinHandle<()>)>,
+    errands: Option<(Sender<FilterJob>, JoinHandle<()>)>,
     /// Interfaces that it is to be attached to.
     wanted: BTreeSet<u32>,
     attached: BTreeSet<u32>,
@@ -89,7 +89,7 @@ impl Gates {
         }
     }
 
-    fn send(&self, context: Errand) {
+    fn send(&self, context: FilterJob) {
         if let Some((errands, _)) = &self.errands
             && errands.send(context).is_err()
         {
@@ -112,8 +112,8 @@ impl Gates {
     }
 
     /// Asks the attaching thread.
-    fn context(&self, ifindex: u32) -> Errand {
-        if self.gate.is_ok() { Errand::Attach(ifindex) } else { Errand::Detach(ifindex) }
+    fn context(&self, ifindex: u32) -> FilterJob {
+        if self.gate.is_ok() { FilterJob::Attach(ifindex) } else { FilterJob::Detach(ifindex) }
     }
 
     /// Takes the outcome for an interface. The guard hears of it once the groups that are claimed there are [armed](Self::vouch).
@@ -182,7 +182,7 @@ impl Gates {
             if let Some(guard) = guard {
                 guard.ungate(gone);
             }
-            self.send(Errand::Detach(gone));
+            self.send(FilterJob::Detach(gone));
         }
         for &ifindex in used {
             self.wanted.insert(ifindex);
@@ -193,7 +193,7 @@ impl Gates {
     /// Removes, once, the gates that an earlier run has left on interfaces without a group.
     pub(super) fn sweep(&mut self) {
         if !std::mem::replace(&mut self.swept, true) {
-            self.send(Errand::Sweep(self.wanted.clone()));
+            self.send(FilterJob::Sweep(self.wanted.clone()));
         }
     }
 
@@ -345,7 +345,7 @@ fn sweep(routes: &mut RouteSocket, used: &BTreeSet<u32>) -> Result<(), Errno> {
 fn run_errands(
     program: Option<Arc<Program>>,
     inputs: LeaseInputs,
-) -> std::io::Result<(Sender<Errand>, JoinHandle<()>)> {
+) -> std::io::Result<(Sender<FilterJob>, JoinHandle<()>)> {
     let (sender, errands) = mpsc::channel();
     let mut routes = RouteSocket::open()?;
     let run = move || {
@@ -359,14 +359,14 @@ fn run_errands(
         };
         for context in errands {
             match context {
-                Errand::Attach(ifindex) => {
+                FilterJob::Attach(ifindex) => {
                     let Some(program) = &program else { continue };
                     let outcome = program.attach(&mut routes, ifindex);
                     let outcome = outcome.map_err(|error| chain(&error).to_string());
                     inputs.order(Order::Gate { ifindex, outcome });
                 }
-                Errand::Detach(ifindex) => detach(&mut routes, ifindex),
-                Errand::Sweep(used) => {
+                FilterJob::Detach(ifindex) => detach(&mut routes, ifindex),
+                FilterJob::Sweep(used) => {
                     if let Err(error) = sweep(&mut routes, &used) {
                         tracing::warn!(%error, "cannot detach the eBPF filter of a previous run");
                     }

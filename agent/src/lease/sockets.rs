@@ -77,14 +77,14 @@ impl AsFd for Wire {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Transmission {
     /// Another machine has a VIP.
-    Vip(Sighting),
+    Vip(ForeignClaim),
     /// An arbiter is there.
     Arbiter,
 }
 
 /// An advert as one router gets it: version 3's checksum covers the destination.
 #[derive(Clone, Debug)]
-struct Letter {
+struct AddressedAdvert {
     /// `None`: every router on the segment.
     to: Option<IpAddr>,
     advert: Vec<u8>,
@@ -101,7 +101,7 @@ pub(super) struct Segment {
     pub(super) addresses: Vec<PreparedAddress>,
     /// Answers for the addresses instead of the kernel.
     pub(super) responder: Option<Responder>,
-    letters: Vec<Letter>,
+    letters: Vec<AddressedAdvert>,
     /// The priority in adverts. A holder without a lease has another one than the group's.
     priority: u8,
     virtual_mac: Option<Mac>,
@@ -116,9 +116,9 @@ pub(super) struct Segment {
     neighbours: Option<FrameListener>,
 }
 
-/// Another machine said that it has one of the group's addresses.
+/// Another machine's announcement of one of the group's addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Sighting {
+pub(super) struct ForeignClaim {
     pub(super) address: IpAddr,
     pub(super) mac: Mac,
 }
@@ -186,7 +186,12 @@ impl Segment {
             let encode = |advert: &Advert| advert.encode(source, destination, vip.vrrp.checksum);
             let mac = vip.virtual_mac().filter(|_| to.is_none());
             let frame = mac.map(|mac| frame(mac, source, &encode(&advert)));
-            Letter { to, advert: encode(&advert), goodbye: encode(&advert.goodbye()), frame }
+            AddressedAdvert {
+                to,
+                advert: encode(&advert),
+                goodbye: encode(&advert.goodbye()),
+                frame,
+            }
         };
         self.letters = match &vip.vrrp.peers {
             Peers::Multicast => vec![letter(None)],
@@ -246,7 +251,7 @@ impl Segment {
 
     /// What the guard has to say if this process cannot, to each of those who get adverts.
     pub(super) fn farewell(&self, vip: &Vip) -> Vec<guard::Goodbye> {
-        let goodbye = |letter: &Letter| guard::Goodbye {
+        let goodbye = |letter: &AddressedAdvert| guard::Goodbye {
             group: vip.name.clone(),
             interface: vip.interface.clone(),
             ifindex: self.interface.index,
@@ -301,7 +306,7 @@ impl Segment {
                 continue;
             }
             if is(address) {
-                return Some(Transmission::Vip(Sighting { address, mac: packet.sender_mac }));
+                return Some(Transmission::Vip(ForeignClaim { address, mac: packet.sender_mac }));
             }
             if vouches(address) {
                 return Some(Transmission::Arbiter);
@@ -315,7 +320,7 @@ impl Segment {
                 continue;
             }
             if is(address) {
-                return Some(Transmission::Vip(Sighting { address, mac: said.mac }));
+                return Some(Transmission::Vip(ForeignClaim { address, mac: said.mac }));
             }
             if vouches(address) {
                 return Some(Transmission::Arbiter);
@@ -342,7 +347,7 @@ impl Segment {
         self.post(|letter| &letter.goodbye)
     }
 
-    fn post(&self, message: impl Fn(&Letter) -> &Vec<u8>) -> Result<(), Errno> {
+    fn post(&self, message: impl Fn(&AddressedAdvert) -> &Vec<u8>) -> Result<(), Errno> {
         let mut outcome = Ok(());
         // One router that cannot be reached does not keep the others from hearing.
         for letter in &self.letters {

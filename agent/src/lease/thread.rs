@@ -28,7 +28,7 @@ use lvsmesh_core::vrrp::no_quorum_fallback::Input as FallbackInput;
 use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use tokio::sync::watch;
 
-use self::state::{Tell, Thread};
+use self::state::{DirectiveSink, Thread};
 use super::commands::{LeaseReceiver, Order};
 use super::config::{LeaseStartError, LeaseThreadConfig};
 use super::handle::LeaseHandle;
@@ -60,7 +60,7 @@ pub fn spawn(
 pub(super) fn start(
     config: LeaseThreadConfig,
     receiver: LeaseReceiver,
-    tell: Tell,
+    tell: DirectiveSink,
 ) -> Result<(LeaseHandle, JoinHandle<()>), LeaseStartError> {
     let system = |what| move |source: io::Error| LeaseStartError::System { what, source };
     let (tenure, tenure_seen) = watch::channel(Tenure::None);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use lvsmesh_core::command::Command;
 use lvsmesh_core::events::Fact;
 use lvsmesh_core::model::{Mail, Notifications, Webhook, redacted};
-use lvsmesh_core::notify::batching::{Batcher, Patience, Turn};
+use lvsmesh_core::notify::batching::{BatchAction, BatchTiming, Batcher};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::raw_now;
 use tokio::sync::watch;
@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::message::{Delivery, Message};
 use super::{mail, webhook};
-use crate::external_clients::delivery_failures::{DeliveryFailures, Forgetful};
+use crate::external_clients::delivery_failures::{ClearOnDrop, DeliveryFailures};
 use crate::external_clients::secret_files::Secrets;
 use crate::fleet::leader_task::{self, Proposer};
 use crate::fleet::local_service_health::Observer;
@@ -53,7 +53,7 @@ async fn lead<P: Proposer>(
 ) {
     let mut tasks = JoinSet::new();
     let mut running: BTreeMap<String, (Target, AbortHandle)> = BTreeMap::new();
-    let _forgets = Forgetful(undelivered.clone());
+    let _forgets = ClearOnDrop(undelivered.clone());
     state.mark_changed();
     while state.changed().await.is_ok() {
         let wanted = targets(&state.borrow_and_update().state.document().fleet.notifications);
@@ -69,7 +69,7 @@ async fn lead<P: Proposer>(
             if running.contains_key(&name) {
                 continue;
             }
-            let teller = Teller {
+            let teller = TargetSender {
                 name: name.clone(),
                 target: target.clone(),
                 proposer: proposer.clone(),
@@ -101,10 +101,10 @@ fn targets(notifications: &Notifications) -> BTreeMap<String, Target> {
 }
 
 impl Target {
-    const fn patience(&self) -> Patience {
+    const fn patience(&self) -> BatchTiming {
         match self {
-            Self::Mail(_) => Patience::MAIL,
-            Self::Webhook(_) => Patience::WEBHOOK,
+            Self::Mail(_) => BatchTiming::MAIL,
+            Self::Webhook(_) => BatchTiming::WEBHOOK,
         }
     }
 
@@ -116,8 +116,8 @@ impl Target {
     }
 }
 
-/// Tells one target.
-struct Teller<P> {
+/// Delivers events to one target.
+struct TargetSender<P> {
     name: String,
     target: Target,
     proposer: P,
@@ -126,7 +126,7 @@ struct Teller<P> {
     observer: Observer,
 }
 
-impl<P: Proposer> Teller<P> {
+impl<P: Proposer> TargetSender<P> {
     /// Returns when the state will never change again.
     async fn run(&self, mut state: watch::Receiver<Applied>) {
         let mut rhythm = Batcher::new(self.target.patience());
@@ -134,9 +134,9 @@ impl<P: Proposer> Teller<P> {
             let now = state.borrow_and_update().state.clone();
             let turn = self.turn(&mut rhythm, &now);
             let until = match turn {
-                Turn::Wait => Duration::MAX,
-                Turn::Until(moment) => moment.remaining(raw_now()),
-                Turn::Send(upto) => {
+                BatchAction::Wait => Duration::MAX,
+                BatchAction::Until(moment) => moment.remaining(raw_now()),
+                BatchAction::Send(upto) => {
                     self.send(&mut rhythm, &now, upto).await;
                     continue;
                 }
@@ -148,9 +148,9 @@ impl<P: Proposer> Teller<P> {
         }
     }
 
-    fn turn(&self, rhythm: &mut Batcher, state: &State) -> Turn {
+    fn turn(&self, rhythm: &mut Batcher, state: &State) -> BatchAction {
         let events = state.events();
-        let Some(told) = events.known().told.get(&self.name) else { return Turn::Wait };
+        let Some(told) = events.known().told.get(&self.name) else { return BatchAction::Wait };
         // What is not kept any more cannot be repeated.
         let kept = events.all().next().map_or(0, |first| first.number);
         let begun = if told.begun < kept { 0 } else { told.begun };

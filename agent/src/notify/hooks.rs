@@ -14,7 +14,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lvsmesh_core::model::{Member, Vip};
-use lvsmesh_core::notify::hooks::{Part, Quorum, Standing, Told, ToldQuorums, ToldStandings};
+use lvsmesh_core::notify::hooks::{
+    NotifiedGroups, NotifiedQuorums, NotifiedRealServers, Part, Quorum, Standing,
+};
 use lvsmesh_core::placement;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -85,8 +87,8 @@ impl Subscriber {
     }
 }
 
-/// The same, ready to be used.
-enum Teller {
+/// A [`Sink`] that is ready for use.
+enum OpenSink {
     Command(Vec<String>),
     Fifo(Fifo),
     Scripts(BTreeMap<String, NotifyScript>),
@@ -94,15 +96,15 @@ enum Teller {
 
 /// Runs until `shutdown` is cancelled, and says `STOP` then.
 pub async fn run(subscriber: Subscriber, hooks: Hooks, shutdown: CancellationToken) {
-    let mut told = Told::default();
+    let mut told = NotifiedGroups::default();
     let teller = match &subscriber.way {
         Sink::Command(command) if command.is_empty() => None,
-        Sink::Command(command) => Some(Teller::Command(command.clone())),
+        Sink::Command(command) => Some(OpenSink::Command(command.clone())),
         Sink::Scripts(scripts, _) => {
-            (!scripts.is_empty()).then(|| Teller::Scripts(scripts.clone()))
+            (!scripts.is_empty()).then(|| OpenSink::Scripts(scripts.clone()))
         }
         Sink::Fifo(path) => match Fifo::open(path) {
-            Ok(fifo) => Some(Teller::Fifo(fifo)),
+            Ok(fifo) => Some(OpenSink::Fifo(fifo)),
             Err(error) => {
                 let path = path.display();
                 tracing::error!(%path, %error, "cannot use notify.fifo; nothing is written to it");
@@ -122,10 +124,15 @@ pub async fn run(subscriber: Subscriber, hooks: Hooks, shutdown: CancellationTok
     }
 }
 
-async fn follow(teller: &mut Teller, subscriber: &Subscriber, hooks: &Hooks, told: &mut Told) {
-    let mut told_quorums = ToldQuorums::default();
+async fn follow(
+    teller: &mut OpenSink,
+    subscriber: &Subscriber,
+    hooks: &Hooks,
+    told: &mut NotifiedGroups,
+) {
+    let mut told_quorums = NotifiedQuorums::default();
     // What is left to tell of real servers, the next one last, until the state changes.
-    let (mut told_standings, mut standings) = (ToldStandings::default(), None);
+    let (mut told_standings, mut standings) = (NotifiedRealServers::default(), None);
     let (mut tenure, mut outlook) =
         (hooks.fleet.lease.tenure.clone(), hooks.fleet.lease.outlook.clone());
     let (mut state, mut report) = (hooks.fleet.serving.subscribe(), hooks.report.clone());
@@ -213,7 +220,7 @@ fn real_servers(fleet: &FleetHandle) -> Vec<Standing> {
     if director { placement::standings(&state) } else { Vec::new() }
 }
 
-impl Teller {
+impl OpenSink {
     /// Tells one thing, in keepalived's words, until `end` at the latest.
     async fn tell(&mut self, hooks: &Hooks, words: &[String], end: Instant) {
         let config = &hooks.config;

@@ -6,7 +6,7 @@ use lvsmesh_core::command::Command;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::pki::ca_rotation::{Authority, NodeProgress, RotationStep};
-use lvsmesh_core::pki::ca_rotation::{Lack, Next};
+use lvsmesh_core::pki::ca_rotation::{Next, RotationBlocker};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::chain;
 use lvsmesh_proto::v1;
@@ -68,16 +68,16 @@ pub(crate) fn progress(state: &State, answers: &Answers) -> Option<v1::Rotation>
         Next::Wait(lacking) => lacking,
         Next::Nothing | Next::Take(_) | Next::Again => Vec::new(),
     };
-    let awaited = |(id, lack): (NodeId, Lack)| {
+    let awaited = |(id, lack): (NodeId, RotationBlocker)| {
         let silent = || match answers.get(&id) {
             Some(Err(reason)) => format!("it is unreachable: {reason}"),
             Some(Ok(_)) | None => "it is unreachable".to_owned(),
         };
         let reason = match lack {
-            Lack::Silent => silent(),
-            Lack::Trust => "it does not trust the new CA yet".to_owned(),
-            Lack::Key => "it does not have the new CA key yet".to_owned(),
-            Lack::Certificate => "its certificate is still from the old CA".to_owned(),
+            RotationBlocker::Silent => silent(),
+            RotationBlocker::Trust => "it does not trust the new CA yet".to_owned(),
+            RotationBlocker::Key => "it does not have the new CA key yet".to_owned(),
+            RotationBlocker::Certificate => "its certificate is still from the old CA".to_owned(),
         };
         Some(v1::Awaited { node: name(id)?, reason })
     };

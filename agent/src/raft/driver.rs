@@ -89,7 +89,7 @@ struct Driver<S: LogStore, O> {
     waiting: BTreeMap<u64, Waiter>,
     /// Done after the next flush.
     wanted: Vec<(Write, oneshot::Sender<bool>)>,
-    told: Told,
+    told: LeaseView,
     compaction: Compaction,
     heard: Arc<AtomicU64>,
     writes: Arc<Writes>,
@@ -97,9 +97,9 @@ struct Driver<S: LogStore, O> {
     retired: bool,
 }
 
-/// What the lease thread was told last.
+/// What was last sent to the lease thread.
 #[derive(Debug, Default)]
-struct Told {
+struct LeaseView {
     view: RaftView,
     voters: BTreeSet<NodeId>,
     applied: u64,
@@ -137,7 +137,7 @@ where
         status,
         waiting: BTreeMap::new(),
         wanted: Vec::new(),
-        told: Told::default(),
+        told: LeaseView::default(),
         compaction,
         heard: Arc::default(),
         writes: Arc::default(),

@@ -104,7 +104,7 @@ pub struct Node<S: LogStore> {
     unsaved_since: Option<u64>,
     /// The term whose leadership is being handed over.
     leaving: Option<u64>,
-    truce: election_backoff::Truce,
+    truce: election_backoff::ElectionBackoff,
     /// Something was written since [`Node::flushed`].
     wrote: bool,
     given_up: bool,
@@ -161,7 +161,7 @@ impl<S: LogStore> Node<S> {
             seen: Seen::default(),
             unsaved_since: None,
             leaving: None,
-            truce: election_backoff::Truce::default(),
+            truce: election_backoff::ElectionBackoff::default(),
             wrote: false,
             given_up: false,
             regressed: false,

@@ -1,6 +1,6 @@
 //! One round: observe, plan, record, perform, read back.
 //!
-//! A round reads as little of the table as it can ([`Look`]), and compares only services that may differ. So the cost of changing one weight does not grow
+//! A round reads as little of the table as it can ([`ReadDepth`]), and compares only services that may differ. So the cost of changing one weight does not grow
 //! with the table. If the table turns out to be other than it was believed to be, the same round reads all of it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ use lvsmesh_kernel::{Kernel, Scope, chain, ipvs_missing};
 use super::execute::{AGAIN, Failure, explain, perform};
 use super::interface_monitor::Links;
 use super::report::{NodeReport, shortened};
-use super::table_cache::{Look, TableCache};
+use super::table_cache::{ReadDepth, TableCache};
 use crate::guard::Guard;
 use crate::lease::Tenure;
 use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
@@ -237,7 +237,7 @@ impl<K: Kernel> Rounds<K> {
         applied: &Applied,
         tenure: Tenure,
         links: &Links,
-        look: Look,
+        look: ReadDepth,
     ) -> bool {
         if let Some(guard) = &self.guard
             && let Err(error) = guard.tend()
@@ -285,15 +285,15 @@ impl<K: Kernel> Rounds<K> {
         &mut self,
         member: &Member,
         plan: &NodePlan,
-        look: Look,
+        look: ReadDepth,
     ) -> Result<Pass, String> {
         let scope = self.scope(member, plan);
-        let whole = look == Look::Whole || !scope.ipvs || self.memory.is_empty();
+        let whole = look == ReadDepth::Whole || !scope.ipvs || self.memory.is_empty();
         let pass = self.pass(member, plan, &scope, look).await?;
         if whole || !pass.surprised {
             return Ok(pass);
         }
-        self.pass(member, plan, &scope, Look::Whole).await
+        self.pass(member, plan, &scope, ReadDepth::Whole).await
     }
 
     /// Observes, plans, records, performs and reads back.
@@ -302,16 +302,20 @@ impl<K: Kernel> Rounds<K> {
         member: &Member,
         plan: &NodePlan,
         scope: &Scope,
-        look: Look,
+        look: ReadDepth,
     ) -> Result<Pass, String> {
         let extent = match look {
-            Look::Change | Look::Known if scope.ipvs && !self.memory.is_empty() => self.unsettled(),
-            Look::Change | Look::Known | Look::Part | Look::Whole => Extent::All,
+            ReadDepth::Change | ReadDepth::Known if scope.ipvs && !self.memory.is_empty() => {
+                self.unsettled()
+            }
+            ReadDepth::Change | ReadDepth::Known | ReadDepth::Part | ReadDepth::Whole => {
+                Extent::All
+            }
         };
         // Something beside the table has changed, or was left to do.
         let others =
             self.last.as_ref().is_none_or(|last| !last.left.iter().all(Action::is_about_table));
-        let look = if self.pending.others || others { look.max(Look::Known) } else { look };
+        let look = if self.pending.others || others { look.max(ReadDepth::Known) } else { look };
         let observed =
             self.memory.observe(&mut self.kernel, scope, look).await.map_err(|e| explain(&e))?;
         let work = diff_within(&extent, &observed, plan, &self.owned);

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use lvsmesh_core::plan::{Extent, Observed, Op, ServiceKey, ServiceSpec, Table, VirtualService};
 use lvsmesh_kernel::{Kernel, KernelError, Scope};
 
-/// How much of the kernel a round reads before it plans. All but [`Look::Change`] read addresses, sysctls and everything else beside the table.
+/// How much of the kernel a round reads before it plans. All but [`ReadDepth::Change`] read addresses, sysctls and everything else beside the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Look {
+pub(super) enum ReadDepth {
     /// Nothing, if only the table has to change.
     Change,
     /// Nothing of the table, which is taken to be as it was last read or written.
@@ -21,10 +21,10 @@ pub(super) enum Look {
     Whole,
 }
 
-/// Services whose real servers are read in one go; at least this many in every [`Look::Part`].
+/// Services whose real servers are read in one go; at least this many in every [`ReadDepth::Part`].
 const SLICE: usize = 32;
 
-/// A [`Look::Part`] reads further slices for this long. A change that comes meanwhile has to wait, so it must be short. Ten thousand real servers in a
+/// A [`ReadDepth::Part`] reads further slices for this long. A change that comes meanwhile has to wait, so it must be short. Ten thousand real servers in a
 /// thousand services take a tenth of a second to read, so all have had their turn after some ten looks.
 const BUDGET: Duration = Duration::from_millis(10);
 
@@ -46,7 +46,7 @@ pub(super) struct TableCache {
     rest: Option<Observed>,
     /// The service whose real servers were read last.
     cursor: Option<ServiceKey>,
-    /// How long the last [`Look::Part`] took.
+    /// How long the last [`ReadDepth::Part`] took.
     took: Duration,
 }
 
@@ -83,12 +83,12 @@ impl TableCache {
         &mut self,
         kernel: &mut K,
         scope: &Scope,
-        look: Look,
+        look: ReadDepth,
     ) -> Result<Observed, KernelError> {
-        let rest = self.rest.take().filter(|_| look == Look::Change);
-        let known = self.table.take().filter(|_| scope.ipvs && look != Look::Whole);
+        let rest = self.rest.take().filter(|_| look == ReadDepth::Change);
+        let known = self.table.take().filter(|_| scope.ipvs && look != ReadDepth::Whole);
         let Some(mut table) = known else { return kernel.observe(scope).await };
-        if look == Look::Part {
+        if look == ReadDepth::Part {
             let started = Instant::now();
             let Some(services) = kernel.services().await? else {
                 return kernel.observe(scope).await;

@@ -45,10 +45,10 @@ impl Machine {
     }
 
     async fn round(&mut self, tenure: Tenure) -> NodeReport {
-        self.looking(tenure, Look::Part).await
+        self.looking(tenure, ReadDepth::Part).await
     }
 
-    async fn looking(&mut self, tenure: Tenure, look: Look) -> NodeReport {
+    async fn looking(&mut self, tenure: Tenure, look: ReadDepth) -> NodeReport {
         self.rounds.run(&self.fleet.applied(), tenure, &links(), look).await;
         self.rounds.report().clone()
     }
@@ -349,12 +349,12 @@ async fn a_director_without_a_usable_interface_is_ineligible_and_says_which() {
     let mut seen = links();
     let eth0 = seen.get_mut("eth0").unwrap();
     eth0.carrier = false;
-    machine.rounds.run(&applied, Tenure::None, &seen, Look::Part).await;
+    machine.rounds.run(&applied, Tenure::None, &seen, ReadDepth::Part).await;
     assert_eq!(
         machine.rounds.report().ineligible.as_deref(),
         Some("vips/web: interface eth0 has no carrier")
     );
-    machine.rounds.run(&applied, Tenure::None, &Links::new(), Look::Part).await;
+    machine.rounds.run(&applied, Tenure::None, &Links::new(), ReadDepth::Part).await;
     assert_eq!(
         machine.rounds.report().ineligible.as_deref(),
         Some("vips/web: this machine has no interface eth0")
@@ -377,7 +377,7 @@ async fn a_node_that_is_no_member_touches_nothing() {
     let mut machine = Machine::new(LVS_1);
     machine.round(Tenure::None).await;
     machine.performed();
-    machine.rounds.run(&Applied::default(), Tenure::None, &links(), Look::Part).await;
+    machine.rounds.run(&Applied::default(), Tenure::None, &links(), ReadDepth::Part).await;
     let report = machine.rounds.report();
     assert!(report.ineligible.is_some() && report.real_server_fault.is_some() && !report.converged);
     assert_eq!(machine.performed(), [""; 0]);

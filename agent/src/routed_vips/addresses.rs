@@ -28,7 +28,7 @@ pub(super) async fn keep(shared: &Shared) {
     if rounds.wait_for(Option::is_some).await.is_err() {
         return;
     }
-    let mut keeper = Keeper {
+    let mut keeper = RouteController {
         shared,
         announcers: BTreeMap::new(),
         assigned: None,
@@ -61,7 +61,7 @@ pub(super) async fn keep(shared: &Shared) {
     }
 }
 
-struct Keeper<'a> {
+struct RouteController<'a> {
     shared: &'a Shared,
     announcers: BTreeMap<String, Announcer>,
     /// What the devices were last given; `None`: unknown.
@@ -72,7 +72,7 @@ struct Keeper<'a> {
     due: Instant,
 }
 
-impl Keeper<'_> {
+impl RouteController<'_> {
     async fn step(&mut self, round: &RoutedRound) {
         self.meet(round).await;
         let decisions = self.decide(round);

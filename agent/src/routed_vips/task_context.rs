@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
 use crate::config::RoutingDaemon;
-use crate::controllers::real_server_order_sync::HashOrder;
+use crate::controllers::hash_scheduler_sync::HashOrder;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::route_announcement_status::OwnRoutes;
 use crate::health::track::results::Tracked;

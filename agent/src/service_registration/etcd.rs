@@ -37,12 +37,12 @@ struct Granted {
 
 #[derive(Debug, Deserialize)]
 struct Renewed {
-    result: Left,
+    result: LeaseTtl,
 }
 
-/// Absent when the lease has ended.
+/// Absent if the lease has expired.
 #[derive(Debug, Deserialize)]
-struct Left {
+struct LeaseTtl {
     #[serde(rename = "TTL")]
     ttl: Option<String>,
 }

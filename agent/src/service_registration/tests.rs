@@ -85,7 +85,7 @@ fn publisher(
         fleet: "blue".into(),
         leaving,
         state: state.clone(),
-        means: Means {
+        means: RegistryContext {
             troubles: troubles.clone(),
             secrets: Secrets::below("/".as_ref()),
             observer: Observer::default(),

@@ -1,7 +1,7 @@
 //! What `status` says about the directors' ability to serve.
 
 use lvsmesh_core::director_ranking::{Criterion, Fitness};
-use lvsmesh_core::probing::Opinion;
+use lvsmesh_core::probing::HealthView;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 
@@ -47,7 +47,8 @@ pub(super) fn of_directors(lines: &mut Warnings, state: &State, answers: &Answer
         ));
     }
     for (member, answer) in &directors {
-        if let Some(told) = answer.opinion.clone().and_then(|opinion| Opinion::from(opinion).told())
+        if let Some(told) =
+            answer.opinion.clone().and_then(|opinion| HealthView::from(opinion).told())
         {
             lines.follow(Weight::Trouble, format!("lvsctl doctor {}", member.name));
             lines.push(format!("director {} {told}", member.name));

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use lvsmesh_core::director_ranking::{Fitness, Programs, disconnected};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::placement::Interfaces;
-use lvsmesh_core::probing::Opinion;
+use lvsmesh_core::probing::HealthView;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::convert::encode_entry_at;
@@ -55,7 +55,7 @@ pub(crate) struct LocalNode {
     pub(crate) observer: Observer,
     pub(crate) survival: watch::Sender<FailoverReadiness>,
     pub(crate) tracked: watch::Sender<Tracked>,
-    pub(crate) opinion: Arc<watch::Sender<Opinion>>,
+    pub(crate) opinion: Arc<watch::Sender<HealthView>>,
     pub(crate) remarks: SourceWarnings,
     pub(crate) undelivered: DeliveryFailures,
     pub(crate) unpublished: DeliveryFailures,
@@ -202,7 +202,7 @@ impl LocalStatus for LocalNode {
 
 impl LocalNode {
     /// How its probes differ from the replicated results. A leader's can only differ for routed VIP groups, where a second opinion overrules them.
-    fn own_probes(&self) -> Option<Opinion> {
+    fn own_probes(&self) -> Option<HealthView> {
         let leading = self.raft.status.borrow().leading;
         let routed = self.raft.state.borrow().state.document().routed().next().is_some();
         (routed || !leading).then(|| self.opinion.borrow().clone())

@@ -10,7 +10,7 @@ use lvsmesh_core::probing::Differing;
 use lvsmesh_core::state::Parts;
 use lvsmesh_proto::v1::StatusResponse;
 
-use lvsmesh_core::probing::Opinion;
+use lvsmesh_core::probing::HealthView;
 
 use super::*;
 use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, document, ip};
@@ -262,8 +262,8 @@ fn directors_that_reach_other_real_servers_than_the_leader_are_named() {
     let fleet = TestFleet::new();
     let mut answers = all_well(&fleet);
     let missed = Differing { count: 1, first: "192.168.3.3:80: refused".into() };
-    let opinion = Opinion { probed: 2, missed, ..Opinion::default() };
-    change(&mut answers, LVS_2, |said| said.opinion = Some((&Opinion::default()).into()));
+    let opinion = HealthView { probed: 2, missed, ..HealthView::default() };
+    change(&mut answers, LVS_2, |said| said.opinion = Some((&HealthView::default()).into()));
     assert_eq!(see(&fleet, &answers).warnings, [""; 0]);
     change(&mut answers, LVS_2, |said| said.opinion = Some((&opinion).into()));
     assert_eq!(

@@ -32,14 +32,14 @@ pub(crate) struct Kernel {
     pub(crate) table: Result<Vec<v1::IpvsService>, String>,
 }
 
-/// Figures, and when they were taken.
-type Taken = (Instant, Arc<v1::WatchTrafficResponse>);
+/// Traffic counters, and when they were read.
+type TrafficSample = (Instant, Arc<v1::WatchTrafficResponse>);
 
 /// The last figures, for everybody who watches: the directors are asked no more often however many do.
 #[derive(Clone, Debug)]
 pub(crate) struct TrafficCache {
     status: watch::StatusCache,
-    last: Arc<Mutex<Option<Taken>>>,
+    last: Arc<Mutex<Option<TrafficSample>>>,
 }
 
 impl TrafficCache {

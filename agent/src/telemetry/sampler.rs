@@ -4,11 +4,11 @@ use opentelemetry::trace::{Link, SpanKind, TraceId};
 use opentelemetry::{Context, KeyValue};
 use opentelemetry_sdk::trace::{Sampler, SamplingDecision, SamplingResult, ShouldSample};
 
-/// Records what it does not send.
+/// Also records the spans that are not sampled for export.
 #[derive(Clone, Debug)]
-pub(super) struct Remembering(Sampler);
+pub(super) struct RecordingSampler(Sampler);
 
-impl Remembering {
+impl RecordingSampler {
     /// As `OTEL_TRACES_SAMPLER` and `OTEL_TRACES_SAMPLER_ARG` say, which the SDK reads only where it is given no sampler. What it does not know is as if unset.
     pub(super) fn of(variable: impl Fn(&str) -> Option<String>) -> Self {
         let ratio = || {
@@ -28,7 +28,7 @@ impl Remembering {
     }
 }
 
-impl ShouldSample for Remembering {
+impl ShouldSample for RecordingSampler {
     fn should_sample(
         &self,
         parent: Option<&Context>,
@@ -73,7 +73,7 @@ mod tests {
                 _ => argument.map(str::to_owned),
             };
             let provider =
-                SdkTracerProvider::builder().with_sampler(Remembering::of(variable)).build();
+                SdkTracerProvider::builder().with_sampler(RecordingSampler::of(variable)).build();
             let span = provider.tracer("test").start("change");
             assert!(span.is_recording(), "{sampler:?}");
             assert_eq!(span.span_context().is_sampled(), sent, "{sampler:?} {argument:?}");

@@ -29,13 +29,13 @@ pub const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Opens channels to agents.
 #[derive(Clone, Debug, Default)]
 pub struct Connector {
-    shown: Shown,
+    shown: ClientAuth,
     joining: bool,
 }
 
-/// What this end of a connection shows.
+/// How this end of a connection authenticates.
 #[derive(Clone, Debug, Default)]
-enum Shown {
+enum ClientAuth {
     /// Nothing, and nothing is encrypted.
     #[default]
     Nothing,
@@ -49,13 +49,16 @@ impl Connector {
     /// Channels on which both ends show certificates: this one what the credentials are at that time. Without credentials nothing is encrypted.
     #[must_use]
     pub fn new(credentials: Option<Credentials>) -> Self {
-        Self { shown: credentials.map_or(Shown::Nothing, Shown::Certificate), joining: false }
+        Self {
+            shown: credentials.map_or(ClientAuth::Nothing, ClientAuth::Certificate),
+            joining: false,
+        }
     }
 
     /// Channels of a machine without a certificate, which trusts whom that says: see [`crate::pki::anonymous_client`].
     #[must_use]
     pub const fn stranger(config: Arc<ClientConfig>) -> Self {
-        Self { shown: Shown::Stranger(config), joining: false }
+        Self { shown: ClientAuth::Stranger(config), joining: false }
     }
 
     /// Makes its channels wait [`JOIN_TIMEOUT`] for a busy agent.
@@ -81,15 +84,15 @@ impl Connector {
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(keepalive)
             .keep_alive_while_idle(true);
-        if matches!(self.shown, Shown::Nothing) {
+        if matches!(self.shown, ClientAuth::Nothing) {
             return endpoint.connect_timeout(handshake).connect_lazy();
         }
         let shown = self.shown.clone();
         let connect = service_fn(move |_: Uri| {
             let config = match &shown {
-                Shown::Certificate(credentials) => Ok(credentials.client()),
-                Shown::Stranger(config) => Ok(Arc::clone(config)),
-                Shown::Nothing => Err(io::Error::other("TLS is not configured")),
+                ClientAuth::Certificate(credentials) => Ok(credentials.client()),
+                ClientAuth::Stranger(config) => Ok(Arc::clone(config)),
+                ClientAuth::Nothing => Err(io::Error::other("TLS is not configured")),
             };
             async move { shake_hands(config?, addr, handshake).await.map(TokioIo::new) }
         });

@@ -5,8 +5,8 @@ use axum::http::header::COOKIE;
 use lvsmesh_kernel::clock::unix_ms;
 use tokio_util::sync::CancellationToken;
 
+use super::sessions::Session;
 use super::sessions::Sessions;
-use super::sessions::Visitor;
 use crate::fleet::handle::FleetHandle;
 use crate::status::ipvs_table::KernelReader;
 use crate::status::{traffic, watch};
@@ -38,7 +38,7 @@ pub(super) struct Site {
 
 impl Site {
     /// Who asks; `None`: somebody who has to log in. Where there are no certificates, everybody may do everything.
-    pub(super) fn visitor(&self, headers: &HeaderMap) -> Option<Visitor> {
+    pub(super) fn visitor(&self, headers: &HeaderMap) -> Option<Session> {
         let Some(sessions) = &self.ui.sessions else { return Some(anybody()) };
         if !self.ui.authenticated {
             return Some(anybody());
@@ -50,11 +50,11 @@ impl Site {
         sessions.visitor(pass.trim()).filter(|visitor| self.may_look(visitor))
     }
 
-    pub(super) fn may_look(&self, visitor: &Visitor) -> bool {
+    pub(super) fn may_look(&self, visitor: &Session) -> bool {
         visitor.may_look(&self.ui.fleet.applied(), unix_ms())
     }
 }
 
-fn anybody() -> Visitor {
-    Visitor { name: String::new(), key: None, end_ms: u64::MAX }
+fn anybody() -> Session {
+    Session { name: String::new(), key: None, end_ms: u64::MAX }
 }

@@ -15,8 +15,8 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep_until};
 
 use super::access_control::Site;
-use super::sessions::Visitor;
-use super::view_model::{self, Told};
+use super::sessions::Session;
+use super::view_model::{self, TimelineCursor};
 use crate::status::{traffic, watch};
 
 /// How often the fleet is looked at for whoever reads.
@@ -32,7 +32,7 @@ pub(super) async fn follow(State(site): State<Site>, headers: HeaderMap) -> Resp
         site,
         visitor,
         seen: None,
-        told: Told::default(),
+        told: TimelineCursor::default(),
         next: now,
         figures: now,
         ready: VecDeque::new(),
@@ -44,9 +44,9 @@ pub(super) async fn follow(State(site): State<Site>, headers: HeaderMap) -> Resp
 /// Somebody who reads the stream. One that is slow skips some.
 struct Reader {
     site: Site,
-    visitor: Visitor,
+    visitor: Session,
     seen: Option<StatusResponse>,
-    told: Told,
+    told: TimelineCursor,
     /// When the fleet, and when its traffic is looked at again.
     next: Instant,
     figures: Instant,

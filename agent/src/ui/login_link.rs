@@ -10,7 +10,7 @@ use x509_parser::prelude::{FromDer as _, X509Certificate};
 
 use super::access_control::WebUi;
 use super::certificate::UiCertificate;
-use super::sessions::{PATIENCE, Visitor};
+use super::sessions::{PATIENCE, Session};
 use crate::fleet::call_error::CallError;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::tls::fingerprint::fingerprint_of;
@@ -45,7 +45,7 @@ pub(crate) async fn open(
 }
 
 /// Who is to be let in: the caller, or for whom another agent asks.
-fn visitor(request: &Request<v1::OpenPageRequest>, context: &CallContext) -> Visitor {
+fn visitor(request: &Request<v1::OpenPageRequest>, context: &CallContext) -> Session {
     let name = context.author.clone();
     let message = request.get_ref();
     let speaks_for_others =
@@ -55,7 +55,7 @@ fn visitor(request: &Request<v1::OpenPageRequest>, context: &CallContext) -> Vis
         let key = message.key.as_slice().try_into().ok();
         let end_ms =
             if key.is_some() { message.end_unix_ms } else { message.end_unix_ms.min(a_day) };
-        return Visitor { name, key, end_ms };
+        return Session { name, key, end_ms };
     }
     let certificates = request.peer_certs();
     let leaf = certificates.as_ref().and_then(|chain| chain.first());
@@ -65,8 +65,8 @@ fn visitor(request: &Request<v1::OpenPageRequest>, context: &CallContext) -> Vis
         Some((fingerprint_of(leaf)?, end.saturating_mul(1000)))
     });
     match certified {
-        Some((key, end_ms)) => Visitor { name, key: Some(key), end_ms },
-        None => Visitor { name, key: None, end_ms: a_day },
+        Some((key, end_ms)) => Session { name, key: Some(key), end_ms },
+        None => Session { name, key: None, end_ms: a_day },
     }
 }
 
@@ -82,7 +82,7 @@ async fn nearest(ui: &WebUi) -> Result<String, CallError> {
     member.map(|member| member.name.clone()).ok_or(CallError::NoPage { name: None })
 }
 
-fn here(ui: &WebUi, visitor: Visitor) -> Result<v1::OpenPageResponse, CallError> {
+fn here(ui: &WebUi, visitor: Session) -> Result<v1::OpenPageResponse, CallError> {
     let name = &ui.fleet.identity.name;
     let sessions =
         ui.sessions.as_ref().ok_or_else(|| CallError::NoPage { name: Some(name.clone()) })?;

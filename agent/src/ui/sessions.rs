@@ -25,9 +25,9 @@ const TOKENS: usize = 100;
 /// Longer ones are no passes.
 const LONGEST: usize = 1000;
 
-/// Somebody who may look.
+/// A logged-in browser.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Visitor {
+pub struct Session {
     /// As in the history: `operator/ada`, `local/lvs-1`.
     pub name: String,
     /// Key of the certificate with which they asked for the link; none on a machine of the fleet.
@@ -36,7 +36,7 @@ pub struct Visitor {
     pub end_ms: u64,
 }
 
-impl Visitor {
+impl Session {
     /// Whether they still may: the time is not over, and the certificate was not withdrawn.
     #[must_use]
     pub fn may_look(&self, state: &State, now_ms: u64) -> bool {
@@ -47,7 +47,7 @@ impl Visitor {
 }
 
 /// By the digest of their text, with the moment at which they end.
-type Tokens = BTreeMap<[u8; 32], (Instant, Visitor)>;
+type Tokens = BTreeMap<[u8; 32], (Instant, Session)>;
 
 /// Clones share the tokens.
 #[derive(Clone, Debug)]
@@ -57,16 +57,16 @@ pub struct Sessions {
     /// What browsers see; none where there are no certificates.
     pub shown: Option<Arc<UiCertificate>>,
     fleet: String,
-    seal: Seal,
+    seal: CookieMac,
     tokens: Arc<Mutex<Tokens>>,
 }
 
 #[derive(Clone)]
-struct Seal([u8; 32]);
+struct CookieMac([u8; 32]);
 
-impl std::fmt::Debug for Seal {
+impl std::fmt::Debug for CookieMac {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Seal(…)")
+        f.write_str("CookieMac(…)")
     }
 }
 
@@ -96,7 +96,7 @@ impl Sessions {
                 drawn
             }
         };
-        let (fleet, seal) = (fleet.to_owned(), Seal(seal));
+        let (fleet, seal) = (fleet.to_owned(), CookieMac(seal));
         Ok(Self { origin, shown, fleet, seal, tokens: Arc::default() })
     }
 
@@ -105,7 +105,7 @@ impl Sessions {
     /// # Errors
     ///
     /// If the kernel gives no random numbers.
-    pub fn token(&self, visitor: Visitor, now: Instant) -> io::Result<String> {
+    pub fn token(&self, visitor: Session, now: Instant) -> io::Result<String> {
         let mut drawn = [0; 20];
         getrandom::fill(&mut drawn).map_err(io::Error::other)?;
         let token = BASE32_NOPAD.encode(&drawn).to_ascii_lowercase();
@@ -121,7 +121,7 @@ impl Sessions {
 
     /// Whose token that is. It is good for nothing afterwards.
     #[must_use]
-    pub fn take(&self, token: &str, now: Instant) -> Option<Visitor> {
+    pub fn take(&self, token: &str, now: Instant) -> Option<Session> {
         // Looked up by digest, the time that it takes says nothing about other tokens.
         let digest: [u8; 32] = Sha256::digest(token.trim().to_ascii_lowercase()).into();
         let mut tokens = self.tokens.lock().unwrap_or_else(PoisonError::into_inner);
@@ -130,7 +130,7 @@ impl Sessions {
 
     /// What the visitor's browser shows from now on.
     #[must_use]
-    pub fn pass(&self, visitor: &Visitor) -> String {
+    pub fn pass(&self, visitor: &Session) -> String {
         let key = visitor.key.map_or_else(String::new, |key| HEXLOWER.encode(&key));
         let said = format!("{}\n{key}\n{}", visitor.end_ms, visitor.name);
         let seal = self.seal(said.as_bytes()).finalize().into_bytes();
@@ -139,7 +139,7 @@ impl Sessions {
 
     /// Whose pass that is; `None`: this machine did not make it.
     #[must_use]
-    pub fn visitor(&self, pass: &str) -> Option<Visitor> {
+    pub fn visitor(&self, pass: &str) -> Option<Session> {
         let (said, seal) = pass.split_once('.').filter(|_| pass.len() <= LONGEST)?;
         let said = BASE64URL_NOPAD.decode(said.as_bytes()).ok()?;
         let seal = BASE64URL_NOPAD.decode(seal.as_bytes()).ok()?;
@@ -151,7 +151,7 @@ impl Sessions {
             "" => None,
             key => Some(HEXLOWER.decode(key.as_bytes()).ok()?.try_into().ok()?),
         };
-        Some(Visitor { name: name.to_owned(), key, end_ms: end.parse().ok()? })
+        Some(Session { name: name.to_owned(), key, end_ms: end.parse().ok()? })
     }
 
     #[expect(clippy::expect_used, reason = "HMAC takes keys of any length")]
@@ -168,7 +168,7 @@ impl Sessions {
 
 // Names of earlier releases.
 #[doc(hidden)]
-pub use Sessions as Door;
+pub use {Session as Visitor, Sessions as Door};
 
 #[cfg(test)]
 mod tests {
@@ -183,8 +183,8 @@ mod tests {
         Sessions::open(fleet, secret, String::new(), None).unwrap()
     }
 
-    fn ada() -> Visitor {
-        Visitor { name: "operator/ada".into(), key: Some([5; 32]), end_ms: 1000 }
+    fn ada() -> Session {
+        Session { name: "operator/ada".into(), key: Some([5; 32]), end_ms: 1000 }
     }
 
     #[test]
@@ -212,14 +212,14 @@ mod tests {
         let pass = open("blue", &file).pass(&ada());
         let sessions = open("blue", &file);
         assert_eq!(sessions.visitor(&pass), Some(ada()));
-        let root = Visitor { name: "local/lvs-1".into(), key: None, end_ms: 7 };
+        let root = Session { name: "local/lvs-1".into(), key: None, end_ms: 7 };
         assert_eq!(sessions.visitor(&sessions.pass(&root)), Some(root));
 
         assert_eq!(open("red", &file).visitor(&pass), None);
         let other = open("blue", &dir.path().join("other"));
         assert_eq!(other.visitor(&pass), None);
         let (said, seal) = pass.split_once('.').unwrap();
-        let longer = Visitor { end_ms: u64::MAX, ..ada() };
+        let longer = Session { end_ms: u64::MAX, ..ada() };
         let forged = sessions.pass(&longer).split_once('.').unwrap().0.to_owned();
         for wrong in ["", ".", said, &format!("{forged}.{seal}"), &format!("{said}.")] {
             assert_eq!(sessions.visitor(wrong), None, "{wrong}");
@@ -248,6 +248,6 @@ mod tests {
         assert!(ada().may_look(&fleet.state, 1));
         fleet.run(Command::RevokeOperator { which: "ada".into() });
         assert!(!ada().may_look(&fleet.state, 1));
-        assert!(Visitor { key: None, ..ada() }.may_look(&fleet.state, 1), "root of a machine");
+        assert!(Session { key: None, ..ada() }.may_look(&fleet.state, 1), "root of a machine");
     }
 }

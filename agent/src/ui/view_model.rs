@@ -110,9 +110,9 @@ const fn bytes(it: &Traffic) -> u64 {
     it.bytes_in_per_second + it.bytes_out_per_second
 }
 
-/// How far somebody was told what happened.
+/// The newest entries that a browser has received.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Told {
+pub(super) struct TimelineCursor {
     event: u64,
     revision: u64,
     /// When the last other act was.
@@ -120,7 +120,7 @@ pub(super) struct Told {
 }
 
 /// What has happened since then, as `[when, kind, text]`; `None`: nothing.
-pub(super) fn past(state: &State, told: &mut Told) -> Option<Value> {
+pub(super) fn past(state: &State, told: &mut TimelineCursor) -> Option<Value> {
     let before = *told;
     let event = |it: &Event| json!([it.unix_ms, it.kind.name(), it.to_string()]);
     let events = state.events().after(before.event).map(event);
@@ -142,12 +142,12 @@ pub(super) fn past(state: &State, told: &mut Told) -> Option<Value> {
         acts.filter(|act| !act.what.starts_with("drain") && !act.what.starts_with("undrain"));
     let acts = acts.map(|act| json!([act.unix_ms, "act", format!("{}: {}", act.author, act.what)]));
     let events: Vec<Value> = events.chain(revisions.map(revision)).chain(acts).collect();
-    *told = Told {
+    *told = TimelineCursor {
         event: state.events().known().last,
         revision: state.revision(),
         act: state.acts().all().next_back().map_or(0, |(_, act)| act.unix_ms),
     };
-    let all = before == Told::default();
+    let all = before == TimelineCursor::default();
     let since = state.remembers_since();
     (all || !events.is_empty()).then(|| json!({ "events": events, "since": since, "all": all }))
 }
@@ -164,7 +164,7 @@ mod tests {
     fn everything_that_happened_is_told_once() {
         let mut fleet = TestFleet::new();
         fleet.run(Command::Seen(vec![]));
-        let mut told = Told::default();
+        let mut told = TimelineCursor::default();
         let first = past(&fleet.state, &mut told).expect("there is a revision");
         assert_eq!((&first["all"], &first["events"][0][1]), (&json!(true), &json!("change")));
         assert_eq!(past(&fleet.state, &mut told), None);

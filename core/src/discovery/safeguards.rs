@@ -36,21 +36,21 @@ pub struct Safeguards {
     /// Real servers that the source names no more, and since when.
     leaving: BTreeMap<SocketAddr, Mono>,
     /// Real servers that left lately.
-    restless: BTreeMap<SocketAddr, Restless>,
+    restless: BTreeMap<SocketAddr, FlapRecord>,
 }
 
-/// A real server that left lately.
+/// A real server that recently disappeared from the source.
 #[derive(Clone, Debug, Default)]
-struct Restless {
+struct FlapRecord {
     /// Oldest first; at most [`OFTEN`].
     left: Vec<Mono>,
     /// Since when it is there again.
     back: Option<Mono>,
 }
 
-/// What an answer comes to.
+/// A discovery result after the safeguards were applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Taken {
+pub struct SafeguardedResult {
     /// To be replicated if it is news.
     pub discovered: Discovered,
     /// When the same answer may come to something else.
@@ -81,7 +81,7 @@ impl Safeguards {
         last: Option<&Discovered>,
         in_use: Option<&BTreeSet<SocketAddr>>,
         now: Mono,
-    ) -> Taken {
+    ) -> SafeguardedResult {
         let had: Vec<RealServer> = last.map(|last| last.real_servers.clone()).unwrap_or_default();
         let mut next = digest(pool, answer, last);
         let mut again = None;
@@ -126,7 +126,7 @@ impl Safeguards {
             }
             stays
         });
-        Taken { discovered: next, again, restless }
+        SafeguardedResult { discovered: next, again, restless }
     }
 
     /// Until when an answer with so many real servers is held back, if it is.

@@ -24,7 +24,7 @@ const TOGETHER: Duration = Duration::from_secs(10);
 
 /// What a holder has seen of its renewals.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Adapting {
+pub(super) struct RenewalHistory {
     /// A beat found little left of a lease that was given then; whether it is renewed after all is not known yet.
     low: Option<Mono>,
     /// The last late renewal that no longer promise has answered yet.
@@ -39,7 +39,7 @@ pub(super) struct Adapting {
     answered: u64,
 }
 
-impl Adapting {
+impl RenewalHistory {
     /// A beat of a holder whose lease was given at `given` and ends at `until`. Returns what is to be asked for from now on, if that is something else.
     pub(super) fn beat(
         &mut self,
@@ -130,7 +130,7 @@ mod tests {
 
     /// Beats of a holder whose lease is so many milliseconds old at each; what was asked for in the end, and how often that changed.
     fn beats(ages: impl IntoIterator<Item = u64>, mut span: Span) -> (Span, usize) {
-        let mut adapting = Adapting::default();
+        let mut adapting = RenewalHistory::default();
         let (mut now, mut changes) = (Mono(10_000_000_000), 0);
         for age in ages {
             now = now.after(span.beat);
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn a_lease_that_is_lost_for_lateness_lengthens_at_once() {
-        let mut adapting = Adapting::default();
+        let mut adapting = RenewalHistory::default();
         let span = Span::of(ms(200));
         assert_eq!(adapting.lost(7, span, LIMITS), Some(Span::of(ms(300))));
         assert_eq!(adapting.lost(7, span, LIMITS), None, "once for all that came late");

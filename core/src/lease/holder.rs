@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::adaptive_timing::TOO_LATE_PERCENT;
 use super::campaign_timing::was_away;
-use super::requested_lease_durations::Asked;
-use super::state::{Farewell, Tenure};
+use super::requested_lease_durations::RequestedDurations;
+use super::state::{PendingRelinquish, Tenure};
 use super::wire::{Message, Speaker};
 use super::{Effect, Effects, Lease, Loss, Phase, Span};
 use crate::model::NodeId;
@@ -36,7 +36,7 @@ impl Lease {
             beat_at: now,
             give_up_at: now.after(self.wanted.promise * 2),
             delays: 0,
-            asked: Asked::new(now, self.wanted),
+            asked: RequestedDurations::new(now, self.wanted),
         });
     }
 
@@ -79,8 +79,13 @@ impl Lease {
         let successor = successor.filter(|node| *node != self.config.id);
         if tenure.asked.anything() {
             let left = self.config.timing.relinquish_times;
-            let farewell =
-                Farewell { term: tenure.term, last_seq: self.seq, successor, left, at: now };
+            let farewell = PendingRelinquish {
+                term: tenure.term,
+                last_seq: self.seq,
+                successor,
+                left,
+                at: now,
+            };
             self.farewell = Some(farewell);
             self.say_farewell(now, out);
         }

@@ -9,7 +9,7 @@ use crate::time::Mono;
 /// A voter that reads a HOLD with a shorter P promises less than before, and nobody knows when it reads it. So from the first of those on, promises
 /// for older HOLDs are relied on no longer than ones for that would be. A HOLD with a longer P lengthens nothing before it is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Asked {
+pub(super) struct RequestedDurations {
     /// What the newest HOLD asked for, or the first will.
     pub(super) span: Span,
     /// The stamp of the first HOLD that asked for it.
@@ -20,7 +20,7 @@ pub(super) struct Asked {
     last: Option<Mono>,
 }
 
-impl Asked {
+impl RequestedDurations {
     pub(super) fn new(now: Mono, span: Span) -> Self {
         Self { span, since: now, before: None, last: None }
     }
@@ -91,7 +91,7 @@ impl Asked {
 
 /// The end of the lease that the voters' promises and this node's own give.
 pub(super) fn given(
-    asked: &Asked,
+    asked: &RequestedDurations,
     voters: &Electorate,
     config: &LeaseConfig,
     now: Mono,
@@ -120,8 +120,8 @@ mod tests {
     const RELAXED: Span = Profile::Relaxed.span();
 
     /// Asked for the first span since 1,000 ms, and for the second since 1,100 ms; what the switch made the most.
-    fn asked(first: Span, second: Span) -> (Asked, Option<Mono>) {
-        let mut asked = Asked::new(ms(1_000), first);
+    fn asked(first: Span, second: Span) -> (RequestedDurations, Option<Mono>) {
+        let mut asked = RequestedDurations::new(ms(1_000), first);
         assert_eq!(asked.ask(ms(1_000), first, &config()), None);
         let most = asked.ask(ms(1_100), second, &config());
         (asked, most)
@@ -164,7 +164,7 @@ mod tests {
 
     #[test]
     fn two_requests_of_one_moment_ask_for_the_same() {
-        let mut asked = Asked::new(ms(1_000), DEFAULT);
+        let mut asked = RequestedDurations::new(ms(1_000), DEFAULT);
         asked.ask(ms(1_000), DEFAULT, &config());
         assert_eq!(asked.ask(ms(1_000), FAST, &config()), None);
         assert_eq!(asked.span, DEFAULT);

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use super::adaptive_timing::Adapting;
-use super::requested_lease_durations::{Asked, given};
+use super::adaptive_timing::RenewalHistory;
+use super::requested_lease_durations::{RequestedDurations, given};
 use super::voters::Electorate;
 use super::{GateRequest, LeaseConfig, RaftView, Span, Standing, VOTERS_MAX};
 use crate::model::NodeId;
@@ -27,11 +27,11 @@ pub struct Lease {
     pub(super) seq: u64,
     /// Tenures of terms up to this one are over.
     pub(super) abdicated_term: u64,
-    pub(super) farewell: Option<Farewell>,
-    pub(super) pace: Pace,
+    pub(super) farewell: Option<PendingRelinquish>,
+    pub(super) pace: CampaignTimers,
     /// What the next HOLD asks for.
     pub(super) wanted: Span,
-    pub(super) adapting: Adapting,
+    pub(super) adapting: RenewalHistory,
     /// How long before the end of an unrenewed lease the release begins.
     pub(super) release_margin: Duration,
 }
@@ -59,9 +59,9 @@ impl Lease {
             // Raft restarts as a follower and never leads again in a term that it was in before.
             abdicated_term: config.term,
             farewell: None,
-            pace: Pace::default(),
+            pace: CampaignTimers::default(),
             wanted: config.timing.span,
-            adapting: Adapting::default(),
+            adapting: RenewalHistory::default(),
             release_margin: config.timing.release_margin,
         }
     }
@@ -153,7 +153,7 @@ impl Parked {
 
 /// What decides when this node campaigns next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Pace {
+pub(super) struct CampaignTimers {
     /// Not before this moment.
     pub(super) not_before: Mono,
     /// When Raft last heard from a leader of its term.
@@ -201,7 +201,7 @@ pub(super) struct Tenure {
     /// How often that was put off since the lease ran out.
     pub(super) delays: u8,
     /// What promises are asked for; while nothing was, there is nothing to relinquish.
-    pub(super) asked: Asked,
+    pub(super) asked: RequestedDurations,
 }
 
 impl Tenure {
@@ -256,7 +256,7 @@ impl Tenure {
 
 /// A relinquishment that is still being repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Farewell {
+pub(super) struct PendingRelinquish {
     pub(super) term: u64,
     pub(super) last_seq: u64,
     pub(super) successor: Option<NodeId>,

@@ -1,8 +1,8 @@
 //! The machine: its inputs, its deadline, and what there is to know of it.
 
-use super::adaptive_timing::Adapting;
+use super::adaptive_timing::RenewalHistory;
 use super::holder::Ack;
-use super::state::Pace;
+use super::state::CampaignTimers;
 use super::vote_withholding::Hold;
 use super::voters::Voter;
 use super::{Effects, Input, Lease, Loss, Message, Phase, RaftView, Span, Standing};
@@ -176,8 +176,8 @@ impl Lease {
         mut stamp: impl FnMut(&mut Mono),
         mut sequence: impl FnMut(NodeId, &mut u64),
     ) {
-        self.pace = Pace::default();
-        self.adapting = Adapting::default();
+        self.pace = CampaignTimers::default();
+        self.adapting = RenewalHistory::default();
         end(&mut self.silent_until);
         self.voted_term = self.term_floor();
         if self.abdicated_term < self.raft.term {

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use crate::time::Mono;
 
-/// How patient a target's readers are.
+/// How long a target's events are batched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Patience {
+pub struct BatchTiming {
     /// When nothing has happened for so long, the rest belongs to the next message.
     pub quiet: Duration,
     /// However much goes on, the first event waits no longer than this.
@@ -18,7 +18,7 @@ pub struct Patience {
     pub apart: Duration,
 }
 
-impl Patience {
+impl BatchTiming {
     /// A failed director is missed some seconds after the VIPs have moved, and a failed rack within a round of checks.
     pub const MAIL: Self = Self {
         quiet: Duration::from_secs(10),
@@ -41,7 +41,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 
 /// What to do about a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum BatchAction {
     /// Nothing, until something happens.
     Wait,
     /// Nothing, until something happens or that moment has come.
@@ -53,7 +53,7 @@ pub enum Turn {
 /// One target's messages, as the leader sees them. A new leader knows no more than the replicated state, and may be a little early.
 #[derive(Clone, Debug)]
 pub struct Batcher {
-    patience: Patience,
+    patience: BatchTiming,
     /// Number of the newest event, and when it and the first one that waits were seen.
     waiting: Option<(u64, Mono, Mono)>,
     sent: Option<Mono>,
@@ -64,16 +64,16 @@ pub struct Batcher {
 impl Batcher {
     /// Of a target that nothing was sent to lately.
     #[must_use]
-    pub const fn new(patience: Patience) -> Self {
+    pub const fn new(patience: BatchTiming) -> Self {
         Self { patience, waiting: None, sent: None, failed: (0, Mono(0)) }
     }
 
     /// What to do now. `last`: number of the newest event; `done`: up to which the target was told. `begun`: up to which a message goes that was sent
     /// before and may not have arrived; 0 if there is none.
-    pub fn turn(&mut self, now: Mono, last: u64, done: u64, begun: u64) -> Turn {
+    pub fn turn(&mut self, now: Mono, last: u64, done: u64, begun: u64) -> BatchAction {
         if last <= done {
             self.waiting = None;
-            return Turn::Wait;
+            return BatchAction::Wait;
         }
         let (first, newest) = match self.waiting {
             Some((known, first, newest)) if known == last => (first, newest),
@@ -86,16 +86,16 @@ impl Batcher {
             let pause = FIRST_PAUSE.saturating_mul(1 << (failures - 1).min(16)).min(LONGEST_PAUSE);
             let next = at.after(pause);
             if now < next {
-                return Turn::Until(next);
+                return BatchAction::Until(next);
             }
         }
         if begun > done {
-            return Turn::Send(begun);
+            return BatchAction::Send(begun);
         }
-        let Patience { quiet, longest, apart } = self.patience;
+        let BatchTiming { quiet, longest, apart } = self.patience;
         let due = newest.after(quiet).min(first.after(longest));
         let due = self.sent.map_or(due, |sent| due.max(sent.after(apart)));
-        if now < due { Turn::Until(due) } else { Turn::Send(last) }
+        if now < due { BatchAction::Until(due) } else { BatchAction::Send(last) }
     }
 
     /// Notes that a message has arrived.
@@ -129,34 +129,34 @@ mod tests {
     #[test]
     fn what_happens_together_is_one_message_and_failures_are_tried_again() {
         let at = |second: u64| Mono(second * 1_000_000_000);
-        let until = |second| Turn::Until(at(second));
+        let until = |second| BatchAction::Until(at(second));
         #[rustfmt::skip]
         let steps = [
             // s    what happens    what to do
-            (0,     Last(0),        Turn::Wait),
+            (0,     Last(0),        BatchAction::Wait),
             (10,    Last(1),        until(20)),
             (13,    Last(90),       until(23)),
             (16,    Last(100),      until(26)),
-            (26,    Last(100),      Turn::Send(100)),
-            (26,    Arrives(100),   Turn::Wait),
+            (26,    Last(100),      BatchAction::Send(100)),
+            (26,    Arrives(100),   BatchAction::Wait),
             // Too soon after that one.
             (30,    Last(101),      until(86)),
-            (86,    Last(102),      Turn::Send(102)),
+            (86,    Last(102),      BatchAction::Send(102)),
             (93,    Fails(102),     until(98)),
-            (98,    Last(103),      Turn::Send(102)),
+            (98,    Last(103),      BatchAction::Send(102)),
             (99,    Fails(102),     until(109)),
             (110,   Fails(102),     until(130)),
             (131,   Arrives(102),   until(191)),
-            (191,   Last(103),      Turn::Send(103)),
-            (191,   Arrives(103),   Turn::Wait),
+            (191,   Last(103),      BatchAction::Send(103)),
+            (191,   Arrives(103),   BatchAction::Wait),
             // It never ends.
             (300,   Last(104),      until(310)),
             (309,   Last(105),      until(319)),
             (318,   Last(106),      until(328)),
             (327,   Last(107),      until(330)),
-            (330,   Last(108),      Turn::Send(108)),
+            (330,   Last(108),      BatchAction::Send(108)),
         ];
-        let mut rhythm = Batcher::new(Patience::MAIL);
+        let mut rhythm = Batcher::new(BatchTiming::MAIL);
         let (mut last, mut done, mut begun) = (0, 0, 0);
         for (second, what, expected) in steps {
             match what {
@@ -176,12 +176,12 @@ mod tests {
 
     #[test]
     fn a_new_leader_finishes_what_another_had_begun() {
-        let mut rhythm = Batcher::new(Patience::MAIL);
-        assert_eq!(rhythm.turn(Mono(0), 9, 3, 7), Turn::Send(7));
+        let mut rhythm = Batcher::new(BatchTiming::MAIL);
+        assert_eq!(rhythm.turn(Mono(0), 9, 3, 7), BatchAction::Send(7));
         for failures in 1..40 {
             rhythm.failed(Mono(0));
             let pause = Duration::from_secs(5 << (failures - 1).min(6)).min(LONGEST_PAUSE);
-            assert_eq!(rhythm.turn(Mono(0), 9, 3, 7), Turn::Until(Mono(0).after(pause)));
+            assert_eq!(rhythm.turn(Mono(0), 9, 3, 7), BatchAction::Until(Mono(0).after(pause)));
         }
     }
 }

@@ -9,8 +9,14 @@ mod real_server;
 use std::collections::BTreeMap;
 
 pub use crate::placement::{Quorum, Standing};
-pub use quorum::ToldQuorums;
-pub use real_server::ToldStandings;
+pub use quorum::NotifiedQuorums;
+pub use real_server::NotifiedRealServers;
+
+// Names of earlier releases.
+#[doc(hidden)]
+pub use {
+    NotifiedGroups as Told, NotifiedQuorums as ToldQuorums, NotifiedRealServers as ToldStandings,
+};
 
 use crate::model::Vip;
 
@@ -65,9 +71,9 @@ impl Notice {
 
 /// What the script knows, by group.
 #[derive(Clone, Debug, Default)]
-pub struct Told(BTreeMap<String, (Part, u8)>);
+pub struct NotifiedGroups(BTreeMap<String, (Part, u8)>);
 
-impl Told {
+impl NotifiedGroups {
     /// The next thing to tell, which from then on counts as told. Losses come first, so that one machine stops what another is about to start.
     pub fn next(&mut self, vips: &[Vip], part: impl Fn(&Vip) -> Part) -> Option<Notice> {
         let gone = self.0.iter().find(|(group, _)| vips.iter().all(|vip| vip.name != **group));
@@ -95,7 +101,7 @@ mod tests {
     /// The groups, what the machine is for each, and what is told of it.
     type Step<'a> = (&'a [Vip], fn(&Vip) -> Part, &'a [&'a str]);
 
-    fn said(told: &mut Told, vips: &[Vip], part: impl Fn(&Vip) -> Part) -> Vec<String> {
+    fn said(told: &mut NotifiedGroups, vips: &[Vip], part: impl Fn(&Vip) -> Part) -> Vec<String> {
         let mut lines = Vec::new();
         while let Some(notice) = told.next(vips, &part) {
             lines.push(notice.arguments().join(" "));
@@ -106,7 +112,7 @@ mod tests {
     #[test]
     fn each_change_is_told_once_and_losses_first() {
         let vip = |name| Vip::new(name, "eth0", 51, vec![]);
-        let (mut told, both) = (Told::default(), [vip("web"), vip("mail")]);
+        let (mut told, both) = (NotifiedGroups::default(), [vip("web"), vip("mail")]);
         let steps: [Step<'_>; 7] = [
             (&both, |_| Part::Backup, &["INSTANCE web BACKUP 200", "INSTANCE mail BACKUP 200"]),
             (&both, |_| Part::Backup, &[]),

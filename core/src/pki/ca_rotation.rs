@@ -92,9 +92,9 @@ pub struct NodeProgress {
     pub certified: bool,
 }
 
-/// Whom the next step waits for, and why.
+/// Why a member blocks the next step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lack {
+pub enum RotationBlocker {
     /// It does not answer.
     Silent,
     /// It does not trust the new authority yet.
@@ -113,7 +113,7 @@ pub enum Next {
     /// That step.
     Take(RotationStep),
     /// To wait for these members.
-    Wait(Vec<(NodeId, Lack)>),
+    Wait(Vec<(NodeId, RotationBlocker)>),
     /// To begin again: every director that is waited for answers, and none has the new authority's key.
     Again,
 }
@@ -172,10 +172,12 @@ impl Authorities {
         for (member, said) in said {
             let (director, spared) = (member.is_director(), rotation.without.contains(&member.id));
             let lack = match said {
-                None => Some(Lack::Silent),
-                Some(said) if rotation.signs => (!said.certified).then_some(Lack::Certificate),
-                Some(said) if !said.trusts => Some(Lack::Trust),
-                Some(said) => (director && !said.has_key).then_some(Lack::Key),
+                None => Some(RotationBlocker::Silent),
+                Some(said) if rotation.signs => {
+                    (!said.certified).then_some(RotationBlocker::Certificate)
+                }
+                Some(said) if !said.trusts => Some(RotationBlocker::Trust),
+                Some(said) => (director && !said.has_key).then_some(RotationBlocker::Key),
             };
             keys += usize::from(said.is_some_and(|said| said.has_key));
             silent_directors += usize::from(director && said.is_none() && !spared);
@@ -193,7 +195,7 @@ impl Authorities {
 
 // Names of earlier releases.
 #[doc(hidden)]
-pub use {NodeProgress as Said, RotationStep as Turn};
+pub use {NodeProgress as Said, RotationBlocker as Lack, RotationStep as Turn};
 
 #[cfg(test)]
 mod tests {
@@ -240,10 +242,10 @@ mod tests {
         #[rustfmt::skip]
         let cases = [
             // director             real server             next
-            ([None,                 Some(trusts)],          Next::Wait(vec![(director, Lack::Silent)])),
+            ([None,                 Some(trusts)],          Next::Wait(vec![(director, RotationBlocker::Silent)])),
             ([Some(trusts),         Some(trusts)],          Next::Again),
-            ([Some(entrusted),      Some(NodeProgress::default())], Next::Wait(vec![(server, Lack::Trust)])),
-            ([Some(entrusted),      None],                  Next::Wait(vec![(server, Lack::Silent)])),
+            ([Some(entrusted),      Some(NodeProgress::default())], Next::Wait(vec![(server, RotationBlocker::Trust)])),
+            ([Some(entrusted),      None],                  Next::Wait(vec![(server, RotationBlocker::Silent)])),
             ([Some(entrusted),      Some(trusts)],          Next::Take(RotationStep::Sign([2; 20]))),
         ];
         for (said, expected) in cases {
@@ -251,9 +253,9 @@ mod tests {
         }
         assert_eq!(authorities.take(RotationStep::Sign([2; 20])), Effect::Signs);
         assert_eq!(authorities.trusted(), [&authority(2), &authority(1)]);
-        let waiting = Next::Wait(vec![(server, Lack::Certificate)]);
+        let waiting = Next::Wait(vec![(server, RotationBlocker::Certificate)]);
         assert_eq!(next(&authorities, [Some(done), Some(trusts)]), waiting);
-        let waiting = Next::Wait(vec![(server, Lack::Silent)]);
+        let waiting = Next::Wait(vec![(server, RotationBlocker::Silent)]);
         assert_eq!(next(&authorities, [Some(done), None]), waiting);
         authorities.take(RotationStep::Without([server].into()));
         assert_eq!(

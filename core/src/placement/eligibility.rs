@@ -65,12 +65,12 @@ impl Assessment<'_> {
 pub(super) struct Obstacle {
     /// In one line.
     pub(super) what: String,
-    pub(super) cure: Cure,
+    pub(super) cure: Remedy,
 }
 
 /// Where an obstacle is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Cure {
+pub(super) enum Remedy {
     /// In the document, or as the obstacle's own line says.
     Document,
     /// On the machine.
@@ -79,7 +79,7 @@ pub(super) enum Cure {
     Time,
 }
 
-impl Cure {
+impl Remedy {
     const fn of(self, what: String) -> Obstacle {
         Obstacle { what, cure: self }
     }
@@ -126,12 +126,12 @@ pub(super) fn assess<'a>(
         });
         let unfit = unroutable
             .or_else(|| unfit(service, forwarding, &real_server))
-            .map(|what| Cure::Document.of(what));
+            .map(|what| Remedy::Document.of(what));
         let obstacle = unfit.or_else(|| match node {
             Some(node) => unready(lookup, service, &real_server, node, vip),
             None => {
                 let left = state.has_left(real_server.address);
-                left.then(|| Cure::Document.of(LEFT.to_owned()))
+                left.then(|| Remedy::Document.of(LEFT.to_owned()))
             }
         });
         let at = real_server.socket_addr();
@@ -224,10 +224,10 @@ fn unready(
     let name = &node.name;
     let share = forwarding_setup::share(lookup.state.document(), service, vip, real_server, node);
     if let Some(reason) = impossible(lookup, service, real_server, node, &share) {
-        return Some(Cure::Document.of(reason));
+        return Some(Remedy::Document.of(reason));
     }
     let Some(report) = lookup.state.readiness(node.id) else {
-        return Some(Cure::Time.of(format!("{name}: no readiness report yet")));
+        return Some(Remedy::Time.of(format!("{name}: no readiness report yet")));
     };
     let (fault, vouched) = match &report.items {
         Some(items) => {
@@ -249,10 +249,10 @@ fn unready(
         ),
     };
     if let Some(fault) = fault {
-        return Some(Cure::Machine.of(format!("{name}: {fault}")));
+        return Some(Remedy::Machine.of(format!("{name}: {fault}")));
     }
     let revision = lookup.state.revision();
-    (!vouched).then(|| Cure::Time.of(format!("{name}: revision {revision} not confirmed yet")))
+    (!vouched).then(|| Remedy::Time.of(format!("{name}: revision {revision} not confirmed yet")))
 }
 
 /// Why a node cannot be that real server, whatever it sets up; `None`: it can.

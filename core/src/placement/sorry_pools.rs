@@ -22,9 +22,9 @@ pub(super) struct Tier<'a> {
     needed: u64,
 }
 
-/// How well off a pool is; the best first.
+/// How healthy a pool is, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Standing {
+enum PoolRank {
     /// It has its quorum.
     Quorate,
     /// Something is up.
@@ -71,25 +71,25 @@ impl<'a> Tier<'a> {
         Self { pool, serves: false, assessments, up, needed }
     }
 
-    fn standing(&self) -> Standing {
+    fn standing(&self) -> PoolRank {
         if self.up >= self.needed {
-            Standing::Quorate
+            PoolRank::Quorate
         } else if self.up > 0 {
-            Standing::Short
+            PoolRank::Short
         } else if self.assessments.iter().any(|it| it.kept) {
-            Standing::Kept
+            PoolRank::Kept
         } else {
-            Standing::Empty
+            PoolRank::Empty
         }
     }
 
     pub(super) fn is_quorate(&self) -> bool {
-        self.standing() == Standing::Quorate
+        self.standing() == PoolRank::Quorate
     }
 
     /// Something is up, and too little.
     pub(super) fn is_short(&self) -> bool {
-        self.standing() == Standing::Short
+        self.standing() == PoolRank::Short
     }
 
     /// Why the pool does not serve while another can.

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use super::eligibility::{Assessment, Cure, Obstacle};
+use super::eligibility::{Assessment, Obstacle, Remedy};
 use super::explain::{listened, stranded};
 use super::ipvs_table::virtual_services;
 use super::lookup_cache::Lookup;
@@ -353,11 +353,11 @@ fn agent(state: &State, obstacle: Option<&Obstacle>, node: Option<&NodeName>) ->
     };
     let examine = node.map(|node| format!("diagnose it with `lvsctl doctor {node}`"));
     let remedy = match (cure, examine) {
-        (Cure::Document, _) | (_, None) => String::new(),
-        (Cure::Machine, Some(examine)) => examine,
-        (Cure::Time, Some(examine)) => format!("wait a moment; otherwise {examine}"),
+        (Remedy::Document, _) | (_, None) => String::new(),
+        (Remedy::Machine, Some(examine)) => examine,
+        (Remedy::Time, Some(examine)) => format!("wait a moment; otherwise {examine}"),
     };
     let of_node = |event: &Event| event.pool.is_empty() && Some(&event.node) == node;
-    let since = if *cure == Cure::Machine { since(state, of_node) } else { String::new() };
+    let since = if *cure == Remedy::Machine { since(state, of_node) } else { String::new() };
     Link::holds("agent", format!("{what}{since}"), remedy)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::{Opinions, ProbeScheduler};
+use super::{HealthViewTracker, ProbeScheduler};
 use crate::health::{Health, LocalFailures, Unhealthy};
 
 use crate::time::Mono;
@@ -39,7 +39,7 @@ struct Tally<'a> {
     missed: usize,
 }
 
-impl Opinions {
+impl HealthViewTracker {
     /// Follows [`Self::look`].
     #[must_use]
     pub fn routed(&self, rounds: &ProbeScheduler, now: Mono) -> RoutedResults {

@@ -14,7 +14,7 @@ use crate::model;
 use crate::state::State;
 use crate::time::Mono;
 
-use super::query::{self, Query};
+use super::probe_spec::{self, Query};
 use super::routed_pools::{self, RoutedPool};
 use super::{forwarding_paths, probe_location};
 
@@ -45,7 +45,7 @@ const SHARE: usize = 2;
 /// Every check of every real server.
 #[derive(Debug)]
 pub struct ProbeScheduler {
-    pub(super) asked: BTreeMap<Key, Asked>,
+    pub(super) asked: BTreeMap<Key, ProbedServer>,
     /// Who wants to know; follows from `asked`.
     askers: BTreeMap<Query, Vec<Key>>,
     /// By when the next probe is due; of those that are not under way.
@@ -83,13 +83,13 @@ struct Queue {
 
 /// A real server of a pool, and what is known of it.
 #[derive(Debug)]
-pub(super) struct Asked {
+pub(super) struct ProbedServer {
     pub(super) checks: Vec<(Query, Check)>,
     /// Why the fleet holds it for down, if it does.
     pub(super) known: Option<Unhealthy>,
 }
 
-impl Asked {
+impl ProbedServer {
     fn check(&mut self, query: &Query) -> Option<&mut Check> {
         self.checks.iter_mut().find(|(own, _)| own == query).map(|(_, check)| check)
     }
@@ -177,7 +177,7 @@ impl ProbeScheduler {
                 let mut had = before.remove(&key).map(|asked| asked.checks).unwrap_or_default();
                 let mut checks: Vec<(Query, Check)> = Vec::new();
                 // To a director that does not lead, an agent would only say the same again.
-                let queries = query::all(&wishes, &ways, real_server, own);
+                let queries = probe_spec::all(&wishes, &ways, real_server, own);
                 for query in queries.filter(|query| query.agent.is_none() || self.left_out == 0) {
                     if let Some(place) = had.iter().position(|(other, _)| *other == query) {
                         checks.push(had.swap_remove(place));
@@ -192,7 +192,7 @@ impl ProbeScheduler {
                 if checks.is_empty() && self.left_out > 0 {
                     continue;
                 }
-                self.asked.insert(key, Asked { checks, known });
+                self.asked.insert(key, ProbedServer { checks, known });
             }
         }
         self.spread(new, now);
@@ -215,7 +215,7 @@ impl ProbeScheduler {
                 // What was found is old, and may have changed for this director, too.
                 self.ask_again(&key, now);
             }
-            match self.asked.get(&key).and_then(Asked::news) {
+            match self.asked.get(&key).and_then(ProbedServer::news) {
                 Some(news) => self.news.insert(key, news),
                 None => self.news.remove(&key),
             };
@@ -417,7 +417,7 @@ impl ProbeScheduler {
     pub fn not_told(&mut self, changes: Vec<HealthChange>) {
         for change in changes {
             let key = (change.pool.into(), change.real_server);
-            if let Some(news) = self.asked.get(&key).and_then(Asked::news) {
+            if let Some(news) = self.asked.get(&key).and_then(ProbedServer::news) {
                 self.news.insert(key, news);
             }
         }

@@ -1,6 +1,6 @@
 //! Where a director that does not lead finds something else of real servers than the fleet knows: it may be cut off from them, or the leader may.
 //!
-//! *In*: probes of its own, of [`ProbeScheduler::sparse`]. *Out*: an [`Opinion`], once the leader has had the time to find the same.
+//! *In*: probes of its own, of [`ProbeScheduler::sparse`]. *Out*: an [`HealthView`], once the leader has had the time to find the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -10,9 +10,9 @@ use crate::command::Command;
 use crate::health::Unhealthy;
 use crate::time::Mono;
 
-/// What one director makes of the real servers; each counts once, whatever the pools.
+/// How one director's health checks differ from the leader's. A real server in several pools counts once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Opinion {
+pub struct HealthView {
     /// Those that it probes.
     pub probed: usize,
     /// Those that are up for the fleet, and not for this director.
@@ -30,13 +30,13 @@ pub struct Differing {
     pub first: String,
 }
 
-/// Since when something else is found.
+/// Since when each result has differed from the leader's.
 #[derive(Debug, Default)]
-pub struct Opinions(BTreeMap<(String, SocketAddr), Mono>);
+pub struct HealthViewTracker(BTreeMap<(String, SocketAddr), Mono>);
 
-impl Opinions {
+impl HealthViewTracker {
     /// What differs now, and has for so long that the leader must have noticed if it were so for it, too.
-    pub fn look(&mut self, rounds: &ProbeScheduler, now: Mono) -> Opinion {
+    pub fn look(&mut self, rounds: &ProbeScheduler, now: Mono) -> HealthView {
         let mut before = std::mem::take(&mut self.0);
         let (mut missed, mut reached) = (BTreeMap::new(), BTreeMap::new());
         for (pool, at, found) in rounds.differing() {
@@ -58,7 +58,7 @@ impl Opinions {
                 .map_or_else(String::new, |(at, why)| format!("{at}: {why}")),
         };
         let probed = rounds.real_servers().collect::<BTreeSet<SocketAddr>>().len();
-        Opinion { probed, missed: differing(missed), reached: differing(reached) }
+        HealthView { probed, missed: differing(missed), reached: differing(reached) }
     }
 
     /// Whether that real server has differed for so long.
@@ -74,7 +74,7 @@ impl Opinions {
     }
 }
 
-impl Opinion {
+impl HealthView {
     /// Compares with the holder's results instead of the log's, which lacks these commands of the holder.
     pub fn discount(&mut self, uncommitted: &[Command]) {
         let changes = uncommitted.iter().flat_map(|command| {

@@ -398,7 +398,7 @@ fn the_agent_of_a_real_server_is_asked_where_its_word_counts() {
     // What an agent alone can see does not cut another director's leader off.
     let mut standby = Standby {
         rounds: ProbeScheduler::sparse(usize::MAX),
-        opinions: Opinions::default(),
+        opinions: HealthViewTracker::default(),
         probes: 0,
     };
     let fault = Some(Unhealthy::FailedOnAgent("refused".to_owned()));
@@ -461,14 +461,14 @@ fn a_director_that_does_not_lead_asks_a_tenth_as_often_and_says_what_it_finds_ot
         Site::new(vec![pool("web", settings(1), &[80, 81]), pool("mail", settings(1), &[80])]);
     let mut standby = Standby {
         rounds: ProbeScheduler::sparse(usize::MAX),
-        opinions: Opinions::default(),
+        opinions: HealthViewTracker::default(),
         probes: 0,
     };
     let well = |_| None;
     let lost = |port: u16| (port == 80).then_some("refused");
     standby.follow(&mut site, 600, well, well);
     assert_eq!(standby.probes, 20, "two real servers, each once a minute");
-    assert_eq!(standby.look(&site), Opinion { probed: 2, ..Opinion::default() });
+    assert_eq!(standby.look(&site), HealthView { probed: 2, ..HealthView::default() });
 
     // It is cut off from one. Before the leader must have noticed, that says nothing.
     let mut seconds = 0;
@@ -502,7 +502,7 @@ fn a_director_that_does_not_lead_asks_a_tenth_as_often_and_says_what_it_finds_ot
 /// Another director, beside the leader.
 struct Standby {
     rounds: ProbeScheduler,
-    opinions: Opinions,
+    opinions: HealthViewTracker,
     probes: u32,
 }
 
@@ -527,7 +527,7 @@ impl Standby {
         }
     }
 
-    fn look(&mut self, site: &Site) -> Opinion {
+    fn look(&mut self, site: &Site) -> HealthView {
         self.opinions.look(&self.rounds, site.now)
     }
 }

@@ -8,11 +8,11 @@ use std::net::IpAddr;
 
 use crate::model::Member;
 
-/// Their addresses.
+/// The addresses of removed nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Left(pub(super) BTreeSet<IpAddr>);
+pub(super) struct RemovedAddresses(pub(super) BTreeSet<IpAddr>);
 
-impl Left {
+impl RemovedAddresses {
     /// Takes note of a node that has left.
     pub(super) fn note(&mut self, member: &Member) {
         if member.is_real_server() {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::override_map::Placed;
-use super::{DEPARTED, Inconsistent, Left, Parts, Short, State};
+use super::{DEPARTED, Inconsistent, Parts, RemovedAddresses, Short, State};
 use crate::command::{HealthChange, WHOLE};
 use crate::version::OLDEST;
 
@@ -98,7 +98,7 @@ impl State {
         state.operators = parts.operators;
         state.acts = parts.acts;
         state.answered = parts.answered;
-        state.left = Left(parts.left.into_iter().collect());
+        state.left = RemovedAddresses(parts.left.into_iter().collect());
         state.forget_left();
         for readiness in parts.readiness {
             state.note_readiness(readiness);

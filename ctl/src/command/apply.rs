@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::submit_revision::{Change, Consent};
+use super::submit_revision::{Change, ChangeOptions};
 use crate::failure::Failure;
 use crate::manifest;
 use crate::options::Options;
@@ -25,7 +25,7 @@ pub(crate) struct Apply {
     file: PathBuf,
 
     #[command(flatten)]
-    consent: Consent,
+    consent: ChangeOptions,
 
     /// Fail unless the fleet is at this revision (0: it has no document yet).
     #[arg(long, value_name = "N")]

@@ -49,7 +49,7 @@ struct Which {
 
 /// For which services.
 #[derive(Clone, Debug, clap::Args)]
-struct Alone {
+struct ServiceFilter {
     /// Only for this service.
     #[arg(
         long,
@@ -70,7 +70,7 @@ pub(crate) struct Drain {
     which: Which,
 
     #[command(flatten)]
-    alone: Alone,
+    alone: ServiceFilter,
 
     /// The reason, shown in the status; at most 1000 bytes.
     #[arg(short, long, value_name = "TEXT", default_value = "")]
@@ -96,7 +96,7 @@ pub(crate) struct Undrain {
     which: Which,
 
     #[command(flatten)]
-    alone: Alone,
+    alone: ServiceFilter,
 
     /// Undo only a drain made with --for-reboot, once the machine's agent is ready.
     #[arg(long)]
@@ -107,7 +107,7 @@ fn span(text: &str) -> Result<Duration, &'static str> {
     text::parse_duration(text).ok_or("expected a number with a unit, such as 90s or 10m")
 }
 
-impl Alone {
+impl ServiceFilter {
     /// ` of service web`.
     fn of(&self) -> String {
         if self.service.is_empty() {

@@ -10,7 +10,7 @@ use lvsmesh_core::model::Document;
 
 use super::get::{Desired, desired};
 use super::prompt;
-use super::submit_revision::{Change, Consent};
+use super::submit_revision::{Change, ChangeOptions};
 use crate::failure::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
@@ -28,7 +28,7 @@ The editor is $VISUAL, else $EDITOR, else vi.";
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Edit {
     #[command(flatten)]
-    consent: Consent,
+    consent: ChangeOptions,
 }
 
 impl Edit {

@@ -7,7 +7,7 @@ use lvsmesh_core::document::{self, Value};
 use lvsmesh_core::model::{Document, tiers};
 
 use super::get::{Desired, desired, named};
-use super::submit_revision::{Change, Consent};
+use super::submit_revision::{Change, ChangeOptions};
 use crate::completion_argument_kinds::Names;
 use crate::failure::{Exit, Failure};
 use crate::manifest;
@@ -59,7 +59,7 @@ pub(crate) struct Remove {
     name: String,
 
     #[command(flatten)]
-    consent: Consent,
+    consent: ChangeOptions,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -69,7 +69,7 @@ pub(super) struct Settings {
     settings: Vec<Setting>,
 
     #[command(flatten)]
-    consent: Consent,
+    consent: ChangeOptions,
 }
 
 /// One key with its new value.
@@ -119,7 +119,7 @@ pub(super) async fn change(
     kind: Kind,
     name: &str,
     settings: &[Setting],
-    consent: Consent,
+    consent: ChangeOptions,
     options: &Options,
 ) -> Result<Done, Failure> {
     let given: Vec<&str> = settings.iter().map(|setting| setting.given.as_str()).collect();
@@ -138,7 +138,7 @@ impl Remove {
 /// Applies what a file says of services, and of the VIP groups and pools that they name.
 pub(super) async fn merge_file(
     path: &Path,
-    consent: Consent,
+    consent: ChangeOptions,
     options: &Options,
 ) -> Result<Done, Failure> {
     let (name, text) = manifest::text(path)?;
@@ -150,7 +150,7 @@ pub(super) async fn merge_file(
 /// Changes the document in force, and again if somebody else was faster.
 pub(super) async fn submit(
     options: &Options,
-    mut consent: Consent,
+    mut consent: ChangeOptions,
     what: &str,
     change: impl Fn(&Document) -> Result<Document, Failure>,
 ) -> Result<Done, Failure> {

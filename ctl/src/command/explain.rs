@@ -2,7 +2,7 @@
 
 use lvsmesh_proto::v1;
 
-use super::watch::Again;
+use super::watch::WatchOption;
 use crate::client::{Client, Repeat};
 use crate::completion_argument_kinds::Names;
 use crate::failure::Failure;
@@ -36,7 +36,7 @@ pub(crate) struct Explain {
     real_server: String,
 
     #[command(flatten)]
-    again: Again,
+    again: WatchOption,
 }
 
 impl Explain {

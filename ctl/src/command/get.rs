@@ -5,7 +5,7 @@ use lvsmesh_core::document::{self, Value};
 use lvsmesh_core::model::Document;
 use lvsmesh_proto::v1;
 
-use super::watch::Again;
+use super::watch::WatchOption;
 use crate::client::{Client, Repeat};
 use crate::completion_argument_kinds::Names;
 use crate::failure::{Exit, Failure};
@@ -75,7 +75,7 @@ pub(crate) struct Get {
     revision: u64,
 
     #[command(flatten)]
-    again: Again,
+    again: WatchOption,
 }
 
 impl Get {

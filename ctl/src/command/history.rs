@@ -5,13 +5,13 @@ mod filter;
 use lvsmesh_proto::v1;
 
 use super::get::STALE;
-use super::watch::Again;
+use super::watch::WatchOption;
 use crate::client::{Client, Repeat};
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::render;
-use filter::About;
+use filter::HistoryFilter;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -33,10 +33,10 @@ pub(crate) struct History {
     acts: bool,
 
     #[command(flatten)]
-    about: About,
+    about: HistoryFilter,
 
     #[command(flatten)]
-    again: Again,
+    again: WatchOption,
 }
 
 impl History {

@@ -4,7 +4,7 @@ use lvsmesh_proto::v1;
 use serde::Serialize;
 
 use super::prompt;
-use super::watch::Again;
+use super::watch::WatchOption;
 use crate::client::{Client, Repeat};
 use crate::completion_argument_kinds::Names;
 use crate::failure::{Exit, Failure};
@@ -16,7 +16,7 @@ use crate::render;
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Node {
     /// List the nodes of the fleet.
-    List(Again),
+    List(WatchOption),
 
     /// Check whether a node can be shut down without an outage.
     ///

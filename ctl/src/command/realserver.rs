@@ -10,7 +10,7 @@ use lvsmesh_core::model::{Document, PoolSource, RealServer};
 use lvsmesh_proto::v1;
 
 use super::edit_object_fields::submit;
-use super::submit_revision::Consent;
+use super::submit_revision::ChangeOptions;
 use crate::client::{Client, Repeat};
 use crate::completion_argument_kinds::Names;
 use crate::failure::{Exit, Failure};
@@ -52,7 +52,7 @@ pub(crate) struct Add {
     weight: u32,
 
     #[command(flatten)]
-    consent: Consent,
+    consent: ChangeOptions,
 }
 
 #[derive(Debug, clap::Args)]
@@ -65,7 +65,7 @@ pub(crate) struct Set {
     weight: u32,
 
     #[command(flatten)]
-    consent: Consent,
+    consent: ChangeOptions,
 }
 
 #[derive(Debug, clap::Args)]
@@ -74,7 +74,7 @@ pub(crate) struct Remove {
     named: Named,
 
     #[command(flatten)]
-    consent: Consent,
+    consent: ChangeOptions,
 }
 
 /// Real servers that pools list.
@@ -202,7 +202,7 @@ impl Named {
     async fn change(
         &self,
         options: &Options,
-        consent: Consent,
+        consent: ChangeOptions,
         what: &str,
         change: impl Fn(&mut RealServer),
         removes: bool,

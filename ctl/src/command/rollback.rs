@@ -1,7 +1,7 @@
 //! `lvsctl rollback`.
 
 use super::get::revision;
-use super::submit_revision::{Change, Consent};
+use super::submit_revision::{Change, ChangeOptions};
 use crate::completion_argument_kinds::Names;
 use crate::failure::Failure;
 use crate::options::Options;
@@ -22,7 +22,7 @@ pub(crate) struct Rollback {
     revision: u64,
 
     #[command(flatten)]
-    consent: Consent,
+    consent: ChangeOptions,
 }
 
 impl Rollback {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::edit_object_fields::{Add, Remove, SERVICE, Setting, change, merge_file, setting};
-use super::submit_revision::Consent;
+use super::submit_revision::ChangeOptions;
 use crate::completion_argument_kinds::Names;
 use crate::failure::Failure;
 use crate::options::Options;
@@ -48,7 +48,7 @@ pub(crate) struct Set {
     file: Option<PathBuf>,
 
     #[command(flatten)]
-    consent: Consent,
+    consent: ChangeOptions,
 }
 
 impl Service {

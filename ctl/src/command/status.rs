@@ -6,7 +6,7 @@ use lvsmesh_proto::v1;
 use tokio_stream::StreamExt as _;
 use tonic::{Code, Status as CallStatus};
 
-use super::watch::{Again, Screen};
+use super::watch::{Screen, WatchOption};
 use crate::client::{Client, Repeat};
 use crate::failure::{Exit, Failure};
 use crate::options::Options;
@@ -21,7 +21,7 @@ const AGAIN: Duration = Duration::from_secs(1);
 #[derive(Debug, clap::Args)]
 pub(crate) struct Status {
     #[command(flatten)]
-    again: Again,
+    again: WatchOption,
 }
 
 impl Status {

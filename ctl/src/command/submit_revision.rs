@@ -15,7 +15,9 @@ use crate::client::Client;
 use crate::failure::{Exit, Failure};
 use crate::output::{Done, Format, present};
 use crate::render::pending_change;
-pub(super) use apply_request::{Change, Consent, author, check_length, check_message, request_id};
+pub(super) use apply_request::{
+    Change, ChangeOptions, author, check_length, check_message, request_id,
+};
 use removals::{Losses, MOST};
 
 impl Change {

@@ -6,7 +6,7 @@ use lvsmesh_proto::v1;
 use super::edit_object_fields::{Add, Remove, Set, VIP};
 use super::get::{Desired, desired};
 use super::submit_revision::{author, request_id};
-use super::watch::Again;
+use super::watch::WatchOption;
 use crate::client::{Client, Repeat};
 use crate::completion_argument_kinds::Names;
 use crate::failure::{Exit, Failure};
@@ -24,7 +24,7 @@ pub(crate) enum Vip {
         group: Option<String>,
 
         #[command(flatten)]
-        again: Again,
+        again: WatchOption,
     },
     /// Add a VIP group: `lvsctl vip add mail 'addresses=[192.0.2.5]' interface=eth0 vrrp.vrid=52`.
     Add(Add),

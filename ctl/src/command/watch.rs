@@ -16,13 +16,13 @@ const CLEAR: &str = "\x1b[H\x1b[2J";
 
 /// Whether once is enough.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
-pub(crate) struct Again {
+pub(crate) struct WatchOption {
     /// Print again on every change, until interrupted.
     #[arg(short, long)]
     pub(super) watch: bool,
 }
 
-impl Again {
+impl WatchOption {
     /// What `ask` answers; with `--watch` each answer that differs from the one before, until nobody reads. An agent that stops is waited for, or the next one asked.
     pub(super) async fn answer(
         self,

@@ -15,7 +15,7 @@ use super::intermediate_model::{Draft, Entry, Group};
 use super::object_names;
 use super::report::Report;
 use super::statement_results::Outcomes;
-use document_builder::{Made, Used, VipOrigin};
+use document_builder::{BuiltDocument, Used, VipOrigin};
 use drop_invalid_objects::prune;
 use split_vip_groups::{Part, parts};
 
@@ -123,14 +123,14 @@ fn build(
     entries: &[Entry],
     outcomes: &mut Outcomes,
     report: &mut Report,
-) -> Made {
+) -> BuiltDocument {
     let mut by_address: BTreeMap<IpAddr, Vec<&Entry>> = BTreeMap::new();
     for entry in entries {
         if let Some(address) = entry.address {
             by_address.entry(address).or_default().push(entry);
         }
     }
-    let mut made = Made::default();
+    let mut made = BuiltDocument::default();
     let mut vip_names = BTreeSet::new();
     let mut used = Used::default();
     let mut taken: Vec<Group> = groups.clone();

@@ -190,21 +190,21 @@ struct Wire {
     fault: Option<io::Error>,
 }
 
-struct Arrived(Vec<u8>);
+struct ReceivedPacket(Vec<u8>);
 
-struct Leaving<'a>(&'a mut Wire);
+struct OutgoingPacket<'a>(&'a mut Wire);
 
 impl Device for Wire {
-    type RxToken<'a> = Arrived;
-    type TxToken<'a> = Leaving<'a>;
+    type RxToken<'a> = ReceivedPacket;
+    type TxToken<'a> = OutgoingPacket<'a>;
 
-    fn receive(&mut self, _: Moment) -> Option<(Arrived, Leaving<'_>)> {
+    fn receive(&mut self, _: Moment) -> Option<(ReceivedPacket, OutgoingPacket<'_>)> {
         let packet = self.arrived.pop_front()?;
-        Some((Arrived(packet), Leaving(self)))
+        Some((ReceivedPacket(packet), OutgoingPacket(self)))
     }
 
-    fn transmit(&mut self, _: Moment) -> Option<Leaving<'_>> {
-        Some(Leaving(self))
+    fn transmit(&mut self, _: Moment) -> Option<OutgoingPacket<'_>> {
+        Some(OutgoingPacket(self))
     }
 
     fn capabilities(&self) -> DeviceCapabilities {
@@ -218,13 +218,13 @@ impl Device for Wire {
     }
 }
 
-impl RxToken for Arrived {
+impl RxToken for ReceivedPacket {
     fn consume<R, F: FnOnce(&[u8]) -> R>(self, take: F) -> R {
         take(&self.0)
     }
 }
 
-impl TxToken for Leaving<'_> {
+impl TxToken for OutgoingPacket<'_> {
     fn consume<R, F: FnOnce(&mut [u8]) -> R>(self, length: usize, write: F) -> R {
         let mut packet = vec![0; length];
         let written = write(&mut packet);

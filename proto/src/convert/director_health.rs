@@ -1,12 +1,12 @@
 //! What a director makes of the real servers, and of its own fitness.
 
 use lvsmesh_core::director_ranking::{Fitness, Programs, Score};
-use lvsmesh_core::probing::{Differing, Opinion};
+use lvsmesh_core::probing::{Differing, HealthView};
 
 use crate::internal::v1 as internal;
 
-impl From<&Opinion> for internal::Opinion {
-    fn from(opinion: &Opinion) -> Self {
+impl From<&HealthView> for internal::Opinion {
+    fn from(opinion: &HealthView) -> Self {
         let differing = |it: &Differing| internal::Differing {
             count: narrow(it.count),
             first: it.first.clone(),
@@ -19,7 +19,7 @@ impl From<&Opinion> for internal::Opinion {
     }
 }
 
-impl From<internal::Opinion> for Opinion {
+impl From<internal::Opinion> for HealthView {
     fn from(wire: internal::Opinion) -> Self {
         let differing = |it: Option<internal::Differing>| {
             let internal::Differing { count, first } = it.unwrap_or_default();
@@ -44,7 +44,7 @@ impl From<&internal::SelfResponse> for Fitness {
                 _ if fitness.starting => Programs::Unknown,
                 doubt => Programs::Fail(doubt.to_owned()),
             },
-            real_servers: answer.opinion.clone().map(Opinion::from).unwrap_or_default(),
+            real_servers: answer.opinion.clone().map(HealthView::from).unwrap_or_default(),
             log: fitness.log,
             score: Score {
                 failing: fitness.failing,
@@ -72,8 +72,8 @@ mod tests {
     fn an_opinion_arrives_as_it_was_sent() {
         let differing = |count, first: &str| Differing { count, first: first.into() };
         let missed = differing(2, "192.0.2.3:80: refused");
-        let opinion = Opinion { probed: 9, missed, reached: differing(1, "x") };
-        assert_eq!(Opinion::from(internal::Opinion::from(&opinion)), opinion);
-        assert_eq!(Opinion::from(internal::Opinion::default()), Opinion::default());
+        let opinion = HealthView { probed: 9, missed, reached: differing(1, "x") };
+        assert_eq!(HealthView::from(internal::Opinion::from(&opinion)), opinion);
+        assert_eq!(HealthView::from(internal::Opinion::default()), HealthView::default());
     }
 }

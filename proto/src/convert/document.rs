@@ -7,8 +7,8 @@ mod fleet_settings;
 mod forwarding;
 mod notifications;
 mod pool;
-mod publishing;
 mod service;
+mod service_registration;
 #[cfg(test)]
 mod tests;
 mod vip;

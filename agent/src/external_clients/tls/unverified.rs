@@ -29,7 +29,7 @@ pub(super) fn unverified() -> Arc<ClientConfig> {
             .with_safe_default_protocol_versions()
             .expect("ring has the suites of both versions")
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Anybody(schemes)))
+            .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(schemes)))
             .with_no_client_auth();
         Arc::new(config)
     };
@@ -37,9 +37,9 @@ pub(super) fn unverified() -> Arc<ClientConfig> {
 }
 
 #[derive(Debug)]
-struct Anybody(Vec<SignatureScheme>);
+struct AcceptAnyCertificate(Vec<SignatureScheme>);
 
-impl ServerCertVerifier for Anybody {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

@@ -13,7 +13,7 @@ use crate::health::connect::{ProbeResult, Target, datagrams, fault};
 /// RFC 1035 §4.2.1: answers to a question without EDNS have no more bytes. What comes after is cut off.
 const MOST: usize = 512;
 
-impl From<&Lookup> for Question {
+impl From<&Lookup> for DnsProbe {
     fn from(lookup: &Lookup) -> Self {
         // The document's rules have read the name before.
         let mut name = Name::from_ascii(&lookup.name).unwrap_or_else(|_| Name::root());
@@ -31,11 +31,11 @@ impl From<&Lookup> for Question {
     }
 }
 
-/// What is asked for.
+/// The query of a DNS health check.
 #[derive(Clone, Debug)]
-pub(in crate::health) struct Question(Query);
+pub(in crate::health) struct DnsProbe(Query);
 
-impl Question {
+impl DnsProbe {
     /// `asking 10.0.0.3:53 for www.example.org. A`.
     pub(super) fn what(&self, target: SocketAddr) -> String {
         format!("querying {target} for {} {}", self.0.name(), self.0.query_type())
@@ -193,7 +193,7 @@ mod tests {
             length in 0usize..80,
         ) {
             let lookup = Lookup { name: "www.lab.test".into(), record: RecordType::A };
-            let question = Question::from(&lookup);
+            let question = DnsProbe::from(&lookup);
             let mut message = Message::response(7, hickory_resolver::proto::op::OpCode::Query);
             message.add_query(question.0.clone());
             let sound = bytes(&message);

@@ -22,16 +22,16 @@ const ANSWER: usize = 1 << 10;
 /// Bytes of all its headers.
 const HEADERS: u32 = 16 << 10;
 
-/// Who is asked for what.
+/// The server and service of a gRPC health check.
 #[derive(Clone, Debug)]
-pub(in crate::health) struct Question {
+pub(in crate::health) struct GrpcProbe {
     /// `None`: its address.
     pub(super) host: Option<String>,
     /// Empty: the whole server.
     pub(super) service: String,
 }
 
-impl Question {
+impl GrpcProbe {
     pub(super) fn what(&self, target: SocketAddr) -> String {
         if self.service.is_empty() {
             format!("gRPC health of {target}")

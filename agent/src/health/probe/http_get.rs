@@ -20,9 +20,9 @@ use crate::health::connect::{ProbeResult, Target, authority, open};
 /// Of an answer's body; what comes after it is not looked at.
 const MOST: usize = 1 << 20;
 
-/// What is asked for, and what must come.
+/// The request and expected response of an HTTP health check.
 #[derive(Clone, Debug)]
-pub(in crate::health) struct Question {
+pub(in crate::health) struct HttpProbe {
     host: Option<String>,
     page: Page,
     /// Of [`Page::body`]. The document's rules have compiled it before.
@@ -30,7 +30,7 @@ pub(in crate::health) struct Question {
     allowed: Arc<AllowedPrograms>,
 }
 
-impl Question {
+impl HttpProbe {
     pub(super) fn new(host: Option<String>, page: Page, allowed: Arc<AllowedPrograms>) -> Self {
         let expression = page.body.as_deref().and_then(|body| Regex::new(body).ok());
         Self { host, page, expression, allowed }

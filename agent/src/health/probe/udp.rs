@@ -14,15 +14,15 @@ use crate::health::connect::{ProbeResult, Target, datagrams, fault};
 /// datagram is sent again after so long, or a closed port would count as up in between.
 const AGAIN: Duration = Duration::from_secs(1);
 
-/// What is sent, and how the answer begins.
+/// The payload and expected reply of a UDP health check.
 #[derive(Clone, Debug)]
-pub(in crate::health) struct Question {
+pub(in crate::health) struct UdpProbe {
     payload: Vec<u8>,
     /// `None`: there need be none.
     reply: Option<Pattern>,
 }
 
-impl From<&Exchange> for Question {
+impl From<&Exchange> for UdpProbe {
     fn from(exchange: &Exchange) -> Self {
         // The document's rules have read both before.
         let payload = Pattern::read(&exchange.payload).and_then(|pattern| pattern.bytes());
@@ -34,7 +34,7 @@ impl From<&Exchange> for Question {
     }
 }
 
-impl Question {
+impl UdpProbe {
     pub(super) fn what(target: SocketAddr) -> String {
         format!("a datagram to {target}")
     }

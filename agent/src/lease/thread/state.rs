@@ -35,7 +35,7 @@ pub(super) const LOOK: Duration = Duration::from_secs(1);
 pub(super) const RENEW: Duration = Duration::from_secs(30);
 
 /// Where directives to Raft go.
-pub(crate) type Tell = Box<dyn Fn(Directive) + Send>;
+pub(crate) type DirectiveSink = Box<dyn Fn(Directive) + Send>;
 
 /// Everything that the thread keeps.
 pub(super) struct Thread {
@@ -53,8 +53,8 @@ pub(super) struct Thread {
     pub(super) kernel: Kernel,
     pub(super) fleet: Fleet,
     pub(super) hold: Hold,
-    pub(super) shown: Shown,
-    pub(super) pace: Pace,
+    pub(super) shown: Outputs,
+    pub(super) pace: LoopTimers,
 }
 
 /// Lease datagrams.
@@ -120,10 +120,10 @@ pub(super) struct UnleasedTenure {
     pub(super) table_ready: bool,
 }
 
-/// Where others see what this thread does.
-pub(super) struct Shown {
+/// The status and counters that this thread publishes.
+pub(super) struct Outputs {
     /// Directives to Raft.
-    pub(super) tell: Tell,
+    pub(super) tell: DirectiveSink,
     pub(super) tenure: watch::Sender<Tenure>,
     pub(super) outlook: watch::Sender<LeaseStatus>,
     pub(super) counters: Arc<Counters>,
@@ -133,8 +133,8 @@ pub(super) struct Shown {
     pub(super) page: Option<SharedMemory>,
 }
 
-/// When the loop has what to do.
-pub(super) struct Pace {
+/// Deadlines of the thread's loop.
+pub(super) struct LoopTimers {
     /// When to look at suspends, interfaces and foreign masters again.
     pub(super) look_at: Mono,
     /// When to check again whether the gate is still where it was put.
@@ -150,7 +150,7 @@ impl Thread {
     pub(super) fn new(
         config: LeaseThreadConfig,
         receiver: LeaseReceiver,
-        tell: Tell,
+        tell: DirectiveSink,
         tenure: watch::Sender<Tenure>,
         outlook: watch::Sender<LeaseStatus>,
     ) -> Result<Self, LeaseStartError> {
@@ -213,7 +213,7 @@ impl Thread {
                 leftovers: left.is_some_and(|bound| bound.holding),
                 release_margin: config.timing.release_margin,
             },
-            shown: Shown {
+            shown: Outputs {
                 tell,
                 tenure,
                 outlook,
@@ -228,7 +228,7 @@ impl Thread {
                 guard: config.guard,
                 announced: BTreeMap::new(),
             },
-            pace: Pace {
+            pace: LoopTimers {
                 look_at: clock.now(),
                 renew_at: clock.now().after(RENEW),
                 stopping: None,

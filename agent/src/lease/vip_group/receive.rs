@@ -11,7 +11,7 @@ use super::send_context::Resources;
 use super::state::Group;
 use super::warnings::Hex;
 use crate::lease::advert_mismatch::Reason;
-use crate::lease::sockets::{Sighting, Transmission};
+use crate::lease::sockets::{ForeignClaim, Transmission};
 
 /// The longest advert that is read: 255 IPv6 addresses, or 255 of IPv4 behind the longest IP header.
 const LONGEST: usize = 8 + 255 * 16;
@@ -46,7 +46,7 @@ impl Group {
             self.sighting = Some(sighting);
             let effect = self.coexist.step(tools.clock.now(), Input::Sighted);
             if effect.is_some() {
-                let Sighting { address, mac } = sighting;
+                let ForeignClaim { address, mac } = sighting;
                 tracing::warn!(vip = %self.vip.name, %address, mac = %Hex(mac), "another machine announced a VIP; announcing it again");
             }
             self.perform(effect, tools);

@@ -17,7 +17,7 @@ use crate::lease::advert_schedule::Schedule;
 use crate::lease::arp_responder::Responder;
 use crate::lease::egress_filter::Armed;
 use crate::lease::interface::{Interface, resolve};
-use crate::lease::sockets::{Segment, Sighting};
+use crate::lease::sockets::{ForeignClaim, Segment};
 
 /// One group.
 #[derive(Debug)]
@@ -51,7 +51,7 @@ pub(crate) struct Group {
     /// Adverts that are not as they should be.
     pub(super) oddities: Mismatches,
     /// The last machine that said it has one of the VIPs.
-    pub(super) sighting: Option<Sighting>,
+    pub(super) sighting: Option<ForeignClaim>,
     /// The last error, so that a persistent one is logged once.
     pub(super) trouble: Option<String>,
 }

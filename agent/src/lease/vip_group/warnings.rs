@@ -9,7 +9,7 @@ use lvsmesh_core::vrrp::no_quorum_fallback::{self, Policy};
 
 use super::state::Group;
 use crate::lease::egress_filter::Gates;
-use crate::lease::sockets::Sighting;
+use crate::lease::sockets::ForeignClaim;
 use crate::lease::status::{Foreign, LeaseStatus, Ungated, Unleased};
 
 impl Group {
@@ -70,7 +70,7 @@ impl Group {
             ));
         }
         if let Some(sighting) = self.sighting.filter(|_| self.coexist.is_occupied()) {
-            let Sighting { address, mac } = sighting;
+            let ForeignClaim { address, mac } = sighting;
             lines.push(format!(
                 "vips/{group}: {} answers for {address} without VRRP adverts; not claiming the VIPs until it stops",
                 Hex(mac)

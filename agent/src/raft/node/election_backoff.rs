@@ -21,7 +21,7 @@ const REMEMBERED: usize = 64;
 
 /// All times are in ticks.
 #[derive(Debug, Default)]
-pub(super) struct Truce {
+pub(super) struct ElectionBackoff {
     /// How long this node's last write took, and the term after it.
     last_write: (u64, u64),
     /// Index and time of the newest entries.
@@ -34,7 +34,7 @@ pub(super) struct Truce {
     successor: Option<u64>,
 }
 
-impl Truce {
+impl ElectionBackoff {
     /// A write took so long. One slow write alone says nothing: the disk may have been frozen.
     pub(super) fn wrote(&mut self, now: u64, took: Duration, term: u64) {
         let took = u64::try_from(took.as_millis()).unwrap_or(u64::MAX) / TICK_MS;

@@ -10,7 +10,7 @@ pub(super) enum Kind {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Wish {
+struct PendingProposal {
     index: u64,
     term: u64,
     request: u64,
@@ -19,11 +19,11 @@ struct Wish {
 
 /// By rising index.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Pending(VecDeque<Wish>);
+pub(super) struct Pending(VecDeque<PendingProposal>);
 
 impl Pending {
     pub(super) fn push(&mut self, index: u64, term: u64, request: u64, kind: Kind) {
-        self.0.push_back(Wish { index, term, request, kind });
+        self.0.push_back(PendingProposal { index, term, request, kind });
     }
 
     /// An entry was committed. Returns the request that it answers, if any, and those that it proves lost. A change that raft-rs replaced by an

@@ -29,7 +29,7 @@ async fn died_after(own: NodeId, operations: usize) -> (Machine, usize) {
 
     machine.fleet.apply(after);
     machine.kernel.state().dies_after = Some(operations);
-    machine.looking(HOLDING, Look::Known).await;
+    machine.looking(HOLDING, ReadDepth::Known).await;
     let performed = machine.performed().len();
     machine.kernel.state().dies_after = None;
     machine.restart();

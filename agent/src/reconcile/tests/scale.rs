@@ -50,7 +50,7 @@ impl Machine {
 async fn one_weight_is_one_operation_and_one_service_read_back() {
     let mut machine = director(100).await;
     machine.fleet.apply(with_weight(services(100), 70, 9));
-    let report = machine.looking(Tenure::None, Look::Known).await;
+    let report = machine.looking(Tenure::None, ReadDepth::Known).await;
     assert!(report.converged, "{report:?}");
     let operation =
         "set real server 10.0.0.2:1070 of tcp 192.168.3.100:1070 to weight 9, route".to_owned();
@@ -62,7 +62,7 @@ async fn one_weight_is_one_operation_and_one_service_read_back() {
 async fn a_change_of_the_table_alone_reads_nothing_before_it_is_done() {
     let mut machine = director(100).await;
     for (weight, look, host_reads) in
-        [(9, Look::Change, 1), (8, Look::Known, 2), (7, Look::Change, 1)]
+        [(9, ReadDepth::Change, 1), (8, ReadDepth::Known, 2), (7, ReadDepth::Change, 1)]
     {
         machine.kernel.state().host_reads = 0;
         machine.fleet.apply(with_weight(services(100), 70, weight));
@@ -75,7 +75,7 @@ async fn a_change_of_the_table_alone_reads_nothing_before_it_is_done() {
     let mut other = services(100);
     other.fleet.ipvs.timeouts.tcp = Some(Duration::from_secs(77));
     machine.fleet.apply(other);
-    assert!(machine.looking(Tenure::None, Look::Change).await.converged);
+    assert!(machine.looking(Tenure::None, ReadDepth::Change).await.converged);
     assert_eq!(machine.kernel.state().globals.timeouts.tcp, 77);
     assert_eq!(machine.kernel.state().host_reads, 2);
 }
@@ -85,7 +85,7 @@ async fn a_round_that_nothing_asked_for_lists_services_and_reads_each_in_its_tur
     let mut machine = director(100).await;
     let mut read = std::collections::BTreeSet::new();
     for _ in 0..100_u16.div_ceil(32) {
-        assert!(machine.looking(Tenure::None, Look::Part).await.converged);
+        assert!(machine.looking(Tenure::None, ReadDepth::Part).await.converged);
         let reads = machine.reads();
         assert_eq!((reads.whole, reads.lists), (0, 1));
         assert!(reads.services.len() >= 32, "{}", reads.services.len());
@@ -120,7 +120,7 @@ async fn what_others_change_between_two_looks_is_found_whatever_it_is() {
         }),
     ];
     for (why, tamper) in tampered {
-        for look in [Look::Part, Look::Whole] {
+        for look in [ReadDepth::Part, ReadDepth::Whole] {
             let mut machine = director(100).await;
             let before = machine.kernel.state().table.clone();
             tamper(&mut machine.kernel.state());
@@ -138,7 +138,7 @@ async fn a_change_that_meets_another_table_than_the_known_one_is_done_by_a_look_
     let mut machine = director(100).await;
     machine.kernel.state().table.as_mut().unwrap().clear();
     machine.fleet.apply(with_weight(services(100), 70, 9));
-    let report = machine.looking(Tenure::None, Look::Known).await;
+    let report = machine.looking(Tenure::None, ReadDepth::Known).await;
     assert!(report.converged, "{report:?}");
     assert_eq!(report.warnings, [""; 0], "the surprise is no failure any more");
     let table = machine.kernel.state().table.clone().unwrap();
@@ -155,7 +155,7 @@ async fn a_standing_refusal_is_tried_again_but_does_not_have_everything_read_eac
     machine.fleet.apply(crossed);
     machine.kernel.state().missing_schedulers.insert("mh".into());
     for round in 0..3 {
-        let report = machine.looking(Tenure::None, Look::Known).await;
+        let report = machine.looking(Tenure::None, ReadDepth::Known).await;
         assert!(!report.converged);
         assert_eq!(report.warnings.len(), 1, "{:?}", report.warnings);
         assert!(report.warnings[0].contains("set service"), "{:?}", report.warnings);
@@ -163,7 +163,7 @@ async fn a_standing_refusal_is_tried_again_but_does_not_have_everything_read_eac
         assert_eq!(machine.reads().whole, usize::from(round == 0), "round {round}");
     }
     machine.kernel.state().missing_schedulers.clear();
-    assert!(machine.looking(Tenure::None, Look::Known).await.converged);
+    assert!(machine.looking(Tenure::None, ReadDepth::Known).await.converged);
 }
 
 #[tokio::test]
@@ -175,7 +175,7 @@ async fn lost_answers_have_everything_read_and_what_was_done_is_not_done_twice()
     }
     machine.fleet.apply(changed);
     machine.kernel.state().lose_answers = 2;
-    let report = machine.looking(Tenure::None, Look::Known).await;
+    let report = machine.looking(Tenure::None, ReadDepth::Known).await;
     assert!(report.converged, "{report:?}");
     assert_eq!(machine.performed().len(), 3, "each once");
     assert!(machine.reads().whole > 0);
@@ -185,9 +185,9 @@ async fn lost_answers_have_everything_read_and_what_was_done_is_not_done_twice()
 async fn a_failed_look_leaves_nothing_that_is_taken_for_known() {
     let mut machine = director(100).await;
     machine.kernel.state().fail_observation = Some(Errno::ENOBUFS);
-    assert!(!machine.looking(Tenure::None, Look::Part).await.converged);
+    assert!(!machine.looking(Tenure::None, ReadDepth::Part).await.converged);
     machine.kernel.state().table.as_mut().unwrap().clear();
-    assert!(machine.looking(Tenure::None, Look::Known).await.converged);
+    assert!(machine.looking(Tenure::None, ReadDepth::Known).await.converged);
     assert_eq!(machine.kernel.state().table.as_ref().unwrap().len(), 100);
 }
 

@@ -23,7 +23,11 @@ impl Pool {
     }
 
     /// The weights of all real servers, by the last number of their addresses, after an answer.
-    fn hears(&mut self, second: u64, answer: Result<Vec<RealServer>, String>) -> (String, Taken) {
+    fn hears(
+        &mut self,
+        second: u64,
+        answer: Result<Vec<RealServer>, String>,
+    ) -> (String, SafeguardedResult) {
         let now = Mono(0).after(Duration::from_secs(second));
         let (last, in_use) = (self.last.as_ref(), Some(&self.in_use));
         let taken = self.intake.take("web", answer, last, in_use, now);

@@ -26,9 +26,9 @@ pub(super) fn service(key: &ServiceKey) -> String {
 
 /// What the script knows.
 #[derive(Clone, Debug, Default)]
-pub struct ToldQuorums(BTreeMap<ServiceKey, bool>);
+pub struct NotifiedQuorums(BTreeMap<ServiceKey, bool>);
 
-impl ToldQuorums {
+impl NotifiedQuorums {
     /// The next thing to tell, which from then on counts as told: losses first, and of a service that is no more that it is down.
     pub fn next(&mut self, quorums: &[Quorum]) -> Option<Quorum> {
         let now: BTreeMap<ServiceKey, bool> =
@@ -63,7 +63,7 @@ mod tests {
         let mail = of("2001:db8::1", 25);
         let marked = ServiceKey::Mark { ipv6: false, mark: 8 };
         let is = |service, up| Quorum { service, up };
-        let mut told = ToldQuorums::default();
+        let mut told = NotifiedQuorums::default();
         let steps: [(&[Quorum], &[&str]); 5] = [
             (
                 &[is(web, true), is(mail, false), is(marked, true)],

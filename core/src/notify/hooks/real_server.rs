@@ -24,9 +24,9 @@ impl Standing {
 
 /// Real servers that the script knows as down.
 #[derive(Clone, Debug, Default)]
-pub struct ToldStandings(BTreeSet<(ServiceKey, SocketAddr)>);
+pub struct NotifiedRealServers(BTreeSet<(ServiceKey, SocketAddr)>);
 
-impl ToldStandings {
+impl NotifiedRealServers {
     /// What is to be told; losses first. Of those that are up at first nobody needs to hear, nor of those that are gone.
     pub fn news(&mut self, standings: Vec<Standing>) -> Vec<Standing> {
         let there: BTreeSet<(ServiceKey, SocketAddr)> =
@@ -66,7 +66,7 @@ mod tests {
             real_server: ([10, 0, 0, last], 80).into(),
             up,
         };
-        let mut told = ToldStandings::default();
+        let mut told = NotifiedRealServers::default();
         let steps: [(&[Standing], &[&str]); 5] = [
             (
                 &[is(web, 3, true), is(web, 4, false)],

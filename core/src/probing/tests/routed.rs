@@ -34,7 +34,7 @@ fn site(checks: Vec<model::Check>) -> (Site, Standby) {
     let mut site = Site::new(Vec::new());
     site.apply_document(document);
     let rounds = ProbeScheduler::sparse(usize::MAX);
-    (site, Standby { rounds, opinions: Opinions::default(), probes: 0 })
+    (site, Standby { rounds, opinions: HealthViewTracker::default(), probes: 0 })
 }
 
 fn results(standby: &Standby, site: &Site) -> RoutedResults {

@@ -14,9 +14,9 @@ use crate::output::tell;
 /// How often connections are counted.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// What directors still have for them.
+/// The directors' remaining connections to the drained real servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::command) struct Left {
+pub(in crate::command) struct OpenConnections {
     director: String,
     connections: u64,
     /// Clients that the service's persistence sends there again.
@@ -35,7 +35,7 @@ pub(in crate::command) async fn settle(
     drained: &[String],
     services: &[v1::IpvsService],
     deadline: Duration,
-) -> Result<Option<Left>, Failure> {
+) -> Result<Option<OpenConnections>, Failure> {
     let drained: BTreeSet<&str> = drained.iter().map(String::as_str).collect();
     let began = Instant::now();
     let mut last = None;
@@ -79,7 +79,7 @@ async fn count(
     client: &Client,
     drained: &BTreeSet<&str>,
     services: &[v1::IpvsService],
-) -> Option<Left> {
+) -> Option<OpenConnections> {
     let status = client
         .call(Repeat::Freely, v1::StatusRequest::default(), async |control, request| {
             control.status(request).await
@@ -117,13 +117,13 @@ async fn count(
         parts =
             parts.into_iter().max_by_key(|it| it.connections + it.templates).into_iter().collect();
     }
-    let unsynchronized = !sync && parts.iter().any(Left::is_some);
+    let unsynchronized = !sync && parts.iter().any(OpenConnections::is_some);
     if let Some(held) = status.vips.iter().find(|vip| vip.routed.is_none()) {
         parts.push(of(&held.holder, false).await?);
     }
-    parts.retain(Left::is_some);
+    parts.retain(OpenConnections::is_some);
     let directors: BTreeSet<&str> = parts.iter().map(|it| it.director.as_str()).collect();
-    Some(Left {
+    Some(OpenConnections {
         director: Vec::from_iter(directors).join(", "),
         connections: parts.iter().map(|it| it.connections).sum(),
         templates: parts.iter().map(|it| it.templates).sum(),
@@ -132,7 +132,7 @@ async fn count(
 }
 
 /// `12 connections and 3 persistence templates on lvs-1`.
-pub(in crate::command) fn counted(left: &Left) -> String {
+pub(in crate::command) fn counted(left: &OpenConnections) -> String {
     let plural = |count: u64, what: &str| match count {
         0 => None,
         1 => Some(format!("1 {what}")),
@@ -144,7 +144,7 @@ pub(in crate::command) fn counted(left: &Left) -> String {
     format!("{} on {}", parts.join(" and "), left.director)
 }
 
-impl Left {
+impl OpenConnections {
     fn is_some(&self) -> bool {
         self.connections > 0 || self.templates > 0
     }
@@ -156,9 +156,9 @@ fn left(
     table: &v1::ListIpvsResponse,
     drained: &BTreeSet<&str>,
     services: &[v1::IpvsService],
-) -> Left {
+) -> OpenConnections {
     const UDP: u32 = 17;
-    let mut left = Left { director: table.node.clone(), ..Left::default() };
+    let mut left = OpenConnections { director: table.node.clone(), ..OpenConnections::default() };
     let key = |service| ServiceKey::try_from(service).ok();
     let counts = |service| services.is_empty() || services.iter().any(|it| key(it) == key(service));
     for service in table.services.iter().filter(|service| counts(service)) {

@@ -10,7 +10,7 @@ use crate::completion_argument_kinds::Names;
 /// The object; none: all of them.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[group(multiple = false)]
-pub(crate) struct About {
+pub(crate) struct HistoryFilter {
     /// Only changes to this service.
     #[arg(long, value_name = "NAME", add = Names::Services)]
     service: Option<String>,
@@ -28,7 +28,7 @@ pub(crate) struct About {
     pub(super) real_server: Option<String>,
 }
 
-impl About {
+impl HistoryFilter {
     /// Whether one is named.
     pub(super) const fn is_one(&self) -> bool {
         self.service.is_some()
@@ -180,23 +180,24 @@ mod tests {
             addresses: vec!["192.0.2.3".into()],
             ..<_>::default()
         }];
-        let found = |about: About| {
+        let found = |about: HistoryFilter| {
             let HistoryResponse { revisions, acts, .. } = about.pick(history(), &nodes);
             let changes = revisions.into_iter().flat_map(|it| it.changes);
             changes.chain(acts.into_iter().map(|act| act.what)).collect::<Vec<_>>()
         };
         let of = |name: &str| Some(name.to_owned());
-        let real = |name: &str| found(About { real_server: of(name), ..About::default() });
+        let real =
+            |name: &str| found(HistoryFilter { real_server: of(name), ..HistoryFilter::default() });
 
         assert_eq!(
-            found(About { service: of("web"), ..About::default() }),
+            found(HistoryFilter { service: of("web"), ..HistoryFilter::default() }),
             ["services/web: scheduler wlc -> rr", "drain 192.0.2.4 --service web: it is slow"]
         );
         assert_eq!(
-            found(About { vip: of("web"), ..About::default() }),
+            found(HistoryFilter { vip: of("web"), ..HistoryFilter::default() }),
             ["vips/web: interface eth0 -> eth1", "failover --to lvs-2"]
         );
-        assert_eq!(found(About { pool: of("web"), ..About::default() }).len(), 2);
+        assert_eq!(found(HistoryFilter { pool: of("web"), ..HistoryFilter::default() }).len(), 2);
         let one = ["pools/web: real server 192.0.2.3:80 weight 1 -> 2", "drain rs-1: new kernel"];
         assert_eq!(real("192.0.2.3:80"), one);
         let both = [one[0], "pools/web: real server 192.0.2.3:81 removed", one[1]];

@@ -3,7 +3,7 @@
 use lvsmesh_proto::v1;
 use serde::Serialize;
 
-use super::node_selection::{Whose, each};
+use super::node_selection::{NodeSelection, each};
 use crate::client::Repeat;
 use crate::failure::Failure;
 use crate::options::Options;
@@ -15,14 +15,14 @@ use lvsmesh_interop::ipvsadm::listing::timeouts_and_sync_daemon;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Timeouts {
     #[command(flatten)]
-    whose: Whose,
+    whose: NodeSelection,
 }
 
 /// Print the sync daemons as `ipvsadm -L --daemon` does. With --all, each line starts with the director's name.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Daemon {
     #[command(flatten)]
-    whose: Whose,
+    whose: NodeSelection,
 }
 
 impl Timeouts {
@@ -51,7 +51,7 @@ impl Daemon {
 
 async fn show<T: Serialize>(
     options: &Options,
-    whose: &Whose,
+    whose: &NodeSelection,
     text: fn(&v1::GetIpvsConfigResponse) -> String,
     tree: fn(&v1::GetIpvsConfigResponse) -> T,
 ) -> Result<Done, Failure> {

@@ -2,7 +2,7 @@
 
 use lvsmesh_proto::v1;
 
-use super::node_selection::{Whose, each};
+use super::node_selection::{NodeSelection, each};
 use crate::failure::Failure;
 use crate::options::Options;
 use crate::output::PerNode;
@@ -13,7 +13,7 @@ use lvsmesh_interop::ipvsadm::listing as render;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Conns {
     #[command(flatten)]
-    whose: Whose,
+    whose: NodeSelection,
 
     /// Show persistence engine data, like `ipvsadm -Lnc --persistent-conn`.
     #[arg(long)]

@@ -4,7 +4,7 @@ use lvsmesh_proto::v1;
 use serde::Serialize;
 
 use super::merge_director_tables::merge;
-use super::node_selection::{Whose, each};
+use super::node_selection::{NodeSelection, each};
 use crate::client::{Client, Repeat};
 use crate::failure::Failure;
 use crate::options::Options;
@@ -21,7 +21,7 @@ connections, counters and rates. JSON and YAML output also has each director's o
 #[command(after_help = MERGED)]
 pub(crate) struct List {
     #[command(flatten)]
-    whose: Whose,
+    whose: NodeSelection,
 
     #[command(flatten)]
     columns: Columns,
@@ -48,7 +48,7 @@ pub(crate) struct Columns {
 #[command(after_help = MERGED)]
 pub(crate) struct Stats {
     #[command(flatten)]
-    whose: Whose,
+    whose: NodeSelection,
 
     /// Print exact numbers instead of K, M and G.
     #[arg(long)]
@@ -60,7 +60,7 @@ pub(crate) struct Stats {
 #[command(after_help = MERGED)]
 pub(crate) struct Rate {
     #[command(flatten)]
-    whose: Whose,
+    whose: NodeSelection,
 
     /// Print exact numbers instead of K, M and G.
     #[arg(long)]
@@ -93,7 +93,7 @@ impl Rate {
     }
 }
 
-async fn show(options: &Options, whose: &Whose, view: View) -> Result<Done, Failure> {
+async fn show(options: &Options, whose: &NodeSelection, view: View) -> Result<Done, Failure> {
     let (client, format) = (options.client()?, options.format());
     if !whose.all {
         let answer = table(&client, whose.node.clone()).await?;

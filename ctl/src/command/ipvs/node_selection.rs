@@ -9,7 +9,7 @@ use crate::output::Done;
 
 /// Whose IPVS.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(crate) struct Whose {
+pub(crate) struct NodeSelection {
     /// The node to query. Default: the holder.
     #[arg(
         long,
@@ -27,9 +27,9 @@ pub(crate) struct Whose {
 
 /// Directors that did not answer, each with the reason.
 #[derive(Debug, Default)]
-pub(super) struct Unheard(Vec<String>);
+pub(super) struct UnreachableDirectors(Vec<String>);
 
-impl Unheard {
+impl UnreachableDirectors {
     /// What was heard, as the command's end; what was not, and other `remarks`, as its complaint.
     pub(super) fn beside(self, text: String, remarks: &[String]) -> Done {
         let done = Done::printed(text);
@@ -56,7 +56,7 @@ impl Unheard {
 pub(super) async fn each<A>(
     client: &Client,
     ask: impl AsyncFn(String) -> Result<A, Failure>,
-) -> Result<(Vec<A>, Unheard), Failure> {
+) -> Result<(Vec<A>, UnreachableDirectors), Failure> {
     let status = client
         .call(Repeat::Freely, v1::StatusRequest::default(), async |control, request| {
             control.status(request).await
@@ -82,5 +82,5 @@ pub(super) async fn each<A>(
             ..Failure::new(Exit::Failed, "no director is reachable")
         });
     }
-    Ok((answers, Unheard(unheard)))
+    Ok((answers, UnreachableDirectors(unheard)))
 }

@@ -2,7 +2,7 @@
 
 use lvsmesh_proto::v1;
 
-use super::node_selection::{Unheard, Whose, each};
+use super::node_selection::{NodeSelection, UnreachableDirectors, each};
 use crate::client::Repeat;
 use crate::failure::Failure;
 use crate::options::Options;
@@ -14,7 +14,7 @@ use lvsmesh_interop::ipvsadm;
 #[derive(Debug, clap::Args)]
 pub(crate) struct Zero {
     #[command(flatten)]
-    whose: Whose,
+    whose: NodeSelection,
 
     #[command(flatten)]
     service: Named,
@@ -60,7 +60,7 @@ impl Zero {
         };
         let (answers, unheard) = match self.whose.all {
             true => each(&client, zero).await?,
-            false => (vec![zero(self.whose.node.clone()).await?], Unheard::default()),
+            false => (vec![zero(self.whose.node.clone()).await?], UnreachableDirectors::default()),
         };
         let nodes = answers.into_iter().map(|answer| answer.node).collect::<Vec<_>>();
         let text = present(format, &PerNode::from_iter(&nodes), || {

@@ -18,7 +18,7 @@ const LONGEST_REQUEST: usize = 8 << 20;
 
 /// Options of every such command.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub(in crate::command) struct Consent {
+pub(in crate::command) struct ChangeOptions {
     /// Message for the history; at most 1000 bytes.
     #[arg(short, long, value_name = "TEXT", default_value = "")]
     pub(in crate::command) message: String,
@@ -48,7 +48,7 @@ pub(in crate::command) struct Consent {
     pub(in crate::command) wait: Option<Until>,
 }
 
-impl Consent {
+impl ChangeOptions {
     /// Refuses a reason that no agent would take.
     pub(in crate::command) fn check(&self) -> Result<(), Failure> {
         check_message(&self.message)
@@ -84,7 +84,7 @@ pub(in crate::command) struct Change {
     pub(in crate::command) document: Document,
     /// The revision that it was made against; `None`: whatever is there.
     pub(in crate::command) expected: Option<u64>,
-    pub(in crate::command) consent: Consent,
+    pub(in crate::command) consent: ChangeOptions,
 }
 
 impl Change {

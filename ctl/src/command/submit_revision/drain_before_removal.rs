@@ -12,7 +12,7 @@ use lvsmesh_core::placement::listened;
 use lvsmesh_proto::v1::IpvsService;
 use tokio::time::sleep;
 
-use super::apply_request::{Change, Consent};
+use super::apply_request::{Change, ChangeOptions};
 use crate::client::Client;
 use crate::command::drain::wait::{counted, settle};
 use crate::command::get::desired;
@@ -69,7 +69,8 @@ pub(super) async fn see_off(
     // With --confirm-within both revisions are one trial, and are rolled back together.
     let on_trial = change.consent.confirm_within.is_some() || serves(&change.document, &groups);
     let confirm_within = on_trial.then(|| (patience + MARGIN).min(LONGEST));
-    let consent = Consent { message: message.clone(), confirm_within, ..Consent::default() };
+    let consent =
+        ChangeOptions { message: message.clone(), confirm_within, ..ChangeOptions::default() };
     let first = Change { document, expected: Some(before.revision), consent };
     let (answer, _) = first.send(client).await?;
     tell(&format!(

@@ -11,7 +11,7 @@ use crate::import::statement_results::Outcomes;
 
 /// A document with the statements that its objects come from.
 #[derive(Debug, Default)]
-pub(super) struct Made {
+pub(super) struct BuiltDocument {
     pub(super) document: Document,
     pub(super) vips: Vec<VipOrigin>,
     /// Statements of each pool's real servers.
@@ -56,7 +56,7 @@ fn service_name(vip: &str, service: &Service) -> String {
     }
 }
 
-impl Made {
+impl BuiltDocument {
     /// Adds the services of a VIP group. What is alike on several of its addresses is one service.
     pub(super) fn services(
         &mut self,

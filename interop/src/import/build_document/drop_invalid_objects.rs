@@ -6,12 +6,12 @@ use std::net::IpAddr;
 use lvsmesh_core::document::{Fault, faults};
 use lvsmesh_core::model::{Document, Pool, PoolSource, Service};
 
-use super::document_builder::Made;
+use super::document_builder::BuiltDocument;
 use crate::import::report::{Outcome, Report};
 use crate::import::statement_results::Outcomes;
 
 /// Leaves out what the document's rules refuse, until what is left keeps them all.
-pub(super) fn prune(made: &mut Made, outcomes: &mut Outcomes, report: &mut Report) {
+pub(super) fn prune(made: &mut BuiltDocument, outcomes: &mut Outcomes, report: &mut Report) {
     loop {
         made.drop_unused_pools();
         let faults = faults(&made.document);
@@ -74,7 +74,7 @@ pub(super) fn target(path: &str) -> Option<Target> {
     }
 }
 
-impl Made {
+impl BuiltDocument {
     fn drop_unused_pools(&mut self) {
         let Self { document: Document { pools, services, .. }, pools: origins, .. } = self;
         let is_empty = |pool: &&Pool| pool.source == PoolSource::Listed(Vec::new());

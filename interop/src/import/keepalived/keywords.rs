@@ -9,12 +9,12 @@ mod global;
 mod virtual_and_real_servers;
 mod vrrp;
 
-pub(super) use definition::{Context, Inner, Word};
+pub(super) use definition::{Context, Inner, Keyword};
 use lvsmesh_core::document::reading::nearest;
 
 impl Context {
     /// The words that may stand there, in groups that contexts share.
-    pub(super) const fn words(self) -> &'static [&'static [Word]] {
+    pub(super) const fn words(self) -> &'static [&'static [Keyword]] {
         match self {
             Self::Top => &[global::TOP],
             Self::Global => &[global::GLOBAL, global::PROCESS],
@@ -48,7 +48,7 @@ impl Context {
     }
 
     /// The word of that name there.
-    pub(super) fn word(self, name: &str) -> Option<&'static Word> {
+    pub(super) fn word(self, name: &str) -> Option<&'static Keyword> {
         self.words().iter().copied().flatten().find(|word| word.name == name)
     }
 

@@ -26,7 +26,7 @@ pub(super) fn merge(
 ) -> Draft {
     name_directors(directors, outcomes, report);
     let several = directors.len() > 1;
-    let mut groups: Vec<Gathered> = Vec::new();
+    let mut groups: Vec<MergedGroup> = Vec::new();
     let mut entries = Entries::default();
     for (index, director) in directors.iter().enumerate() {
         for instance in &director.instances {
@@ -49,7 +49,7 @@ pub(super) fn merge(
     }
     let mut fleet = translate_virtual_servers::fleet(directors, places, outcomes);
     fleet.failback = failback(&groups, outcomes);
-    let mut groups: Vec<Group> = groups.into_iter().flat_map(Gathered::finish).collect();
+    let mut groups: Vec<Group> = groups.into_iter().flat_map(MergedGroup::finish).collect();
     if several {
         // As under keepalived, each goes on without the others.
         fleet.no_quorum =
@@ -63,7 +63,7 @@ pub(super) fn merge(
 }
 
 /// What preemption becomes. It matters on directors that have others below them.
-fn failback(groups: &[Gathered], outcomes: &mut Outcomes) -> Failback {
+fn failback(groups: &[MergedGroup], outcomes: &mut Outcomes) -> Failback {
     let mut all = groups.iter().flat_map(|group| {
         let lowest = group.directors.iter().map(|holder| holder.priority).min();
         let above = group
@@ -127,8 +127,8 @@ fn name_directors(directors: &mut [Director], outcomes: &mut Outcomes, report: &
     }
 }
 
-/// One VIP group as the directors so far have it.
-struct Gathered {
+/// A VIP group, merged from the configurations read so far.
+struct MergedGroup {
     /// As the first director has it.
     instance: Instance,
     directors: Vec<Holder>,
@@ -147,13 +147,13 @@ struct Holder {
 fn gather(
     instance: &Instance,
     holder: Holder,
-    groups: &mut Vec<Gathered>,
+    groups: &mut Vec<MergedGroup>,
     places: &Places,
     outcomes: &mut Outcomes,
 ) {
     // An IPv4 and an IPv6 instance may share a VRID.
     let ipv6 = |of: &Instance| of.addresses.first().is_some_and(|it| it.address.is_ipv6());
-    let same = |group: &&mut Gathered| {
+    let same = |group: &&mut MergedGroup| {
         let known = &group.instance;
         (known.vrrp.vrid, ipv6(known)) == (instance.vrrp.vrid, ipv6(instance))
             && (known.interface == instance.interface || known.name == instance.name)
@@ -161,7 +161,7 @@ fn gather(
     };
     let Some(group) = groups.iter_mut().find(same) else {
         let sources = instance.source.into_iter().collect();
-        groups.push(Gathered { instance: instance.clone(), directors: vec![holder], sources });
+        groups.push(MergedGroup { instance: instance.clone(), directors: vec![holder], sources });
         return;
     };
     group.directors.push(holder);
@@ -235,7 +235,7 @@ fn gather(
     }
 }
 
-impl Gathered {
+impl MergedGroup {
     /// The group on its interface, and one more for each other interface that some of its addresses are on.
     fn finish(mut self) -> Vec<Group> {
         // The highest first; directors of one priority in the order of their files.
@@ -285,7 +285,7 @@ impl Gathered {
 }
 
 /// Says which director lacks which group.
-fn missing(directors: &[Director], groups: &[Gathered], report: &mut Report) {
+fn missing(directors: &[Director], groups: &[MergedGroup], report: &mut Report) {
     for group in groups {
         if group.directors.len() < directors.len() {
             let name = &group.instance.name;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::lex;
-use super::syntax_tree::{Builder, Misfit, Node};
+use super::syntax_tree::{Builder, Node, SyntaxError};
 use crate::import::report::{Outcome, Place, Report};
 
 /// Files inside files, this deep at most.
@@ -71,7 +71,7 @@ enum Definition {
 }
 
 /// A parameter whose lines are still being read.
-struct Collecting {
+struct OpenParameter {
     place: Place,
     name: String,
     lines: Vec<(usize, String)>,
@@ -122,8 +122,8 @@ impl<'a> Reader<'a> {
         (nodes, self.opened, next)
     }
 
-    fn misfits(&mut self, misfits: Vec<Misfit>) {
-        for Misfit { place, brace, why } in misfits {
+    fn misfits(&mut self, misfits: Vec<SyntaxError>) {
+        for SyntaxError { place, brace, why } in misfits {
             self.report.add(place, brace, Outcome::Wrong, why);
         }
     }
@@ -158,7 +158,7 @@ impl<'a> Reader<'a> {
         let file =
             File { name, directory: text.path.parent().unwrap_or_else(|| Path::new("")), chain };
         // A parameter whose value goes over several lines.
-        let mut collecting: Option<Collecting> = None;
+        let mut collecting: Option<OpenParameter> = None;
         for (index, raw) in text.text.lines().enumerate() {
             if self.stopped {
                 return;
@@ -180,7 +180,7 @@ impl<'a> Reader<'a> {
                     continue;
                 }
             }
-            if let Some(Collecting { name, lines, .. }) = &mut collecting {
+            if let Some(OpenParameter { name, lines, .. }) = &mut collecting {
                 let body = line.strip_suffix('\\');
                 lines.push((index + 1, body.unwrap_or(line).trim().to_owned()));
                 if body.is_none() {
@@ -200,12 +200,12 @@ impl<'a> Reader<'a> {
                 {
                     self.report.add(place.clone(), line, Outcome::Taken, "");
                     let name = name.to_owned();
-                    collecting = Some(Collecting { place, name, lines: Vec::new() });
+                    collecting = Some(OpenParameter { place, name, lines: Vec::new() });
                 }
                 _ => self.line(&file, place, line.to_owned(), 0),
             }
         }
-        if let Some(Collecting { place, name, .. }) = collecting {
+        if let Some(OpenParameter { place, name, .. }) = collecting {
             self.report.add(place, format!("${name}="), Outcome::Wrong, "unterminated definition");
         }
     }

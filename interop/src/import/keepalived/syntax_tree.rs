@@ -55,9 +55,9 @@ pub(super) struct Builder {
     next: usize,
 }
 
-/// Where braces do not fit.
+/// Braces that do not match.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Misfit {
+pub(super) struct SyntaxError {
     pub place: Place,
     pub brace: &'static str,
     pub why: String,
@@ -70,7 +70,7 @@ impl Builder {
     }
 
     /// Adds the tokens of one line.
-    pub(super) fn line(&mut self, place: &Place, tokens: Vec<Token>) -> Vec<Misfit> {
+    pub(super) fn line(&mut self, place: &Place, tokens: Vec<Token>) -> Vec<SyntaxError> {
         let mut misfits = Vec::new();
         let mut words = Vec::new();
         for token in tokens {
@@ -91,10 +91,10 @@ impl Builder {
     }
 
     /// Closes what is still open and gives everything.
-    pub(super) fn finish(mut self) -> (Vec<Node>, Vec<Misfit>, usize) {
+    pub(super) fn finish(mut self) -> (Vec<Node>, Vec<SyntaxError>, usize) {
         let mut misfits = Vec::new();
         while let Some(node) = self.open.pop() {
-            misfits.push(Misfit {
+            misfits.push(SyntaxError {
                 place: node.place.clone(),
                 brace: "{",
                 why: format!("the block of `{}` is never closed", node.keyword()),
@@ -127,8 +127,8 @@ impl Builder {
     }
 
     /// `{` belongs to the last statement, which may stand on a line before.
-    fn begin(&mut self, place: &Place) -> Option<Misfit> {
-        let misfit = |why: String| Some(Misfit { place: place.clone(), brace: "{", why });
+    fn begin(&mut self, place: &Place) -> Option<SyntaxError> {
+        let misfit = |why: String| Some(SyntaxError { place: place.clone(), brace: "{", why });
         if self.beyond > 0 || self.open.len() >= DEEPEST {
             self.beyond += 1;
             return misfit(format!("blocks are nested more than {DEEPEST} deep"));
@@ -146,7 +146,7 @@ impl Builder {
         }
     }
 
-    fn end(&mut self, place: &Place) -> Option<Misfit> {
+    fn end(&mut self, place: &Place) -> Option<SyntaxError> {
         if self.beyond > 0 {
             self.beyond -= 1;
             return None;
@@ -156,7 +156,7 @@ impl Builder {
                 self.siblings().push(node);
                 None
             }
-            None => Some(Misfit {
+            None => Some(SyntaxError {
                 place: place.clone(),
                 brace: "}",
                 why: "unmatched closing brace".to_owned(),
@@ -184,7 +184,7 @@ mod tests {
         misfits.extend(more);
         let misfits = misfits
             .into_iter()
-            .map(|Misfit { place, brace, why }| format!("{place} {brace} {why}"))
+            .map(|SyntaxError { place, brace, why }| format!("{place} {brace} {why}"))
             .collect();
         (nodes.iter().map(shown).collect::<Vec<_>>().join("; "), misfits)
     }

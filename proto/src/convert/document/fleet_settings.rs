@@ -9,7 +9,7 @@ use lvsmesh_core::model::{
 };
 
 use super::field_values::{filled, map, millis, number, span, values, word};
-use super::{notifications, publishing};
+use super::{notifications, service_registration};
 use crate::v1;
 
 pub(super) fn tree(wire: &v1::Fleet) -> Value {
@@ -20,7 +20,7 @@ pub(super) fn tree(wire: &v1::Fleet) -> Value {
         ("ipvs", wire.ipvs.as_ref().map(ipvs)),
         ("failback_delay", span(wire.failback_delay_ms)),
         ("notifications", wire.notifications.as_ref().map(notifications::tree)),
-        ("publish", Some(values(&wire.publish, publishing::tree))),
+        ("publish", Some(values(&wire.publish, service_registration::tree))),
     ])
 }
 

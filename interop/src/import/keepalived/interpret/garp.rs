@@ -9,16 +9,16 @@ use super::value;
 use crate::import::keepalived::syntax_tree::Node;
 use crate::import::statement_results::Outcomes;
 
-/// What `global_defs` or an instance says.
+/// The gratuitous ARP settings of `global_defs` or of an instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Words {
+pub(super) struct GarpSettings {
     repeat: Option<u32>,
     delay: Option<Duration>,
     refresh: Option<Duration>,
     interval: Option<Duration>,
 }
 
-impl Words {
+impl GarpSettings {
     /// Takes a statement, if it is one of these; its word with or without `vrrp_` before it.
     pub(super) fn take(&mut self, node: &Node, outcomes: &mut Outcomes) {
         let word = node.keyword();

@@ -18,7 +18,7 @@ use crate::import::statement_results::Outcomes;
 pub(super) struct Defaults {
     pub(super) version: Option<VrrpVersion>,
     pub(super) interface: Option<String>,
-    pub(super) garp: garp::Words,
+    pub(super) garp: garp::GarpSettings,
 }
 
 /// One VRRP instance.

@@ -1,6 +1,6 @@
 //! Words of checks.
 
-use super::definition::{Context, Word, changed, idle, not, taken};
+use super::definition::{Context, Keyword, changed, idle, not, taken};
 
 const OWN: &str = "belongs to a health check that lvsmesh does not have";
 const TLS: &str = "a connection that closes early counts as a failure";
@@ -9,7 +9,7 @@ const SOURCE: &str = "probes follow the system's routing";
 const ADDRESS: &str = "a fixed source address cannot apply to every director: set the directors' network in `pools[].check.source`";
 
 /// Where a check connects to.
-pub(super) const CONNECTION: &[Word] = &[
+pub(super) const CONNECTION: &[Keyword] = &[
     taken("connect_port", "`pools[].check.port`"),
     not("connect_ip", "a real server is probed at its own address"),
     not("bindto", ADDRESS),
@@ -20,7 +20,7 @@ pub(super) const CONNECTION: &[Word] = &[
 ];
 
 /// When it is done.
-pub(super) const TIMING: &[Word] = &[
+pub(super) const TIMING: &[Keyword] = &[
     taken("delay_loop", "`pools[].check.interval`"),
     taken("connect_timeout", "`pools[].check.timeout`"),
     taken("retry", "`pools[].check.retries`"),
@@ -30,14 +30,14 @@ pub(super) const TIMING: &[Word] = &[
     idle("log_all_failures", "`lvsctl status` shows why a real server is down"),
 ];
 
-pub(super) const TCP: &[Word] = &[taken(
+pub(super) const TCP: &[Keyword] = &[taken(
     "nb_get_retry",
     "`pools[].check.retries`; keepalived 2.2.7 ignores the keyword here and retries once",
 )
 .old()];
 
 /// Where another machine would be asked.
-pub(super) const FOREIGN_CONNECTION: &[Word] = &[
+pub(super) const FOREIGN_CONNECTION: &[Keyword] = &[
     not("connect_ip", OWN),
     not("connect_port", OWN),
     not("bindto", OWN),
@@ -47,7 +47,7 @@ pub(super) const FOREIGN_CONNECTION: &[Word] = &[
 ];
 
 /// And when.
-pub(super) const FOREIGN_TIMING: &[Word] = &[
+pub(super) const FOREIGN_TIMING: &[Keyword] = &[
     not("delay_loop", OWN),
     not("connect_timeout", OWN),
     not("retry", OWN),
@@ -57,7 +57,7 @@ pub(super) const FOREIGN_TIMING: &[Word] = &[
     not("log_all_failures", OWN),
 ];
 
-pub(super) const HTTP: &[Word] = &[
+pub(super) const HTTP: &[Keyword] = &[
     taken("url", "`pools[].check`").holding(Context::Url),
     taken("nb_get_retry", "`pools[].check.retries`"),
     changed("http_protocol", "probes use HTTP/1.1"),
@@ -71,7 +71,7 @@ pub(super) const HTTP: &[Word] = &[
     idle("tls_compliant", TLS).newer(),
 ];
 
-pub(super) const URL: &[Word] = &[
+pub(super) const URL: &[Keyword] = &[
     taken("path", "`pools[].check.path`"),
     taken("digest", "`pools[].check.digest`"),
     taken("status_code", "`pools[].check.status`"),
@@ -85,24 +85,24 @@ pub(super) const URL: &[Word] = &[
     idle("tls_compliant", TLS).newer(),
 ];
 
-pub(super) const SMTP: &[Word] = &[
+pub(super) const SMTP: &[Keyword] = &[
     taken("helo_name", "`pools[].check.helo`"),
     not("host", "a real server is probed at its own address").holding(Context::SmtpHost),
 ];
 
-pub(super) const DNS: &[Word] =
+pub(super) const DNS: &[Keyword] =
     &[taken("type", "`pools[].check.record`"), taken("name", "`pools[].check.name`")];
 
-pub(super) const MISC: &[Word] = &[
+pub(super) const MISC: &[Keyword] = &[
     taken("misc_path", PROGRAM),
     taken("misc_timeout", "`pools[].check.timeout`"),
     taken("misc_dynamic", "`pools[].check.dynamic`"),
     taken("user", "`checks.script.NAME.user`"),
 ];
 
-pub(super) const BFD: &[Word] = &[not("name", OWN), not("alpha", OWN)];
+pub(super) const BFD: &[Keyword] = &[not("name", OWN), not("alpha", OWN)];
 
-pub(super) const UDP: &[Word] = &[
+pub(super) const UDP: &[Keyword] = &[
     taken("payload", "`pools[].check.payload`"),
     taken("require_reply", "`pools[].check.reply`"),
     taken(
@@ -112,11 +112,11 @@ pub(super) const UDP: &[Word] = &[
     changed("max_reply_length", "replies of any length are accepted"),
 ];
 
-pub(super) const FILE: &[Word] = &[
+pub(super) const FILE: &[Keyword] = &[
     taken("track_file", "`pools[].check.file`"),
     taken("weight", "only 0"),
     not("dynamic", "a file check cannot change a real server's weight"),
 ];
 
-pub(super) const SSL: &[Word] =
+pub(super) const SSL: &[Keyword] =
     &[not("password", OWN), not("ca", OWN), not("certificate", OWN), not("key", OWN)];

@@ -121,9 +121,9 @@ pub(crate) enum Inner {
     Lines,
 }
 
-/// One word.
+/// A keepalived keyword.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Word {
+pub(crate) struct Keyword {
     pub name: &'static str,
     /// What becomes of it if its value allows.
     pub fate: Outcome,
@@ -133,7 +133,7 @@ pub(crate) struct Word {
     pub age: Age,
 }
 
-impl Word {
+impl Keyword {
     pub(super) const fn new(name: &'static str, fate: Outcome, note: &'static str) -> Self {
         Self { name, fate, note, inner: Inner::Nothing, age: Age::Current }
     }
@@ -155,18 +155,18 @@ impl Word {
     }
 }
 
-pub(super) const fn taken(name: &'static str, note: &'static str) -> Word {
-    Word::new(name, Outcome::Taken, note)
+pub(super) const fn taken(name: &'static str, note: &'static str) -> Keyword {
+    Keyword::new(name, Outcome::Taken, note)
 }
 
-pub(super) const fn changed(name: &'static str, note: &'static str) -> Word {
-    Word::new(name, Outcome::Changed, note)
+pub(super) const fn changed(name: &'static str, note: &'static str) -> Keyword {
+    Keyword::new(name, Outcome::Changed, note)
 }
 
-pub(super) const fn idle(name: &'static str, note: &'static str) -> Word {
-    Word::new(name, Outcome::Idle, note)
+pub(super) const fn idle(name: &'static str, note: &'static str) -> Keyword {
+    Keyword::new(name, Outcome::Idle, note)
 }
 
-pub(super) const fn not(name: &'static str, note: &'static str) -> Word {
-    Word::new(name, Outcome::Unsupported, note)
+pub(super) const fn not(name: &'static str, note: &'static str) -> Keyword {
+    Keyword::new(name, Outcome::Unsupported, note)
 }

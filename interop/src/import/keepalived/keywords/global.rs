@@ -1,6 +1,6 @@
 //! Words outside VRRP instances and virtual servers.
 
-use super::definition::{Context, Word, changed, idle, not, taken};
+use super::definition::{Context, Keyword, changed, idle, not, taken};
 
 const ALERTS: &str = "all recipients get all events, once for the whole fleet";
 const SCRIPTS: &str = "no script is run at startup or shutdown: use a systemd unit, or `notify.script` in `agent.toml`";
@@ -18,7 +18,7 @@ const ADVERTS: &str = "lvsmesh sends VRRP adverts, but elects its holder with Ra
 const BUFFERS: &str = "applies only to keepalived's own sockets";
 const BFD_NOTE: &str = "no BFD: a dead holder is detected when its lease expires";
 
-pub(super) const TOP: &[Word] = &[
+pub(super) const TOP: &[Keyword] = &[
     taken("global_defs", "").holding(Context::Global),
     taken("vrrp_instance", "a VIP group in `vips`").holding(Context::Vrrp),
     taken("virtual_server", "`services` and a pool").holding(Context::VirtualServer),
@@ -57,7 +57,7 @@ pub(super) const TOP: &[Word] = &[
     taken("includew", "the importer reads the included files in place of this line"),
 ];
 
-pub(super) const GLOBAL: &[Word] = &[
+pub(super) const GLOBAL: &[Keyword] = &[
     changed("router_id", "used as the director's name if several files are given without --node"),
     changed("lvs_id", "used as the director's name if no other is given").old(),
     taken("vrrp_version", "default for `vips[].vrrp.version`"),
@@ -175,7 +175,7 @@ pub(super) const GLOBAL: &[Word] = &[
 ];
 
 /// How keepalived's processes run: nothing that a document says.
-pub(super) const PROCESS: &[Word] = &[
+pub(super) const PROCESS: &[Keyword] = &[
     idle("tmp_config_directory", PROCESS_NOTE),
     idle("config_save_dir", PROCESS_NOTE),
     idle("data_use_instance", PROCESS_NOTE),
@@ -229,15 +229,15 @@ pub(super) const PROCESS: &[Word] = &[
     idle("linkbeat_use_polling", "applies only to keepalived's link monitoring"),
 ];
 
-pub(super) const TRACK_GROUP: &[Word] = &[not("group", ROUTES).listing()];
+pub(super) const TRACK_GROUP: &[Keyword] = &[not("group", ROUTES).listing()];
 
-pub(super) const TRACK_FILE: &[Word] = &[
+pub(super) const TRACK_FILE: &[Keyword] = &[
     taken("file", "`track.file.NAME.path`, or `pools[].check.file`"),
     taken("weight", "`track.file.NAME.weight`"),
     changed("init_file", "the file is not created; while it is absent, its value is 0"),
 ];
 
-pub(super) const BFD: &[Word] = &[
+pub(super) const BFD: &[Keyword] = &[
     not("neighbor_ip", BFD_NOTE),
     not("neighbour_ip", BFD_NOTE),
     not("source_ip", BFD_NOTE),

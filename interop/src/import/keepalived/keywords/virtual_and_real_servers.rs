@@ -1,12 +1,12 @@
 //! Words of virtual and real servers.
 
-use super::definition::{Context, Word, changed, idle, not, taken};
+use super::definition::{Context, Keyword, changed, idle, not, taken};
 
 const SCRIPTS: &str = "`notify.script` in `agent.toml`";
 const ALERTS: &str = "all recipients get all events, once for the whole fleet";
 const SNMP: &str = "no SNMP: metrics name services and pools";
 
-pub(super) const VIRTUAL: &[Word] = &[
+pub(super) const VIRTUAL: &[Keyword] = &[
     taken("lb_algo", "`services[].scheduler`"),
     taken("lvs_sched", "`services[].scheduler`"),
     taken("lb_kind", "`services[].forwarding`"),
@@ -42,7 +42,7 @@ pub(super) const VIRTUAL: &[Word] = &[
     taken("real_server", "`pools[].real_servers`").holding(Context::RealServer),
 ];
 
-pub(super) const REAL: &[Word] = &[
+pub(super) const REAL: &[Keyword] = &[
     taken("weight", "`weight`"),
     taken("lvs_method", "`forwarding`"),
     taken("lb_kind", "`forwarding`").newer(),
@@ -71,7 +71,7 @@ pub(super) const REAL: &[Word] = &[
 ];
 
 /// Defaults for the checks inside.
-pub(super) const TIMING: &[Word] = &[
+pub(super) const TIMING: &[Keyword] = &[
     taken("delay_loop", "`pools[].check.interval`"),
     taken("connect_timeout", "`pools[].check.timeout`"),
     taken("retry", "`pools[].check.retries`"),

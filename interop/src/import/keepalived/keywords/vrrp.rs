@@ -1,6 +1,6 @@
 //! Words of VRRP instances and what belongs to them.
 
-use super::definition::{Context, Word, changed, idle, not, taken};
+use super::definition::{Context, Keyword, changed, idle, not, taken};
 
 const SCRIPTS: &str = "`notify.script` in `agent.toml`";
 const ALERTS: &str = "all recipients get all events, once for the whole fleet";
@@ -14,7 +14,7 @@ const MAC: &str = "the virtual MAC applies to the instance's own interface and a
 const HMAC: &str = "no HMAC in VRRP; lease messages are authenticated";
 const SOURCE: &str = "adverts come from the interface's first address";
 
-pub(super) const INSTANCE: &[Word] = &[
+pub(super) const INSTANCE: &[Keyword] = &[
     taken("interface", "`vips[].interface`"),
     taken("virtual_router_id", "`vips[].vrrp.vrid`"),
     changed(
@@ -85,12 +85,12 @@ pub(super) const INSTANCE: &[Word] = &[
     idle("vmac_garp_intvl", GARP).newer(),
 ];
 
-pub(super) const AUTHENTICATION: &[Word] = &[
+pub(super) const AUTHENTICATION: &[Keyword] = &[
     taken("auth_type", "`vips[].vrrp.auth.pass` for PASS; AH is not supported"),
     taken("auth_pass", "`vips[].vrrp.auth.pass`, its first 8 bytes as keepalived sends them"),
 ];
 
-pub(super) const AUTH_HMAC: &[Word] = &[
+pub(super) const AUTH_HMAC: &[Keyword] = &[
     not("key", HMAC),
     not("active_key", HMAC),
     not("anti_replay", HMAC),
@@ -99,7 +99,7 @@ pub(super) const AUTH_HMAC: &[Word] = &[
 ];
 
 /// In instances and in sync groups.
-pub(super) const NOTIFY: &[Word] = &[
+pub(super) const NOTIFY: &[Keyword] = &[
     taken("notify_master", SCRIPTS),
     taken("notify_backup", SCRIPTS),
     taken("notify_fault", SCRIPTS),
@@ -118,7 +118,7 @@ pub(super) const NOTIFY: &[Word] = &[
 ];
 
 /// In instances and in sync groups.
-pub(super) const TRACK: &[Word] = &[
+pub(super) const TRACK: &[Keyword] = &[
     taken("track_interface", "`track.interface` in `agent.toml`").listing(),
     taken("track_script", "`track.script` in `agent.toml`").listing(),
     taken("track_file", "`track.file` in `agent.toml`").listing(),
@@ -126,20 +126,20 @@ pub(super) const TRACK: &[Word] = &[
     not("track_bfd", TRACKING).listing(),
 ];
 
-pub(super) const SYNC_GROUP: &[Word] = &[
+pub(super) const SYNC_GROUP: &[Keyword] = &[
     changed("group", "all VIP groups of a fleet always move together").listing(),
     idle("global_tracking", TRACKING),
     idle("sync_group_tracking_weight", TRACKING),
 ];
 
-pub(super) const GARP_GROUP: &[Word] = &[
+pub(super) const GARP_GROUP: &[Keyword] = &[
     not("garp_interval", PACE),
     not("gna_interval", PACE),
     idle("interface", PACE),
     idle("interfaces", PACE).listing(),
 ];
 
-pub(super) const SCRIPT: &[Word] = &[
+pub(super) const SCRIPT: &[Keyword] = &[
     taken("script", "`track.script.NAME.command`"),
     taken("interval", "`track.script.NAME.interval`"),
     taken("timeout", "`track.script.NAME.timeout`"),
@@ -150,7 +150,7 @@ pub(super) const SCRIPT: &[Word] = &[
     idle("init_fail", "a director is not eligible until its tracked scripts have passed"),
 ];
 
-pub(super) const TRACK_PROCESS: &[Word] = &[
+pub(super) const TRACK_PROCESS: &[Keyword] = &[
     taken("process", PROCESS),
     taken("param_match", PROCESS),
     taken("weight", PROCESS),

@@ -10,7 +10,7 @@ use lvsmesh_core::state::State;
 use tokio::time::{Instant, sleep};
 
 use super::task_context::Shared;
-use crate::controllers::real_server_order_sync;
+use crate::controllers::hash_scheduler_sync;
 
 const LOOK: Duration = Duration::from_millis(500);
 
@@ -67,7 +67,7 @@ async fn compare(shared: &Shared, state: &State, vip: &Vip, awaits: bool) -> boo
             !awaits || announcement != Announcement::Ready
         }
         Some((senior, _)) => {
-            let outcome = real_server_order_sync::follow(
+            let outcome = hash_scheduler_sync::follow(
                 &task.hash_order,
                 senior,
                 Some(&services),
