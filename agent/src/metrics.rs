@@ -142,7 +142,7 @@ const MEASURES: &[Measure] = &[
     }),
     gauge("vip.groups", "VIP groups in the document, by `attach`", |s| routed_vips::groups(&s.served.borrow().state)),
     gauge("route.state", "1 for this director's announcement of a routed VIP group: ready, spare or withdrawn", |s| routed_vips::states(&s.observer.routes.borrow())),
-    gauge("route.wanted", "1 if this director is to announce the routed VIP group: it is one of its directors and is not drained", |s| routed_vips::wanted(&s.served.borrow().state, &s.node)),
+    gauge("route.wanted", "1 if this director should announce the routed VIP group: it is one of its directors and is not drained", |s| routed_vips::wanted(&s.served.borrow().state, &s.node)),
     gauge("route.exported", "1 if a BGP session exports this director's announcement, 0 if none does or the routing daemon cannot be queried; absent without `[routing]`", |s| routed_vips::exported(&s.observer.routes.borrow())),
     gauge("bgp.session_up", "1 if the routing daemon's BGP session is established", |s| routed_vips::sessions(&s.observer.routes.borrow())),
     gauge("vip.authority", "1 for the basis on which this node holds the VIPs: `lease`, or without a quorum `sticky` or `vrrp-fallback`", authority),

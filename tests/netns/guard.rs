@@ -36,7 +36,7 @@ fn resigned(watched: &Watched, since: Instant) -> bool {
 }
 
 /// What a voter logs when it is freed.
-const FREED: &str = "lease promise released: the holder has stopped";
+const FREED: &str = "the holder released its lease; an election can start";
 const BY_A_GUARD: &str = "by_its_guard=true";
 
 fn freed_by_a_guard(watched: &Watched, name: &str) -> bool {

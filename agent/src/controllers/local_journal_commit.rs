@@ -67,7 +67,7 @@ async fn offer(
     if fleet.serving.commits() {
         // A new leader is detached for a moment longer, and then drops some of its results.
         if fleet.serving.is_detached() && matches!(command, Command::Health(_)) {
-            return Err("this director has just regained the log".to_owned());
+            return Err("this director's Raft log has only just recovered".to_owned());
         }
         return fleet
             .raft

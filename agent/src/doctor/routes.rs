@@ -58,7 +58,7 @@ pub(super) fn examine(state: &State, node: &str, routes: &OwnRoutes) -> Vec<Find
 
 fn of_route(RouteReport { group, route, reason }: &RouteReport) -> Option<Finding> {
     let what = format!("the route to vips/{group} is {}: {reason}", route.effective().name());
-    let recovers = "the director becomes ready by itself once that is resolved";
+    let recovers = "fix that cause; the director then becomes ready automatically";
     match route.announcement {
         _ if route.export == Export::No => Some(Finding::fault(
             Check::Bgp,

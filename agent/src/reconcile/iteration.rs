@@ -179,7 +179,7 @@ impl<K: Kernel> Rounds<K> {
             actions.insert(0, HostAction::SetSysctl { name: name.clone(), value: 0 }.into());
             actions.push(HostAction::SetSysctl { name, value }.into());
         }
-        tracing::info!(%service, real_servers = real_servers.len(), "reordering real servers to hash like the other directors");
+        tracing::info!(%service, real_servers = real_servers.len(), "reordering real servers so that the hash scheduler agrees with the other directors");
         let outcomes = self.kernel.perform_all(&actions.iter().collect::<Vec<_>>()).await;
         self.report.operations += outcomes.iter().flatten().count() as u64;
         if outcomes.iter().any(Result::is_err) {

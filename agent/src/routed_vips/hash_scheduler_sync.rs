@@ -75,7 +75,11 @@ async fn compare(shared: &Shared, state: &State, vip: &Vip, awaits: bool) -> boo
             )
             .await;
             outcome.unwrap_or_else(|fault| {
-                tracing::debug!(vip = vip.name, fault, "cannot compare the order of real servers");
+                tracing::debug!(
+                    vip = vip.name,
+                    fault,
+                    "cannot compare the order of IPVS real servers with another director's"
+                );
                 false
             })
         }

@@ -239,7 +239,7 @@ pub(super) fn rules(path: &str, check: &Check, found: &mut Findings) {
         found
             .add(
                 format!("{path}.through"),
-                "cannot be combined with a probe by the agent, which stays on the real server",
+                "cannot be combined with a probe by the real server's agent, which is always local",
             )
             .hint("remove it: the agent checks locally that its machine has the VIP");
     }
@@ -249,7 +249,7 @@ pub(super) fn rules(path: &str, check: &Check, found: &mut Findings) {
             found
                 .add(
                     format!("{path}.{key}"),
-                    "not valid with `through: vip`, which sends probes the way client packets go",
+                    "not valid with `through: vip`, which sends probes along the path of client packets",
                 )
                 .hint("remove it");
         }

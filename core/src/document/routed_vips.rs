@@ -18,7 +18,7 @@ use crate::model::{
 pub(crate) const ROUTED: Object = Object { name: "Routed", planned: &[], keys: &[
     Key::new("directors", Kind::List(&Kind::Name), "Directors that announce the group. They need not be voters").default("all"),
     Key::new("unserved", Kind::Word(&UNSERVED), "What happens to an address without a serving real server. Use `withdraw` if another site announces it too").default("`announce`"),
-    Key::new("warm_up", Kind::Duration(&WARM_UP), "How long a director that has started stays spare, to learn the open connections").default("30s with `sync`, else 0s"),
+    Key::new("warm_up", Kind::Duration(&WARM_UP), "How long a starting director announces only a spare (backup) route, while connection sync catches up").default("30s with `sync`, else 0s"),
 ] };
 
 const UNSERVED: Words<Unserved> =

@@ -87,7 +87,7 @@ impl Announcer {
         } else if forwarded.is_empty() {
             return withdrawn(fault.as_deref().unwrap_or("it has no IPVS table for the group"));
         } else if addresses.is_empty() {
-            return withdrawn("no real server serves, and `routed.unserved` is `withdraw`");
+            return withdrawn("no real server is available, and `routed.unserved` is `withdraw`");
         }
         let reason = inputs
             .drain
@@ -100,8 +100,10 @@ impl Announcer {
             });
         let awaits_order = reason.is_none() && !self.ready && !inputs.in_order;
         let reason = reason.or_else(|| {
-            awaits_order
-                .then(|| "it is comparing its hash table with another director's".to_owned())
+            awaits_order.then(|| {
+                "it is checking that its IPVS hash scheduler agrees with the other directors"
+                    .to_owned()
+            })
         });
         let announcement = if reason.is_some() { Announcement::Spare } else { Announcement::Ready };
         Decision { announcement, addresses, reason: reason.unwrap_or_default(), awaits_order }

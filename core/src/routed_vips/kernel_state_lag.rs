@@ -52,7 +52,7 @@ impl Freshness {
             return Some("it cannot reach a leader that has a quorum");
         }
         (now.since(self.current.unwrap_or(self.started)) >= PATIENCE)
-            .then_some("its kernel is behind the Raft log")
+            .then_some("it has not applied the latest changes to its kernel")
     }
 
     /// Whether the kernel has caught up with a leader since the agent started.

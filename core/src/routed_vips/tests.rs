@@ -110,7 +110,10 @@ fn a_kernel_that_follows_a_busy_log_is_fresh_and_a_stuck_one_is_not() {
         assert_eq!(freshness.doubt(at(second)), None);
     }
     (30..42).for_each(|second| freshness.heard(at(second), 290));
-    assert_eq!(freshness.doubt(at(41)), Some("its kernel is behind the Raft log"));
+    assert_eq!(
+        freshness.doubt(at(41)),
+        Some("it has not applied the latest changes to its kernel")
+    );
     assert!(!freshness.has_lost_log(at(50)) && freshness.has_lost_log(at(51)));
 }
 

@@ -9,7 +9,7 @@ use super::{columns, time};
 pub(crate) fn table(operators: &[Operator]) -> String {
     let row = |one: &Operator| {
         let Operator { id, name, role, end_unix_ms, author, outgoing } = one.clone();
-        let end = if outgoing { "end of `ca rotate`".to_owned() } else { time(end_unix_ms) };
+        let end = if outgoing { "when the CA rotation ends".to_owned() } else { time(end_unix_ms) };
         [name, role, end, author, id]
     };
     let rows: Vec<[String; 5]> = operators.iter().map(row).collect();

@@ -80,7 +80,7 @@ impl DnsProbe {
             return None;
         }
         if metadata.message_type != MessageType::Response {
-            return Some(Err("it echoed the query".to_owned()));
+            return Some(Err("it sent the DNS query back instead of a response".to_owned()));
         }
         // Some errors come without the question.
         if metadata.response_code != ResponseCode::NoError {
@@ -156,7 +156,7 @@ mod tests {
                                                                                                          long,  Some("Non-Existent Domain")),
             ("another question", |q| { let mut a = answer(q); a.queries[0].set_name(Name::root()); vec![bytes(&a)] },
                                                                                                          long,  Some("the response does not match the query")),
-            ("an echo",          |q| vec![bytes(&q)],                                                    long,  Some("it echoed the query")),
+            ("an echo",          |q| vec![bytes(&q)],                                                    long,  Some("it sent the DNS query back instead of a response")),
             ("another id",       |q| { let mut a = answer(q); a.metadata.id ^= 1; vec![bytes(&a)] },     brief, Some("no response within 300ms")),
             ("silence",          |_| vec![],                                                             brief, Some("no response within 300ms")),
         ];

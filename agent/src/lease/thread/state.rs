@@ -315,7 +315,7 @@ impl Thread {
         match self.record.keep(Bound { until: bound, holding: holding || self.hold.leftovers }) {
             Ok(()) => true,
             Err(error) => {
-                tracing::error!(%error, "cannot write the lease promise file; this node cannot grant VIP leases or vote in Raft elections");
+                tracing::error!(%error, "cannot write the file that records granted VIP leases; this node cannot grant leases or vote in Raft elections");
                 false
             }
         }

@@ -179,7 +179,7 @@ impl Thread {
         }
         self.shown.stopwatch.released(self.clock.now());
         let guards = by == Speaker::Guard;
-        tracing::info!(holder = %from, term, by_its_guard = guards, "lease promise released: the holder has stopped");
+        tracing::info!(holder = %from, term, by_its_guard = guards, "the holder released its lease; an election can start");
         self.shown.counters.promises_voided.add();
         if guards {
             self.shown.counters.promises_voided_by_guards.add();

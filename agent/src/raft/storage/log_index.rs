@@ -243,7 +243,7 @@ impl Outline {
         let Some(first) = entries.first() else { return };
         assert!(
             first.index > self.truncated.0 && first.index <= self.last_index() + 1,
-            "entry {} follows neither the start of the log {} nor its end {}",
+            "cannot append entry {}: the log starts at {} and ends at {}",
             first.index,
             self.truncated.0,
             self.last_index()

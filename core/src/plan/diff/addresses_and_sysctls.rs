@@ -162,7 +162,7 @@ fn sysctls(
                     action: HostAction::SetSysctl { name: name.clone(), value: raised.before }
                         .into(),
                     reason: format!(
-                        "was {} before it was raised, not needed by {source}",
+                        "was {} before lvsmesh raised it, not needed by {source}",
                         raised.before
                     ),
                 });

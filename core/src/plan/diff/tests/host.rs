@@ -33,8 +33,8 @@ fn a_real_server_gets_its_sysctls_first_and_gives_them_back_last() {
     let leaving = teardown(&host(1, 2, [host_address("lo", ip(100), true)]), &arriving.settled);
     insta::assert_snapshot!(script(&leaving), @r"
     remove address 192.0.2.100 from lo: created by lvsmesh, and not needed by a removed node
-    set net/ipv4/conf/all/arp_announce to 0: was 0 before it was raised, not needed by a removed node
-    set net/ipv4/conf/all/arp_ignore to 0: was 0 before it was raised, not needed by a removed node
+    set net/ipv4/conf/all/arp_announce to 0: was 0 before lvsmesh raised it, not needed by a removed node
+    set net/ipv4/conf/all/arp_ignore to 0: was 0 before lvsmesh raised it, not needed by a removed node
     ");
 }
 
