@@ -4,6 +4,7 @@ mod events;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::os::unix::net::UnixDatagram;
 
 pub use events::{Event, Events};
 use futures_util::StreamExt;
@@ -66,6 +67,8 @@ impl Link {
 pub struct Addresses {
     handle: Handle,
     connection: JoinHandle<()>,
+    /// For ioctls in the same namespace.
+    socket: UnixDatagram,
 }
 
 impl Drop for Addresses {
@@ -83,7 +86,9 @@ impl Addresses {
     pub fn open() -> Result<Self, KernelError> {
         let (connection, handle, _) = rtnetlink::new_connection()
             .map_err(|error| KernelError::io("open", "a route netlink socket", &error))?;
-        Ok(Self { handle, connection: tokio::spawn(connection) })
+        let socket = UnixDatagram::unbound()
+            .map_err(|error| KernelError::io("open", "a Unix socket", &error))?;
+        Ok(Self { handle, connection: tokio::spawn(connection), socket })
     }
 
     /// Lists the network interfaces by name.
@@ -105,25 +110,21 @@ impl Addresses {
         for _ in 0..ATTEMPTS {
             let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
             let messages = self.dump("list", "addresses", request).await?;
-            let links = self.raw_links().await?;
-            let names: BTreeMap<u32, String> =
-                links.into_iter().map(|link| (link.index, link.name)).collect();
-
             let mut addresses = BTreeSet::new();
             let mut nameless = false;
             for message in messages {
                 let RouteNetlinkMessage::NewAddress(message) = message else { continue };
                 let Some(address) = local_address(&message) else { continue };
-                match names.get(&message.header.index) {
+                match self.name(message.header.index)? {
                     Some(interface) => {
                         addresses.insert(Address {
-                            interface: interface.clone(),
+                            interface,
                             address,
                             prefix: message.header.prefix_len,
                             marked: is_marked(&message),
                         });
                     }
-                    // Its interface went between the two listings.
+                    // Its interface was deleted after the listing.
                     None => nameless = true,
                 }
             }
@@ -196,6 +197,21 @@ impl Addresses {
                 AddressMessageBuilder::<Ipv6Addr>::new().index(index).address(address, 128).build()
             }
         })
+    }
+
+    /// The name of an interface, or `None` if it does not exist. Unlike a listing of the links, this takes no RTNL lock and reads no driver's statistics.
+    fn name(&self, index: u32) -> Result<Option<String>, KernelError> {
+        match rustix::net::netdevice::index_to_name(&self.socket, index) {
+            Ok(name) => Ok(Some(name)),
+            Err(rustix::io::Errno::NODEV) => Ok(None),
+            // The name is not UTF-8, so no document can refer to it.
+            Err(rustix::io::Errno::ILSEQ) => Ok(Some(format!("(index {index})"))),
+            Err(errno) => Err(KernelError::io(
+                "read the name of",
+                format!("the interface with index {index}"),
+                &errno.into(),
+            )),
+        }
     }
 
     async fn raw_links(&self) -> Result<Vec<Link>, KernelError> {

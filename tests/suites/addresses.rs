@@ -42,6 +42,26 @@ async fn addresses_are_added_listed_and_removed<K: Kernel>(kernel: &mut K) {
     }
 }
 
+#[test]
+fn linux_addresses_have_the_current_name_of_their_interface() {
+    namespace::run(|| async {
+        let mut kernel = Linux::open().unwrap();
+        let mut name_after = async |commands: &str| {
+            let status = std::process::Command::new("sh").args(["-ec", commands]).status();
+            assert!(status.unwrap().success(), "{commands}");
+            let mut all = observed(&mut kernel).await.into_iter();
+            all.find(|it| it.address == IpAddr::from([192, 0, 2, 7])).map(|it| it.interface)
+        };
+        let labelled =
+            "ip link add one index 70 type bridge; ip address add 192.0.2.7/24 dev one label one:x";
+        assert_eq!(name_after(labelled).await.unwrap(), "one");
+        assert_eq!(name_after("ip link set one name two").await.unwrap(), "two");
+        let latin_1 = r"ip address flush dev two; name=$(printf 'caf\351'); ip link set two name $name; ip address add 2001:db8::7/64 dev $name";
+        assert_eq!(name_after(latin_1).await, None);
+        assert!(observed(&mut kernel).await.iter().any(|it| it.interface == "(index 70)"));
+    });
+}
+
 #[tokio::test]
 async fn fake_an_interface_that_is_not_there_is_named() {
     an_interface_that_is_not_there_is_named(&mut FakeKernel::new(&[])).await;
