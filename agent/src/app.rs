@@ -285,23 +285,17 @@ impl Parts {
         mut self,
         asked: impl Future<Output = &'static str>,
     ) -> Result<(), AppError> {
-        let mut threads = tokio::time::interval(Duration::from_millis(500));
-        tokio::pin!(asked);
-        let outcome = loop {
-            tokio::select! {
-                biased;
-                signal = &mut asked => {
-                    tracing::info!(signal, "stopping");
-                    break Ok(());
-                }
-                ended = self.tasks.join_next() => break Err(why_ended(ended)),
-                _ = threads.tick() => {
-                    if self.raft.is_finished() || self.lease.is_finished() {
-                        let part = if self.lease.is_finished() { "the lease thread" } else { "the raft thread" };
-                        break Err(AppError::Ended { part });
-                    }
-                }
+        let fleet = &self.handover.fleet;
+        // Each thread owns the only sender of its channel.
+        let outcome = tokio::select! {
+            biased;
+            signal = asked => {
+                tracing::info!(signal, "stopping");
+                Ok(())
             }
+            () = closed(fleet.lease.tenure.clone()) => Err(AppError::Ended { part: "the lease thread" }),
+            () = closed(fleet.raft.state.clone()) => Err(AppError::Ended { part: "the raft thread" }),
+            ended = self.tasks.join_next() => Err(why_ended(ended)),
         };
         notify(&[NotifyState::Stopping]);
         let thread = self.stop().await;
@@ -335,6 +329,11 @@ impl Parts {
         }
         outcome.unwrap_or(Ok(())).map_err(AppError::from)
     }
+}
+
+/// Returns when the channel's sender is dropped.
+async fn closed<T>(mut channel: watch::Receiver<T>) {
+    while channel.changed().await.is_ok() {}
 }
 
 /// Waits for a thread, without blocking the runtime that others still need; `None` if it does not end in time or panicked.

@@ -60,10 +60,10 @@ pub async fn run(task: ReadinessReporter, shutdown: CancellationToken) {
                     .is_ok()
             };
             tokio::select! {
-                            biased;
-                            () = shutdown.cancelled() => return,
-                            open = arrived => if !open { return },
-                            () = sleep(REPLICATION) => {}
+                biased;
+                () = shutdown.cancelled() => return,
+                open = arrived => if !open { return },
+                () = sleep(REPLICATION) => {}
             }
             continue;
         }

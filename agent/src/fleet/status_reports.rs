@@ -99,12 +99,16 @@ pub(crate) fn stream<T: Send + Sync>(
         |(fleet, mut applied, mut reconciled, last): (_, _, _, Option<SelfResponse>)| async move {
             loop {
                 if last.is_some() {
-                    tokio::select! {
-                        changed = applied.changed() => changed.ok()?,
-                        changed = reconciled.changed() => changed.ok()?,
-                        () = sleep(REFRESH) => {}
+                    let change = async {
+                        tokio::select! {
+                            changed = applied.changed() => changed,
+                            changed = reconciled.changed() => changed,
+                        }
+                    };
+                    if let Ok(changed) = timeout(REFRESH, change).await {
+                        changed.ok()?;
+                        sleep(DEBOUNCE).await;
                     }
-                    sleep(DEBOUNCE).await;
                 }
                 applied.mark_unchanged();
                 reconciled.mark_unchanged();
