@@ -37,6 +37,7 @@ use crate::api::Api;
 use crate::config::Config;
 use crate::controllers::vip_handover;
 use crate::controllers::vip_handover::Handover;
+use crate::crash_guard::{self, Guard};
 use crate::discovery::warnings::SourceWarnings;
 use crate::external_clients::delivery_failures::DeliveryFailures;
 use crate::fleet::clone_detection::CloneDetector;
@@ -48,7 +49,6 @@ use crate::fleet::removal_detection::{self, MembershipState};
 use crate::fleet::served_state::ServedState;
 use crate::fleet::status_report_store::StatusReports;
 use crate::fleet::timeouts::Timeouts;
-use crate::guard::{self, Guard};
 use crate::health::track::results::Tracked;
 use crate::lease::{self, Demotion, LeaseThreadConfig, Order};
 use crate::metrics::endpoint::Endpoint;
@@ -359,7 +359,8 @@ async fn start_guard(config: &Config) -> Result<Option<Guard>, AppError> {
     }
     let run_dir = config.run_dir.clone();
     let old = run_dir.clone();
-    let waited = tokio::task::spawn_blocking(move || guard::wait_for_old(&old, OLD_GUARD)).await;
+    let waited =
+        tokio::task::spawn_blocking(move || crash_guard::wait_for_old(&old, OLD_GUARD)).await;
     waited
         .unwrap_or_else(|error| Err(io::Error::other(error)))
         .map_err(system("wait for the previous agent's guard process"))?;

@@ -21,8 +21,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use lvsmesh_common::text::{NOT_UTF_8, Text, Unreadable, file};
+use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::model::{NodeName, Role, text as words};
-use lvsmesh_core::placement::Interfaces;
 
 pub use check_programs::Checks;
 pub use lease_timing::Beat;

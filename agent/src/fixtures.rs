@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome, Readiness};
+use lvsmesh_core::kernel_planner::place;
 use lvsmesh_core::model::{
     Attach, Checksum, Coexist, Document, Fleet, NodeId, Pool, RealServer, Role, Service, Vip, Vrrp,
     VrrpVersion,
 };
-use lvsmesh_core::placement::place;
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::address::Link;
 

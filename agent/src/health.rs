@@ -25,7 +25,7 @@ pub mod track;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Rating};
-use lvsmesh_core::probing::{Change, ProbeScheduler};
+use lvsmesh_core::health_probes::{Change, ProbeScheduler};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};

@@ -36,7 +36,7 @@
 //! | [`fleet`] | membership, calls to the leader and to other nodes, and their errors |
 //! | [`reconcile`] | programs the kernel |
 //! | [`lease`] | the thread that holds the VIPs |
-//! | [`guard`] | the process that cleans up after a crashed agent |
+//! | [`crash_guard`] | the process that cleans up after a crashed agent |
 //! | [`raft`] | the replicated log |
 //! | [`node`] | this machine's identity, and the record of what lvsmesh created in its kernel |
 //! | [`external_clients`] | HTTP and TLS clients for servers outside the fleet |
@@ -52,13 +52,13 @@ pub mod arguments;
 mod compat_reexports;
 pub mod config;
 pub mod controllers;
+pub mod crash_guard;
 pub mod discovery;
 pub mod doctor;
 pub mod external_clients;
 #[cfg(test)]
 mod fixtures;
 pub mod fleet;
-pub mod guard;
 pub mod health;
 pub mod lease;
 pub mod metrics;
@@ -79,4 +79,4 @@ pub mod ui;
 
 // Paths of earlier releases.
 #[doc(hidden)]
-pub use compat_reexports::{duties, wire};
+pub use {compat_reexports::duties, compat_reexports::wire, crash_guard as guard};

@@ -17,7 +17,7 @@ use lvsmesh_agent::setup::initial_ca::Invitation;
 use lvsmesh_agent::setup::machine_config::{Machine, MachineError, MachineOptions};
 use lvsmesh_agent::setup::{bootstrap, doctor, enrol, leave, recover};
 use lvsmesh_agent::telemetry::{Telemetry, stderr};
-use lvsmesh_agent::{app, guard, scripts};
+use lvsmesh_agent::{app, crash_guard, scripts};
 use lvsmesh_core::model::Role;
 use lvsmesh_kernel::chain;
 use lvsmesh_proto::v1::ExamineResponse;
@@ -49,7 +49,7 @@ fn main() -> ExitCode {
         Some(Command::Guard { run_dir }) => {
             // The guard waits for signals that other threads must not take, so it has neither runtime nor exporter.
             let _flushes = plain_log();
-            guard::main(&run_dir).map_err(failure(|_| None))
+            crash_guard::main(&run_dir).map_err(failure(|_| None))
         }
         Some(Command::Scripts { config }) => run_scripts(&config),
         Some(Command::InFleet { common }) => in_fleet(&common.config),

@@ -20,10 +20,10 @@ use lvsmesh_core::command::{Drain, Override, Place, SourceStatus, Verdict};
 use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::document::advice_on_voters;
 use lvsmesh_core::fault_tolerance::Loss;
+use lvsmesh_core::kernel_planner::{self, ServiceView};
 use lvsmesh_core::model::{Document, Member, NodeId, PoolSource};
-use lvsmesh_core::placement::{self, ServiceView};
+use lvsmesh_core::service_health::Facts;
 use lvsmesh_core::state::State;
-use lvsmesh_core::verdict::Facts;
 use lvsmesh_core::version::Feature;
 use lvsmesh_proto::internal::v1::SelfResponse;
 use lvsmesh_proto::v1;
@@ -50,7 +50,7 @@ pub fn fleet_status(
     let quorum = quorum(raft, answers);
     let leader = quorum.or_else(|| believed_leader(answers));
     let name = |id: NodeId| state.member(id).map_or(String::new(), |member| member.name.clone());
-    let services = placement::explain(state);
+    let services = kernel_planner::explain(state);
     let (facts, risks) =
         (facts(state, answers, quorum.is_some()), Risks::of(state, &raft.voters, answers));
     let mut needed = indispensable(state, &services);

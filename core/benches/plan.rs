@@ -11,10 +11,10 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome, Readiness};
 use lvsmesh_core::document::changes;
+use lvsmesh_core::kernel_planner::{Placer, explain, place};
 use lvsmesh_core::model::{
     Attach, Document, Fleet, NodeId, Pool, PoolSource, RealServer, Role, Service, Vip,
 };
-use lvsmesh_core::placement::{Placer, explain, place};
 use lvsmesh_core::plan::{Extent, Observed, Owned, diff, diff_within};
 use lvsmesh_core::state::State;
 

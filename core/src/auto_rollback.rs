@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::command::Fate;
+use crate::kernel_planner::explain;
 use crate::model::text;
-use crate::placement::explain;
+use crate::service_health::{Facts, Level, Reason};
 use crate::state::{State, Trial};
 use crate::time::Mono;
-use crate::verdict::{Facts, Level, Reason};
 
 /// A service may have too little for so long: after a change, real servers set up their sides and new ones are probed.
 pub const GRACE: Duration = Duration::from_secs(10);

@@ -11,8 +11,8 @@ use std::net::SocketAddr;
 pub use simulation::{Simulation, simulate};
 
 use crate::command::{Command, Outcome, Readiness, Rejection};
+use crate::kernel_planner::place;
 use crate::model::{Member, NodeId, Protocol};
-use crate::placement::place;
 use crate::plan::{
     Action, Counters, NodePlan, Observed, Op, Owned, Plan, ServiceKey, Table, TableAction, diff,
 };

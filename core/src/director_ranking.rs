@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 pub use damping::{CONFIRM, Damping};
 
-use crate::probing::HealthView;
+use crate::health_probes::HealthView;
 use crate::vrrp::no_quorum_fallback::Policy;
 
 /// What a director knows about its own ability to serve.

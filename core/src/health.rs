@@ -4,7 +4,7 @@
 //! a failure further tries `delay_before_retry` apart; down when the first and all `retries` have failed; then a probe each `interval`
 //! again, and up when `rise` in a row have succeeded. Never probed means up: a director that starts empties no pool.
 //!
-//! A [`Check`] is one check of one real server for one pool. [`Rounds`](crate::probing::ProbeScheduler) has all of them.
+//! A [`Check`] is one check of one real server for one pool. [`Rounds`](crate::health_probes::ProbeScheduler) has all of them.
 
 #[cfg(test)]
 mod tests;

@@ -4,11 +4,11 @@
 //!
 //! 1. [`model`] has the types of the desired state, and [`document`] reads them from YAML.
 //! 2. [`command`] defines log entries, and [`state`] applies them.
-//! 3. [`placement`] computes one node's desired kernel state.
+//! 3. [`kernel_planner`] computes one node's desired kernel state.
 //! 4. [`plan`] compares that with the kernel and orders the operations. [`change_preview`] does steps 2 to 4 as a dry run.
-//! 5. [`verdict`] and [`fault_tolerance`] judge the result, and [`doctor`] judges a machine.
+//! 5. [`service_health`] and [`fault_tolerance`] judge the result, and [`doctor`] judges a machine.
 //!
-//! State machines that take `(now, input)` and return effects: [`lease`], [`vrrp`], [`health`], [`probing`], [`discovery`], [`failback`], [`director_ranking`],
+//! State machines that take `(now, input)` and return effects: [`lease`], [`vrrp`], [`health`], [`health_probes`], [`discovery`], [`failback`], [`director_ranking`],
 //! [`auto_rollback`], [`events`], [`notify`], [`service_registration`] and [`pki`]. [`packet`] has ARP and NDP, and [`version`] the feature levels.
 #![warn(missing_docs)]
 
@@ -24,34 +24,30 @@ pub mod events;
 pub mod failback;
 pub mod fault_tolerance;
 pub mod health;
+pub mod health_probes;
+pub mod kernel_planner;
 pub mod lease;
 pub mod membership;
 pub mod model;
 pub mod notify;
 pub mod packet;
 pub mod pki;
-pub mod placement;
 pub mod plan;
-pub mod probing;
 pub mod routed_vips;
+pub mod service_health;
 pub mod service_registration;
 pub mod state;
 pub mod time;
-pub mod verdict;
 pub mod version;
 pub mod vrrp;
-
-#[doc(hidden)]
-pub use change_trace as trace;
-
-#[doc(hidden)]
-pub use service_registration as publishing;
 
 // Paths of earlier releases.
 #[doc(hidden)]
 pub use {
     crate::auto_rollback as trial, crate::change_preview as foresight,
-    crate::notify::hooks as notices, crate::notify::mail_text as letter, crate::packet::arp,
-    crate::packet::ndp, crate::pki::ca_rotation as authorities, crate::pki::join_tokens as tokens,
-    crate::pki::lease_keys, crate::pki::operators,
+    crate::change_trace as trace, crate::health_probes as probing,
+    crate::kernel_planner as placement, crate::notify::hooks as notices,
+    crate::notify::mail_text as letter, crate::packet::arp, crate::packet::ndp,
+    crate::pki::ca_rotation as authorities, crate::pki::join_tokens as tokens,
+    crate::pki::lease_keys, crate::pki::operators, crate::service_registration as publishing,
 };

@@ -9,10 +9,10 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use crate::kernel_planner::{ServiceView, explain};
 use crate::model::{Listen, Marking, Protocol, Publication, Registry, Service};
-use crate::placement::{ServiceView, explain};
+use crate::service_health::{Facts, Level, Reason, Verdict};
 use crate::state::State;
-use crate::verdict::{Facts, Level, Reason, Verdict};
 
 /// A service on one of its addresses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -13,6 +13,7 @@ pub(crate) mod operator;
 pub(crate) mod pending_change;
 pub(crate) mod plan;
 pub(crate) mod routed_vips;
+pub(crate) mod service_health;
 pub(crate) mod simulation;
 pub(crate) mod snapshot;
 pub(crate) mod status;
@@ -20,7 +21,6 @@ pub(crate) mod token;
 pub(crate) mod top;
 pub(crate) mod trace;
 pub(crate) mod upgrade;
-pub(crate) mod verdict;
 pub(crate) mod vip;
 mod vip_holder;
 

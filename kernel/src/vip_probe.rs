@@ -11,8 +11,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use lvsmesh_core::health_probes::{ForwardingPath, wrap};
 use lvsmesh_core::model::Forwarding;
-use lvsmesh_core::probing::{ForwardingPath, wrap};
 use nix::errno::Errno;
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::SockaddrStorage;

@@ -29,11 +29,11 @@ use lvsmesh_agent::node::owned_kernel_objects::OwnerRecord;
 use lvsmesh_agent::raft::Applied;
 use lvsmesh_agent::reconcile::{self, NEWS, NodeReport, Reconciler};
 use lvsmesh_core::command::{Apply, Candidate, Command};
+use lvsmesh_core::kernel_planner::place;
 use lvsmesh_core::model::{
     Attach, Checksum, Coexist, Document, Fleet, NodeId, Pool, RealServer, Role, Service, Vip, Vrrp,
     VrrpVersion,
 };
-use lvsmesh_core::placement::place;
 use lvsmesh_core::plan::{ServiceKey, Table};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::Linux;
@@ -411,7 +411,7 @@ fn run_lvsmesh(options: &Options, times: &mut Times) -> BTreeSet<u64> {
             let (_news_to, news) = mpsc::channel(NEWS);
             let reconciler = Reconciler {
                 routing: watch::channel(reconcile::routing::Faults::default()).1,
-                interfaces: lvsmesh_core::placement::Interfaces::default(),
+                interfaces: lvsmesh_core::kernel_planner::Interfaces::default(),
                 own: NodeId(1),
                 kernel: Linux::open().unwrap(),
                 record,

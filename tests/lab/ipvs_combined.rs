@@ -1,6 +1,6 @@
 //! Schedulers, protocols, persistence and slow start, each with an operation, under traffic from many client addresses. No new client is refused.
 //!
-//! `core/src/placement/tests/combined.rs` has every pair of features.
+//! `core/src/kernel_planner/tests/combined.rs` has every pair of features.
 
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};

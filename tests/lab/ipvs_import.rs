@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{self, Apply, Candidate, HealthChange};
 use lvsmesh_core::document::{self, Value};
+use lvsmesh_core::kernel_planner::place;
 use lvsmesh_core::model::{NodeId, Role};
-use lvsmesh_core::placement::place;
 use lvsmesh_core::plan::{NodePlan, Observed, Owned, Table, diff};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::Linux;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use lvsmesh_core::kernel_planner;
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::placement;
 use lvsmesh_core::state::State;
 
 use crate::node::{Applied, Machine};
@@ -173,7 +173,7 @@ impl Check {
         let (Some(state), [holder]) = (newest, holders.as_slice()) else {
             return Err(Violation::new(format!("{holders:?} hold, long after all was mended")));
         };
-        let plan = placement::place(state, *holder, true);
+        let plan = kernel_planner::place(state, *holder, true);
         if plan.table.len() != state.document().services.len() {
             return Err(Violation::new(format!("holder {holder} would not forward")));
         }

@@ -9,9 +9,9 @@ use lvsmesh_agent::raft::node::{Node, NodeEffect, NodeInput};
 use lvsmesh_agent::raft::storage::{Disk, MemoryStore};
 use lvsmesh_core::auto_rollback::Countdown;
 use lvsmesh_core::command::{Command, Outcome};
+use lvsmesh_core::kernel_planner;
 use lvsmesh_core::lease::{Effects, Faults, Input, Lease, LeaseConfig, RaftView, Standing, Timing};
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::placement;
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
 use lvsmesh_proto::convert::{self, DecodeError};
@@ -216,7 +216,7 @@ impl Agent {
 
     /// Queues how this node may stand for election, if that changed.
     pub(crate) fn tell_standing(&mut self, id: NodeId, carrier: bool) {
-        let (rank, witness) = placement::standing(&self.state, id);
+        let (rank, witness) = kernel_planner::standing(&self.state, id);
         let eligible = !witness && carrier;
         let standing = Standing { eligible, rank, witness };
         if self.told.standing != standing {

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Apply, Candidate, Command};
+use lvsmesh_core::health_probes::{HealthViewTracker, ProbeScheduler};
+use lvsmesh_core::kernel_planner::wanted;
 use lvsmesh_core::model::{
     Check, CheckKind, Document, Fleet, NodeId, Pool, RealServer, Role, Service, Sorry, Vip,
 };
-use lvsmesh_core::placement::wanted;
-use lvsmesh_core::probing::{HealthViewTracker, ProbeScheduler};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
 

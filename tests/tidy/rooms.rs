@@ -12,15 +12,15 @@ use source::{Files, Imports, imports};
 #[rustfmt::skip]
 const ROOMS: [(&str, &[&str]); 6] = [
     ("core", &[
-        "lib", "doctor", "notify", "change_trace", "auto_rollback", "change_preview", "service_registration", "verdict", "fault_tolerance", "routed_vips", "placement", "plan", "discovery",
-        "director_ranking", "probing", "failback", "state", "membership", "command", "events", "pki", "document", "health", "lease", "vrrp", "packet", "model",
+        "lib", "doctor", "notify", "change_trace", "auto_rollback", "change_preview", "service_registration", "service_health", "fault_tolerance", "routed_vips", "kernel_planner", "plan", "discovery",
+        "director_ranking", "health_probes", "failback", "state", "membership", "command", "events", "pki", "document", "health", "lease", "vrrp", "packet", "model",
         "time", "version",
     ]),
     ("common", &["lib", "otlp", "text", "tree"]),
     ("proto", &["lib", "backup", "convert", "json", "version"]),
     ("agent", &[
         "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status", "routed_vips", "controllers", "doctor", "notify", "service_registration", "discovery", "health", "pki",
-        "fleet", "reconcile", "lease", "guard", "raft", "node", "external_clients", "transport", "tls", "scripts", "telemetry", "config",
+        "fleet", "reconcile", "lease", "crash_guard", "raft", "node", "external_clients", "transport", "tls", "scripts", "telemetry", "config",
     ]),
     ("interop", &["lib", "fuzzing", "export", "import", "agent_config", "ipvsadm"]),
     ("ctl", &[

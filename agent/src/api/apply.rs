@@ -3,8 +3,8 @@
 use lvsmesh_core::command::{Amend, Apply, Command, Outcome, Rejection};
 use lvsmesh_core::document;
 use lvsmesh_core::document::feature_level::{Need, beyond, keep_hidden};
+use lvsmesh_core::kernel_planner::implied_sysctls;
 use lvsmesh_core::model::{Amendment, Document};
-use lvsmesh_core::placement::implied_sysctls;
 use lvsmesh_core::routed_vips::directors;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::{Feature, OLDEST, UNDECLARED};

@@ -5,9 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use lvsmesh_core::command::{Command, Drain, Place};
 use lvsmesh_core::document::refused_by_dh;
+use lvsmesh_core::kernel_planner;
 use lvsmesh_core::model::RealServer;
 use lvsmesh_core::model::{Connections, Scheduler};
-use lvsmesh_core::placement;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
@@ -57,7 +57,10 @@ async fn drain_here(
     let mut answer = v1::DrainResponse {
         warnings: Vec::new(),
         real_servers: meant.iter().map(ToString::to_string).collect(),
-        services: placement::listens(&state, &request.service).iter().map(Into::into).collect(),
+        services: kernel_planner::listens(&state, &request.service)
+            .iter()
+            .map(Into::into)
+            .collect(),
     };
     let nothing_drained = request.undo && !state.allows(Feature::Drains);
     if nothing_drained || for_reboot && nothing_to_do(&state, &places, &meant, request.undo) {
@@ -99,7 +102,8 @@ fn harm(state: &State, only: &str, drained: &BTreeSet<SocketAddr>) -> Vec<String
     let ipvs = &state.document().fleet.ipvs;
     let hashed_alone = ipvs.connections == Connections::Keep && ipvs.sync.is_none();
     let mut lines = Vec::new();
-    for view in placement::explain(state).iter().filter(|view| only.is_empty() || view.name == only)
+    for view in
+        kernel_planner::explain(state).iter().filter(|view| only.is_empty() || view.name == only)
     {
         let ready = view.real_servers.iter().filter(|it| it.is_ready());
         let (leaving, staying): (Vec<_>, Vec<_>) =
@@ -264,7 +268,7 @@ fn meant(
 
 /// The real servers at these places that are behind that service.
 fn behind(state: &State, places: &[Place], service: &str) -> BTreeSet<SocketAddr> {
-    let pools = placement::chains(state, service).unwrap_or_default();
+    let pools = kernel_planner::chains(state, service).unwrap_or_default();
     let all: BTreeSet<SocketAddr> =
         pools.iter().flat_map(|pool| &pool.real_servers).map(|chain| chain.address).collect();
     there(state, places, |real| all.contains(&real.socket_addr()))

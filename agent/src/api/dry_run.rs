@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use lvsmesh_core::change_preview::{Ahead, cut, foresee};
 use lvsmesh_core::command::Command;
+use lvsmesh_core::kernel_planner::place;
 use lvsmesh_core::model::Member;
-use lvsmesh_core::placement::place;
 use lvsmesh_core::plan::NodePlan;
 use lvsmesh_core::plan::{Counters, Observed, Op, ServiceKey};
 use lvsmesh_kernel::ipvs::Ipvs;

@@ -1,14 +1,14 @@
 //! `lvsctl explain`: why the kernels have the weights that they have.
 //!
-//! *In*: what [`placement::chains`] says of a service, and the IPVS tables of all directors. *Out*: both side by side, with what differs.
+//! *In*: what [`kernel_planner::chains`] says of a service, and the IPVS tables of all directors. *Out*: both side by side, with what differs.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use futures_util::future::join_all;
 use lvsmesh_core::document::reading::nearest;
+use lvsmesh_core::kernel_planner::{self, Chain, PoolChains};
 use lvsmesh_core::model::Member;
-use lvsmesh_core::placement::{self, Chain, PoolChains};
 use lvsmesh_core::plan::{ServiceKey, Table};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
@@ -53,7 +53,7 @@ pub(super) async fn explain(
             Some(Err(reason)) => Err(reason.to_string()),
             Some(Ok(_)) | None => read_table(kernel, &context, member).await,
         };
-        let wanted = placement::wanted(&state, &service, member.id, holds(member));
+        let wanted = kernel_planner::wanted(&state, &service, member.id, holds(member));
         Director { name: member.name.clone(), wanted, found }
     });
     let directors = join_all(directors).await;
@@ -64,7 +64,7 @@ pub(super) async fn explain(
     let holder = holder.map(|member| member.name.clone()).unwrap_or_default();
     let mut answer = answer(&state, &service, holder, &pools, &directors);
     let quorum = quorum(&kernel.fleet.raft.status.borrow(), &answers).is_some();
-    if let Some(view) = placement::explain(&state).iter().find(|view| view.name == service) {
+    if let Some(view) = kernel_planner::explain(&state).iter().find(|view| view.name == service) {
         if let Some(vip) = state.document().routed().find(|vip| vip.name == view.vip) {
             let status = routed_vips::status(&state, vip, &answers);
             (answer.holder, answer.routed) = (status.holder, status.routed);
@@ -108,7 +108,7 @@ async fn read_table(
 
 /// The chains that are asked for.
 fn chosen(state: &State, service: &str, real_server: &str) -> Result<Vec<PoolChains>, CallError> {
-    let Some(mut pools) = placement::chains(state, service) else {
+    let Some(mut pools) = kernel_planner::chains(state, service) else {
         return Err(no_service(state, service));
     };
     if real_server.is_empty() {
@@ -170,7 +170,7 @@ fn answer(
 ) -> v1::ExplainResponse {
     let document = state.document();
     let found = document.services.iter().find(|other| other.name == service);
-    let listens = placement::listens(state, service);
+    let listens = kernel_planner::listens(state, service);
     let real_server = |chain: &Chain| v1::ExplainedRealServer {
         address: chain.address.to_string(),
         node: chain.node.clone().unwrap_or_default(),
@@ -336,7 +336,7 @@ mod tests {
     #[test]
     fn each_director_says_what_its_kernel_has_and_what_differs() {
         let fleet = TestFleet::new();
-        let key = placement::listens(&fleet.state, "web")[0];
+        let key = kernel_planner::listens(&fleet.state, "web")[0];
         let at = |last| SocketAddr::new(crate::fixtures::ip(last), 80);
         let has = |weights: &[(u8, u32)]| {
             let destination = |weight| v1::IpvsDestination { weight, active: 7, ..<_>::default() };
@@ -345,7 +345,7 @@ mod tests {
         };
         let director = |name: &str, id, holding, found| Director {
             name: name.into(),
-            wanted: placement::wanted(&fleet.state, "web", id, holding),
+            wanted: kernel_planner::wanted(&fleet.state, "web", id, holding),
             found,
         };
         let directors = [

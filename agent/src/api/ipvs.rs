@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt as _};
-use lvsmesh_core::placement;
+use lvsmesh_core::kernel_planner;
 use lvsmesh_core::plan::restore_ipvs_table::restore;
 use lvsmesh_core::plan::{ServiceKey, Table, TableAction, VirtualService};
 use lvsmesh_kernel::ipvs::{Connection, Connections, Ipvs};
@@ -156,7 +156,7 @@ fn ours(kernel: &KernelReader) -> BTreeSet<ServiceKey> {
     let planned = state
         .members()
         .filter(|member| member.is_director())
-        .flat_map(|member| placement::place(&state, member.id, true).table.into_keys());
+        .flat_map(|member| kernel_planner::place(&state, member.id, true).table.into_keys());
     planned.chain(recorded).collect()
 }
 

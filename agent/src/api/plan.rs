@@ -6,7 +6,7 @@ use lvsmesh_core::auto_rollback::{broken, well};
 use lvsmesh_core::change_preview::Ahead;
 use lvsmesh_core::command::{Amend, Apply, Command};
 use lvsmesh_core::model::{Amendment, Document, Member};
-use lvsmesh_core::verdict::{Facts, Holder, Holding};
+use lvsmesh_core::service_health::{Facts, Holder, Holding};
 use lvsmesh_proto::convert::{Refused, encode_entry};
 use lvsmesh_proto::internal::v1::ForeseeRequest;
 use lvsmesh_proto::v1;

@@ -17,13 +17,13 @@ use crate::controllers::{
     failover_trace, hash_scheduler_sync, local_journal_commit, membership, override_expiry,
     real_server_readiness, uplinks, vip_handover,
 };
+use crate::crash_guard::Guard;
 use crate::discovery::push_queue::PushQueues;
 use crate::doctor::Doctor;
 use crate::external_clients::secret_files::Secrets;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::removal_detection::{self, MembershipCheck};
 use crate::fleet::status_reports;
-use crate::guard::Guard;
 use crate::health::{self, slow_start};
 use crate::metrics::endpoint::Endpoint;
 use crate::metrics::{self, Sources, Traffic};

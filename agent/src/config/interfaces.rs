@@ -1,6 +1,6 @@
 //! `interfaces`: this machine's names for the interfaces that the document names.
 
-use lvsmesh_core::placement::Interfaces;
+use lvsmesh_core::kernel_planner::Interfaces;
 
 use super::toml_reader::text;
 

@@ -79,7 +79,7 @@ mod tests {
     use tokio::task::JoinHandle;
     use tokio::time::sleep;
 
-    use lvsmesh_core::verdict::Facts;
+    use lvsmesh_core::service_health::Facts;
 
     use super::*;
     use crate::fixtures::{LVS_2, TestFleet, WEB_1, document};

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Command, SourceStatus};
 use lvsmesh_core::events::{Fact, Leads, Look, NodeMonitor, Partner, Partners};
+use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::model::{Member, NodeId, redacted};
-use lvsmesh_core::probing::HealthView;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};

@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use lvsmesh_core::kernel_planner::{Interfaces, standing};
 use lvsmesh_core::lease::{Input, Standing};
 use lvsmesh_core::model::{Member, NodeId, Vip};
-use lvsmesh_core::placement::{Interfaces, standing};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use tokio::sync::watch;

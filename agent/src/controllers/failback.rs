@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lvsmesh_core::failback::{self as core, LOOK, Machine, Sample, Sight, Until, Verdict, Waiting};
+use lvsmesh_core::kernel_planner;
 use lvsmesh_core::model::{Failback, Member};
-use lvsmesh_core::placement;
 use lvsmesh_core::plan::SyncRole;
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::raw_now;
@@ -88,7 +88,7 @@ impl FailbackController {
             // Nobody needs to be asked.
             Failback::Never => vec![],
             Failback::Delayed(_) | Failback::Immediate => {
-                placement::preferred(&state, handover.fleet.identity.id)
+                kernel_planner::preferred(&state, handover.fleet.identity.id)
                     .into_iter()
                     .cloned()
                     .collect()

@@ -10,8 +10,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::model::Vip;
-use lvsmesh_core::placement::Interfaces;
 use lvsmesh_kernel::gateway::gateways;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;

@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 
 use futures_util::future::join_all;
 use lvsmesh_core::command::Announcement;
+use lvsmesh_core::kernel_planner::listened;
 use lvsmesh_core::model::Protocol;
-use lvsmesh_core::placement::listened;
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::routed_vips::{Director, directors};
 use lvsmesh_kernel::KernelError;

@@ -11,8 +11,8 @@ use lvsmesh_core::doctor::modules::{IPVS, needed};
 use lvsmesh_core::doctor::network::Foreign;
 use lvsmesh_core::doctor::{self, Check, Finding, Purpose, Severity};
 use lvsmesh_core::document::STRICT_PAIR;
+use lvsmesh_core::kernel_planner;
 use lvsmesh_core::model::{Document, Member, NoQuorum};
-use lvsmesh_core::placement;
 use lvsmesh_core::state::State;
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::SockaddrStorage;
@@ -187,7 +187,11 @@ impl Doctor {
             addresses: member.map(|member| member.addresses.clone()).unwrap_or_default(),
             // Before the first document nothing says what it will be needed for.
             plan: (state.revision() > 0).then(|| {
-                self.config.interfaces.plan(placement::place(state, self.fleet.identity.id, true))
+                self.config.interfaces.plan(kernel_planner::place(
+                    state,
+                    self.fleet.identity.id,
+                    true,
+                ))
             }),
             held: outlook.attached.clone(),
             probed: if member.is_some_and(Member::is_director) { probed } else { 0 },

@@ -2,8 +2,8 @@
 
 use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::model::Vip;
+use lvsmesh_core::service_health::{Announced, Facts, Holder, Holding};
 use lvsmesh_core::state::State;
-use lvsmesh_core::verdict::{Announced, Facts, Holder, Holding};
 use lvsmesh_proto::internal::v1::SelfResponse;
 
 use super::local_service_health::{disconnected, silent};

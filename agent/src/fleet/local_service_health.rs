@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::probing::RoutedResults;
+use lvsmesh_core::health_probes::RoutedResults;
+use lvsmesh_core::service_health::{Facts, Holder, Holding, Reason};
 use lvsmesh_core::state::State;
-use lvsmesh_core::verdict::{Facts, Holder, Holding, Reason};
 use lvsmesh_proto::internal::v1 as internal;
 use tokio::sync::watch;
 

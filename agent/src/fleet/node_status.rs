@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use lvsmesh_core::director_ranking::{self, Fitness};
+use lvsmesh_core::health_probes::HealthView;
+use lvsmesh_core::kernel_planner::ListenAddress;
 use lvsmesh_core::model::{Member, NodeId, Role};
-use lvsmesh_core::placement::ListenAddress;
 use lvsmesh_core::plan::ServiceKey;
-use lvsmesh_core::probing::HealthView;
-use lvsmesh_core::{placement, state::State};
+use lvsmesh_core::{kernel_planner, state::State};
 use lvsmesh_proto::convert::{Entry, decode_entry};
 use lvsmesh_proto::internal::v1::{SelfRequest, SelfResponse};
 use lvsmesh_proto::v1;
@@ -179,7 +179,7 @@ pub(crate) fn ranked<'a, 'b>(
 ) -> Vec<(&'a Member, Fitness)> {
     let mut directors: Vec<_> =
         answers.map(|(member, answer)| (member, Fitness::from(answer))).collect();
-    directors.sort_by_key(|(member, _)| placement::standing(state, member.id).0);
+    directors.sort_by_key(|(member, _)| kernel_planner::standing(state, member.id).0);
     director_ranking::rank(&mut directors, state.document().held().count());
     directors
 }

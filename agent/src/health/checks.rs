@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::command::Rating;
+use lvsmesh_core::health_probes::{Change, ProbeScheduler, Query};
 use lvsmesh_core::model::{self, NodeId};
-use lvsmesh_core::probing::{Change, ProbeScheduler, Query};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::{Mono, nanos};
 use lvsmesh_kernel::vip_probe::Passages;

@@ -13,8 +13,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::health_probes::Query;
 use lvsmesh_core::model::{Check, CheckKind};
-use lvsmesh_core::probing::Query;
 use lvsmesh_kernel::vip_probe::Passages;
 use tokio::time::{Instant, timeout};
 

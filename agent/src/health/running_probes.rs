@@ -1,6 +1,6 @@
 //! The probes that are under way: starts those that are due, and records what they find.
 
-use lvsmesh_core::probing::{Change, Query};
+use lvsmesh_core::health_probes::{Change, Query};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 

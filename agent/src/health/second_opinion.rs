@@ -1,12 +1,12 @@
-//! Asks the other directors to repeat a probe that fails or is slow. [`lvsmesh_core::probing::SecondOpinion`] says which probes, and whom.
+//! Asks the other directors to repeat a probe that fails or is slow. [`lvsmesh_core::health_probes::SecondOpinion`] says which probes, and whom.
 
 use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use lvsmesh_core::health_probes::{Query, SecondOpinion};
 use lvsmesh_core::model::Check;
-use lvsmesh_core::probing::{Query, SecondOpinion};
 use lvsmesh_proto::internal::v1::SecondOpinionRequest;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};

@@ -1,11 +1,11 @@
 //! Gives real servers that are back their weight step by step, on the leader.
 //!
-//! *In*: the state. *Out*: [`Command::Shares`]. [`lvsmesh_core::probing::SlowStart`] says when.
+//! *In*: the state. *Out*: [`Command::Shares`]. [`lvsmesh_core::health_probes::SlowStart`] says when.
 
 use std::time::Duration;
 
 use lvsmesh_core::command::Command;
-use lvsmesh_core::probing::SlowStart;
+use lvsmesh_core::health_probes::SlowStart;
 use lvsmesh_core::time::{Mono, nanos};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};

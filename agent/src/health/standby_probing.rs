@@ -8,8 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::health_probes::{HealthView, HealthViewTracker, ProbeScheduler, RoutedResults};
 use lvsmesh_core::model::{Member, NodeId};
-use lvsmesh_core::probing::{HealthView, HealthViewTracker, ProbeScheduler, RoutedResults};
 use tokio::sync::watch;
 use tokio::time::interval;
 use tokio_util::sync::CancellationToken;

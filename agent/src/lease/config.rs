@@ -7,7 +7,7 @@ use lvsmesh_core::lease::Timing;
 use lvsmesh_core::model::NodeId;
 
 use super::commands::LeaseInputs;
-use crate::guard::Guard;
+use crate::crash_guard::Guard;
 use crate::transport::lease_hmac::LeaseKey;
 
 /// What the lease thread needs to start.

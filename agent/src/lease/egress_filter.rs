@@ -20,7 +20,7 @@ use lvsmesh_kernel::{Errno, chain};
 use super::commands::{LeaseInputs, Order};
 use super::realtime;
 use super::status::Ungated;
-use crate::guard::Guard;
+use crate::crash_guard::Guard;
 
 /// A claimed group behind the gate.
 #[derive(Debug)]

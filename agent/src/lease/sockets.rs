@@ -19,7 +19,7 @@ use lvsmesh_kernel::{Errno, KernelError, chain};
 use super::advert_schedule::LIFETIME;
 use super::arp_responder::Responder;
 use super::interface::Interface;
-use crate::guard;
+use crate::crash_guard;
 
 /// A socket for the family that the group's adverts go over.
 #[derive(Debug)]
@@ -224,11 +224,12 @@ impl Segment {
     }
 
     /// What a claim puts on the interface; the guard has to know of it.
-    pub(super) fn held(&self) -> impl Iterator<Item = guard::Vip> {
+    pub(super) fn held(&self) -> impl Iterator<Item = crash_guard::Vip> {
         let attached = if self.responder.is_none() { self.addresses.as_slice() } else { &[] };
-        attached
-            .iter()
-            .map(|prepared| guard::Vip { ifindex: prepared.ifindex(), address: prepared.address() })
+        attached.iter().map(|prepared| crash_guard::Vip {
+            ifindex: prepared.ifindex(),
+            address: prepared.address(),
+        })
     }
 
     /// What the group says it has while it is claimed.
@@ -250,8 +251,8 @@ impl Segment {
     }
 
     /// What the guard has to say if this process cannot, to each of those who get adverts.
-    pub(super) fn farewell(&self, vip: &Vip) -> Vec<guard::Goodbye> {
-        let goodbye = |letter: &AddressedAdvert| guard::Goodbye {
+    pub(super) fn farewell(&self, vip: &Vip) -> Vec<crash_guard::Goodbye> {
+        let goodbye = |letter: &AddressedAdvert| crash_guard::Goodbye {
             group: vip.name.clone(),
             interface: vip.interface.clone(),
             ifindex: self.interface.index,

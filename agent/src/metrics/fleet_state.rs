@@ -3,10 +3,10 @@
 use std::net::SocketAddr;
 
 use lvsmesh_core::command::SourceStatus;
+use lvsmesh_core::kernel_planner::{ServiceView, explain, on_sorry};
 use lvsmesh_core::model::PoolSource;
-use lvsmesh_core::placement::{ServiceView, explain, on_sorry};
+use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_core::state::State;
-use lvsmesh_core::verdict::{Facts, Level};
 
 use super::sample::{Sample, labelled};
 

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use lvsmesh_core::kernel_planner::named;
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::placement::named;
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::chain;

@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use lvsmesh_core::kernel_planner::{ListenAddress, doors, takes};
 use lvsmesh_core::model::{NodeId, Protocol};
-use lvsmesh_core::placement::{ListenAddress, doors, takes};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::socket_listing::listening;
 

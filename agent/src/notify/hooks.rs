@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use lvsmesh_core::kernel_planner;
 use lvsmesh_core::model::{Member, Vip};
 use lvsmesh_core::notify::hooks::{
     NotifiedGroups, NotifiedQuorums, NotifiedRealServers, Part, Quorum, Standing,
 };
-use lvsmesh_core::placement;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -210,14 +210,14 @@ fn vips(fleet: &FleetHandle) -> Vec<Vip> {
 fn quorums(fleet: &FleetHandle) -> Vec<Quorum> {
     let state = fleet.serving.state();
     let director = state.member(fleet.identity.id).is_some_and(Member::is_director);
-    if director { placement::quorums(&state) } else { Vec::new() }
+    if director { kernel_planner::quorums(&state) } else { Vec::new() }
 }
 
 /// The real servers that this machine may forward to.
 fn real_servers(fleet: &FleetHandle) -> Vec<Standing> {
     let state = fleet.serving.state();
     let director = state.member(fleet.identity.id).is_some_and(Member::is_director);
-    if director { placement::standings(&state) } else { Vec::new() }
+    if director { kernel_planner::standings(&state) } else { Vec::new() }
 }
 
 impl OpenSink {

@@ -4,8 +4,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::events::Event;
 use lvsmesh_core::notify::mail_text::{MailText, letter};
+use lvsmesh_core::service_health::Facts;
 use lvsmesh_core::state::State;
-use lvsmesh_core::verdict::Facts;
 
 /// What every target makes its own form of.
 #[derive(Clone, Debug)]

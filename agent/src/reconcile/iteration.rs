@@ -8,8 +8,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::doctor::{Check, Finding};
+use lvsmesh_core::kernel_planner::{Change, Interfaces, Placer, needs_table};
 use lvsmesh_core::model::{Member, NodeId, Vip, text};
-use lvsmesh_core::placement::{Change, Interfaces, Placer, needs_table};
 use lvsmesh_core::plan::hash_schedulers::Resting;
 use lvsmesh_core::plan::{
     Action, Destination, Extent, HostAction, NodePlan, Observed, Op, Owned, Plan, ServiceKey,
@@ -22,7 +22,7 @@ use super::execute::{AGAIN, Failure, explain, perform};
 use super::interface_monitor::Links;
 use super::report::{NodeReport, shortened};
 use super::table_cache::{ReadDepth, TableCache};
-use crate::guard::Guard;
+use crate::crash_guard::Guard;
 use crate::lease::Tenure;
 use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 use crate::raft::Applied;

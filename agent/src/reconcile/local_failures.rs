@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use lvsmesh_core::probing::RoutedResults;
+use lvsmesh_core::health_probes::RoutedResults;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::model::{Vip, VipRoute, VipRule};
-use lvsmesh_core::placement::Interfaces;
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::macvlan::{self, Device};
@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::interface_monitor::Links;
-use crate::guard::Guard;
+use crate::crash_guard::Guard;
 use crate::lease::LeaseStatus;
 use crate::raft::Applied;
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use lvsmesh_core::command::{Announcement, Export, Route, RouteReport};
-use lvsmesh_core::probing::Reach;
+use lvsmesh_core::health_probes::Reach;
 use lvsmesh_core::routed_vips::{Announcer, Decision, Freshness, Inputs, is_relieved};
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::clock::raw_now;

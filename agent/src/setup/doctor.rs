@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use lvsmesh_core::doctor::{self, Check, Finding, Purpose, modules};
-use lvsmesh_core::placement;
+use lvsmesh_core::kernel_planner;
 use lvsmesh_kernel::chain;
 
 use super::bootstrap;
@@ -50,7 +50,7 @@ pub async fn examine(path: &Path, said: &MachineOptions) -> Examined {
     let mut runs = false;
     match recover::last_state(&config) {
         Ok((own, state)) => {
-            purpose.plan = Some(config.interfaces.plan(placement::place(&state, own, true)));
+            purpose.plan = Some(config.interfaces.plan(kernel_planner::place(&state, own, true)));
         }
         // In no fleet yet, or it has heard nothing of it.
         Err(RecoverError::Identity(IdentityError::Absent { .. }) | RecoverError::Empty) => {}

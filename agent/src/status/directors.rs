@@ -1,7 +1,7 @@
 //! What `status` says about the directors' ability to serve.
 
 use lvsmesh_core::director_ranking::{Criterion, Fitness};
-use lvsmesh_core::probing::HealthView;
+use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 

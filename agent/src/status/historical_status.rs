@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-use lvsmesh_core::placement;
+use lvsmesh_core::kernel_planner;
+use lvsmesh_core::service_health::Facts;
 use lvsmesh_core::state::{Past, State};
-use lvsmesh_core::verdict::Facts;
 use lvsmesh_proto::v1;
 
 use super::warnings::{Warnings, Weight};
@@ -14,7 +14,7 @@ use crate::raft::RaftStatus;
 
 /// `state` is the present one: nodes are those that are members now.
 pub(crate) fn past_status(state: &State, past: &Past, answered_by: &str) -> v1::StatusResponse {
-    let views = placement::explain(&past.state);
+    let views = kernel_planner::explain(&past.state);
     let holder = past.holder.clone().unwrap_or_default();
     let members = past.with_members(state);
     let facts =

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::director_ranking::{Fitness, Programs, disconnected};
+use lvsmesh_core::health_probes::HealthView;
+use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::model::NodeId;
-use lvsmesh_core::placement::Interfaces;
-use lvsmesh_core::probing::HealthView;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::convert::encode_entry_at;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use lvsmesh_core::command::{Announcement, Export};
+use lvsmesh_core::kernel_planner;
 use lvsmesh_core::model::{Member, Vip};
-use lvsmesh_core::placement;
 use lvsmesh_core::routed_vips::directors;
+use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_core::state::State;
-use lvsmesh_core::verdict::{Facts, Level};
 use lvsmesh_proto::v1;
 
 use super::warnings::{Warnings, Weight};
@@ -43,7 +43,7 @@ fn of_routes(state: &State, vip: &Vip, routes: Vec<(&Member, v1::DirectorRoute)>
         routed: Some(v1::RoutedStatus {
             directors: routes.into_iter().map(|(_, route)| route).collect(),
             ipvs_services: services
-                .flat_map(|it| placement::listened(it, vip))
+                .flat_map(|it| kernel_planner::listened(it, vip))
                 .map(|key| listing(&key))
                 .collect(),
             sync: document.fleet.ipvs.sync.is_some(),

@@ -1,8 +1,8 @@
 //! What `status` says about services and their real servers.
 
-use lvsmesh_core::placement::{RealServerView, ServiceView};
+use lvsmesh_core::kernel_planner::{RealServerView, ServiceView};
+use lvsmesh_core::service_health::{Facts, Level, Reason};
 use lvsmesh_core::state::State;
-use lvsmesh_core::verdict::{Facts, Level, Reason};
 use lvsmesh_proto::v1;
 
 use super::warnings::{Warnings, Weight};

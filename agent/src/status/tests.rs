@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use lvsmesh_core::command::{Command, Discovered, Drain, HealthChange, Place, Readiness};
+use lvsmesh_core::health_probes::Differing;
 use lvsmesh_core::model::{Check, CheckKind, Discovery, FileSource, NoQuorum, RealServer};
-use lvsmesh_core::probing::Differing;
 
 use lvsmesh_core::state::Parts;
 use lvsmesh_proto::v1::StatusResponse;
 
-use lvsmesh_core::probing::HealthView;
+use lvsmesh_core::health_probes::HealthView;
 
 use super::*;
 use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, document, ip};

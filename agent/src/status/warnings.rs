@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::placement::RealServerView;
+use lvsmesh_core::kernel_planner::RealServerView;
 use lvsmesh_proto::v1;
 
 /// How much something matters. The worst come first.

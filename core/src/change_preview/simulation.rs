@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::{Apply, Candidate, Command, HealthChange, Readiness};
+use crate::kernel_planner::{ServiceView, explain, place, standing};
 use crate::membership::voters;
 use crate::model::{Document, Member, Unserved, Vip};
-use crate::placement::{ServiceView, explain, place, standing};
 use crate::state::State;
 
 /// What checks would say of a dead machine.

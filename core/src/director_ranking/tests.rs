@@ -3,8 +3,8 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::*;
+use crate::health_probes::Differing;
 use crate::model::NodeId;
-use crate::probing::Differing;
 use crate::time::Mono;
 
 /// In a fleet with the groups `a` and `b`. `-a`: cannot claim it; `+a`, `!a`: its arbiters answer, or not.

@@ -8,7 +8,7 @@ mod real_server;
 
 use std::collections::BTreeMap;
 
-pub use crate::placement::{Quorum, Standing};
+pub use crate::kernel_planner::{Quorum, Standing};
 pub use quorum::NotifiedQuorums;
 pub use real_server::NotifiedRealServers;
 

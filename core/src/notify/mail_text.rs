@@ -7,10 +7,10 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 
 use crate::events::{Event, Kind};
+use crate::kernel_planner::{ServiceView, explain};
 use crate::model::text;
-use crate::placement::{ServiceView, explain};
+use crate::service_health::{Facts, Holding, Level, Reason};
 use crate::state::State;
-use crate::verdict::{Facts, Holding, Level, Reason};
 
 /// Things that a subject names at most.
 const HEADLINES: usize = 3;

@@ -1,4 +1,4 @@
-//! What one node's kernel should look like: [`crate::placement`] works it out, and [`diff`](super::diff()) compares it with what is there.
+//! What one node's kernel should look like: [`crate::kernel_planner`] works it out, and [`diff`](super::diff()) compares it with what is there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

@@ -1,7 +1,7 @@
 //! What each command does.
 
 use super::State;
-use super::events::Weighed;
+use super::event_log::Weighed;
 use crate::command::{Act, Command, Outcome, Rejection};
 use crate::model::Pool;
 use crate::pki::ca_rotation::Effect;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::events::{Events, Told, Weighed};
+use super::event_log::{Events, Told, Weighed};
 use crate::command::{Drain, Place};
 use crate::events::{Event, Fact, Kind};
 use crate::model::{Document, Member, NodeId, Pool, text};

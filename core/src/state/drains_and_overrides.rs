@@ -1,6 +1,6 @@
 //! What operators say of real servers in place of document and checks: drains and overrides together.
 
-use super::events::Events;
+use super::event_log::Events;
 use super::override_map::{Drains, Overrides};
 use crate::command::{Drain, Place, Verdict};
 use crate::model::RealServer;

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use super::State;
 use crate::command::{Command, HealthChange, Rating};
 use crate::events::{Event, Fact};
-use crate::probing::routed_pools;
+use crate::health_probes::routed_pools;
 
 /// A longer journal is replaced by its net effect, which loses single events from the history.
 const LIMIT: usize = 512;

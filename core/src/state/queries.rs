@@ -6,7 +6,7 @@ use super::State;
 use super::audit_log::AuditLog;
 use super::document_diff::Step;
 use super::dynamic_weights::Ratings;
-use super::events::Events;
+use super::event_log::Events;
 use super::history::Revision;
 use super::idempotency::IdempotencyCache;
 use super::pending_change::Trial;

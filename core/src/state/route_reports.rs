@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::events::Events;
+use super::event_log::Events;
 use crate::command::{Announcement, Drain, Route, RouteReport};
 use crate::events::{Event, Kind};
 use crate::model::{Document, NodeName};

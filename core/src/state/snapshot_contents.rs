@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::audit_log::AuditLog;
-use super::events::Events;
+use super::event_log::Events;
 use super::history::History;
 use super::idempotency::IdempotencyCache;
 use super::pending_change::Trial;

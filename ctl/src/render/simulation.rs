@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use lvsmesh_core::change_preview::Simulation;
-use lvsmesh_core::placement::RealServerView;
+use lvsmesh_core::kernel_planner::RealServerView;
 use serde::Serialize;
 
 use super::Align::Left;

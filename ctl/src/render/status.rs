@@ -6,9 +6,9 @@ use lvsmesh_proto::v1::{
 };
 
 use super::Align::{Left, Right};
-use super::verdict::Verdict;
+use super::service_health::Verdict;
 use super::vip_holder::{self, pending};
-use super::{columns, dash, node, pending_change, routed_vips, time, verdict};
+use super::{columns, dash, node, pending_change, routed_vips, service_health, time};
 
 /// The whole screen. `wide`: also what is as it usually is, and who has drained what.
 pub(crate) fn table(status: &StatusResponse, wide: bool) -> String {
@@ -287,7 +287,7 @@ pub(crate) fn json(status: &StatusResponse) -> StatusResponse {
         service.verdict = Verdict::of(service, &status.vips).level.name().to_owned();
         let sorry = service.sorry.iter_mut().flat_map(|sorry| &mut sorry.real_servers);
         for real_server in service.real_servers.iter_mut().chain(sorry) {
-            real_server.intended = Some(verdict::is_intended(real_server));
+            real_server.intended = Some(service_health::is_intended(real_server));
         }
     }
     json

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use lvsmesh_core::command::{Apply, Candidate, Command};
+use lvsmesh_core::kernel_planner::place;
 use lvsmesh_core::model::{Document, Listen, NodeId, PoolSource, Role};
-use lvsmesh_core::placement::place;
 use lvsmesh_core::plan::Table;
 use lvsmesh_core::state::State;
 

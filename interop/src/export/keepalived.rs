@@ -13,7 +13,7 @@ use lvsmesh_core::model::{
     Service, TunnelChecksum, Vip, VipRoute, VrrpVersion,
 };
 
-use lvsmesh_core::placement::Interfaces;
+use lvsmesh_core::kernel_planner::Interfaces;
 
 use super::Exported;
 use crate::agent_config::AgentFile;

@@ -1,7 +1,7 @@
 //! What a director makes of the real servers, and of its own fitness.
 
 use lvsmesh_core::director_ranking::{Fitness, Programs, Score};
-use lvsmesh_core::probing::{Differing, HealthView};
+use lvsmesh_core::health_probes::{Differing, HealthView};
 
 use crate::internal::v1 as internal;
 

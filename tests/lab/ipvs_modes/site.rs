@@ -9,12 +9,12 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Apply, Candidate, Command, Outcome, Readiness};
+use lvsmesh_core::kernel_planner::place;
 use lvsmesh_core::model::{
     Attach, Checksum, Coexist, Document, Encapsulation, Fleet, Forwarding, Listen, Marking, NodeId,
     Pool, PortRange, Protocol, RealServer, Role, Scheduler, Service, Vip, Vrrp, VrrpVersion,
 };
 use lvsmesh_core::packet::{arp, ndp};
-use lvsmesh_core::placement::place;
 use lvsmesh_core::plan::{
     HostAction, NodePlan, Observed, Owned, ServiceKey, ServiceSpec, Sysctl, TableAction, diff,
     director_fault, real_server_fault, teardown,
@@ -303,7 +303,7 @@ impl Site {
         }
         // Directors forward to those that have confirmed.
         self.reconcile(1, true);
-        let ready = lvsmesh_core::placement::explain(&self.state);
+        let ready = lvsmesh_core::kernel_planner::explain(&self.state);
         assert!(ready.iter().all(|service| service.ready() == 2), "{ready:#?}");
     }
 
@@ -464,7 +464,7 @@ impl Site {
             let real_server = if self.way.real_ipv6 { v6(last) } else { v4(last) };
             let name = inside(self.node(1), async |_| {
                 let passages = Passages::default();
-                let way = lvsmesh_core::probing::ForwardingPath { vip, forwarding };
+                let way = lvsmesh_core::health_probes::ForwardingPath { vip, forwarding };
                 let passage = passages.open(way, real_server).await.expect("it is a way");
                 let passage = passage.expect("the director is no real server");
                 let to = SocketAddr::new(vip, PORT);

@@ -6,8 +6,8 @@ use std::time::Duration;
 use lvsmesh_agent::raft::node::{NodeEffect, NodeInput};
 use lvsmesh_core::command::{Command, HealthChange};
 use lvsmesh_core::director_ranking::{self, Damping, Fitness, Programs};
+use lvsmesh_core::kernel_planner;
 use lvsmesh_core::lease::Input;
-use lvsmesh_core::placement;
 use lvsmesh_core::state::{Journal, State};
 use lvsmesh_core::vrrp::no_quorum_fallback::{self, Effect, Fallback, Terms};
 use lvsmesh_proto::convert;
@@ -361,7 +361,7 @@ impl World {
         if is_down(&view) != down && local && (overdue || pending || !commits) {
             tasks.journal.push(&state, &mut view, 0, result(down));
         }
-        let table = placement::place(&view, id, true).table;
+        let table = kernel_planner::place(&view, id, true).table;
         tasks.forwards = table.values().any(|service| service.destinations.contains_key(&CHECKED));
 
         let first = tasks.journal.first().map(|first| first.command.clone());

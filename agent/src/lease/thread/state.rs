@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use super::interface_poller::InterfacePoller;
 use super::socket_opener::Opening;
-use crate::guard::{Credentials, Guard, SharedMemory};
+use crate::crash_guard::{Credentials, Guard, SharedMemory};
 use crate::lease::clock::Clock;
 use crate::lease::commands::LeaseReceiver;
 use crate::lease::config::{LeaseStartError, LeaseThreadConfig};

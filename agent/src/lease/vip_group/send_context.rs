@@ -9,7 +9,7 @@ use lvsmesh_core::vrrp::no_quorum_fallback::Fallback;
 use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
 use tokio::sync::watch;
 
-use crate::guard::Guard;
+use crate::crash_guard::Guard;
 use crate::lease::clock::Clock;
 use crate::lease::counters::Counters;
 use crate::lease::egress_filter::{Armed, Gates};

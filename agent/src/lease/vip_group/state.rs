@@ -11,7 +11,7 @@ use lvsmesh_core::vrrp::foreign_master_coexistence::{Coexist, State};
 use lvsmesh_core::vrrp::no_quorum_fallback::{self, Fallback, Policy};
 
 use super::no_quorum_policy::NodeTerms;
-use crate::guard::Guard;
+use crate::crash_guard::Guard;
 use crate::lease::advert_mismatch::Mismatches;
 use crate::lease::advert_schedule::Schedule;
 use crate::lease::arp_responder::Responder;

@@ -188,7 +188,7 @@ async fn a_url_is_read_from_its_file_for_each_post_and_is_in_no_error() {
     let mut fleet = TestFleet::new();
     fleet.run(Command::Seen(vec![Fact::Silent(LVS_2)]));
     let message =
-        Message::of(&fleet.state, &lvsmesh_core::verdict::Facts::held(true), 0, 1).unwrap();
+        Message::of(&fleet.state, &lvsmesh_core::service_health::Facts::held(true), 0, 1).unwrap();
     let secrets = Secrets::below(directory.path());
     let send = async |content: String| {
         std::fs::write(&file, content).unwrap();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::placement::Quorum;
+use crate::kernel_planner::Quorum;
 use crate::plan::ServiceKey;
 
 impl Quorum {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::quorum;
-use crate::placement::Standing;
+use crate::kernel_planner::Standing;
 use crate::plan::ServiceKey;
 
 impl Standing {

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use lvsmesh_core::kernel_planner::listened;
 use lvsmesh_core::model::{Document, PoolSource, RealServer, text, tiers};
-use lvsmesh_core::placement::listened;
 use lvsmesh_proto::v1::IpvsService;
 use tokio::time::sleep;
 

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::verdict::Reason as Why;
+use lvsmesh_core::service_health::Reason as Why;
 use lvsmesh_proto::v1::{RealServerStatus, StatusRequest, StatusResponse};
 
 use crate::client::{Client, Repeat};
 use crate::failure::{Exit, Failure};
 use crate::output::tell;
-use crate::render::verdict;
+use crate::render::service_health;
 
 /// What to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -90,7 +90,7 @@ impl Progress {
                 service.real_servers.iter().map(move |real| (&service.name, real))
             });
             let wanted: Vec<_> = wanted
-                .filter(|(_, real)| gets_traffic(real) || !verdict::is_intended(real))
+                .filter(|(_, real)| gets_traffic(real) || !service_health::is_intended(real))
                 .collect();
             let ready = wanted.iter().filter(|(_, real)| gets_traffic(real)).count();
             line += &format!(", {ready} of {} real servers get traffic", wanted.len());
@@ -106,7 +106,7 @@ impl Progress {
                     ));
                 }
                 // Two states are intended: no real server, and a VIP left to another VRRP router.
-                let verdict = verdict::Verdict::of(service, &status.vips);
+                let verdict = service_health::Verdict::of(service, &status.vips);
                 let yields =
                     service.reasons.first().is_some_and(|it| it.kind == Why::Silent.kind());
                 if verdict.is_alarm() && !yields && service.real_servers.iter().any(gets_traffic) {

@@ -1,11 +1,11 @@
 //! The table of `lvsctl top`: directors, then services with their real servers.
 
-use crate::render::verdict::Verdict;
+use crate::render::service_health::Verdict;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use lvsmesh_core::command::Announcement;
-use lvsmesh_core::verdict::Level;
+use lvsmesh_core::service_health::Level;
 use lvsmesh_proto::v1::{RealServerStatus, ServiceStatus, Traffic, WatchTrafficResponse};
 
 /// What rows are sorted by, after what is wrong.

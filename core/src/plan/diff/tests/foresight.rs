@@ -3,11 +3,11 @@
 use super::*;
 use crate::change_preview::{Ahead, cut, foresee};
 use crate::command::{Apply, Candidate, Command, Outcome, Readiness};
+use crate::kernel_planner::place;
 use crate::model::{
     Attach, Document, Fleet, Forwarding, NodeId, Pool, RealServer, Role, Scheduler, Service, Sorry,
     Vip,
 };
-use crate::placement::place;
 use crate::state::State;
 
 /// A director that holds; one that does not and is a real server too; a real server.

@@ -3,7 +3,7 @@ use std::sync::Arc;
 use super::*;
 use crate::command::{Announcement, Export, Route, RouteReport};
 use crate::routed_vips::{is_relieved, senior};
-use crate::verdict::{Facts, Reason};
+use crate::service_health::{Facts, Reason};
 
 fn document(directors: &[&str]) -> Document {
     let routed = Routed {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::command::{Amend, Fate, Try};
 use crate::plan::hash_schedulers::Resting;
-use crate::verdict::Facts;
+use crate::service_health::Facts;
 
 const MEMBERS: [u8; 3] = [9, 10, 11];
 

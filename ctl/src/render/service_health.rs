@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use lvsmesh_core::verdict::{Level, Reason as Why};
+use lvsmesh_core::service_health::{Level, Reason as Why};
 use lvsmesh_proto::v1::{RealServerStatus, ServiceStatus, VipStatus};
 
 #[derive(Debug)]

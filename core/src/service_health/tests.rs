@@ -1,5 +1,5 @@
 use super::*;
-use crate::placement::SorryView;
+use crate::kernel_planner::SorryView;
 use crate::plan::ServiceKey;
 
 /// One letter for each real server: up, failed, kept by `min_healthy`, drained.

@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::command::{Announcement, Export, Route};
+use crate::kernel_planner::{RealServerView, ServiceView};
 use crate::model::Vip;
-use crate::placement::{RealServerView, ServiceView};
 use crate::routed_vips::directors;
 use crate::state::State;
 
