@@ -307,8 +307,7 @@ impl Config {
         let track = track::read(root.section("track"));
         let tracks = !track.items.is_empty();
         if tracks && roles.as_ref().is_some_and(|roles| !roles.contains(&Role::Director)) {
-            let message =
-                "only directors can track; for a real server, use a health check with `by: agent`";
+            let message = "only directors can use `track`; for a real server, use a health check with `by: agent`";
             let key = if track.programs.commands.is_empty() { "track" } else { "track.commands" };
             root.fault(key, message.to_owned());
         }

@@ -251,7 +251,7 @@ fn pools(state: &State) -> Vec<v1::PoolStatus> {
             Some(SourceStatus::Stale(reason)) => ("stale", reason.as_str()),
             Some(SourceStatus::Lost(reason)) => ("lost", reason.as_str()),
             None if source == "listed" => ("", ""),
-            None => ("lost", "no response from the source yet"),
+            None => ("lost", "no response from the discovery source yet"),
         };
         let count = found.map_or(listed, |found| found.real_servers.len());
         v1::PoolStatus {
@@ -299,7 +299,7 @@ fn all_warnings(
         }
         for node in &vip.also_on {
             lines.push(format!(
-                "VIP group {}: an address is also on {node}, which is not the holder",
+                "VIP group {}: one of its addresses is also configured on {node}, which is not the holder",
                 vip.name
             ));
         }

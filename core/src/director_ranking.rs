@@ -70,9 +70,9 @@ impl Score {
         let overtaken =
             self.effective().zip(other.effective()).is_none_or(|(own, others)| own < others);
         let why = || {
-            self.lowered
-                .clone()
-                .unwrap_or_else(|| "its tracked weights give it a lower priority".to_owned())
+            self.lowered.clone().unwrap_or_else(|| {
+                "the weights of its `track` entries give it a lower priority".to_owned()
+            })
         };
         (self.adjustment < other.adjustment && overtaken).then(why)
     }

@@ -129,7 +129,9 @@ impl Feature {
             }
             Self::FailureEvents => "events for failing discovery, publishing and notifications",
             Self::RoutedVips => "attach: routed, and lvsctl drain --director",
-            Self::RenewalAtRotation => "lvsctl ca rotate renews the login of its caller",
+            Self::RenewalAtRotation => {
+                "lvsctl ca rotate renews the certificate of the operator who runs it"
+            }
             Self::LinkProbes => {
                 "`lvsctl status` checks that voters can reach each other's lease port"
             }

@@ -274,7 +274,7 @@ fn security(
                 .filter_map(|(flag, file)| file.is_none().then_some(flag))
                 .collect();
             Err(Failure::usage(format!("no client certificate: {} missing", missing.join(", "))).hint(
-                "root on a node needs none. Elsewhere, run `lvsctl login FILE` with a file from `lvsctl operator create`, or set an operator certificate with these options or in ~/.config/lvsmesh/config.yaml. Use --insecure if the fleet runs without TLS",
+                "root on a fleet node needs no certificate. Elsewhere, run `lvsctl login FILE` with a file from `lvsctl operator create`, or set an operator certificate with these options or in ~/.config/lvsmesh/config.yaml. Use --insecure if the fleet runs without TLS",
             ))
         }
     }

@@ -84,7 +84,7 @@ impl Options {
             [] => vec![format!("{}{}", config::UNIX, config::SOCKET)],
             given if given.iter().all(|endpoint| config::is_local(endpoint)) => given.to_vec(),
             _ => {
-                return Err(Failure::usage("--self uses the local agent's socket")
+                return Err(Failure::usage("--self uses the local agent's socket, so it cannot be combined with a remote --endpoint")
                     .hint("remove --endpoint, or name the node instead of --self"));
             }
         };

@@ -20,7 +20,7 @@ fn a_weight_is_explained_down_to_the_kernels_and_an_override_reaches_them() {
         });
         assert!(found.is_some(), "{why}: {expected:?} is not in\n{last}");
     };
-    let standby = "lvs-2   not in its table: a director that is also a real server for this VIP has the service only while it";
+    let standby = "lvs-2   not in its IPVS table: a director that is also a real server for this VIP has the service only while it";
     explained("it serves", &["new connections, with weight 3", "lvs-1   weight 3", standby]);
 
     let said = ctl.run(&["override", RS_1.0, "--weight", "7", "--for", "2h", "-m", "a trial"]);
@@ -33,7 +33,7 @@ fn a_weight_is_explained_down_to_the_kernels_and_an_override_reaches_them() {
     assert!(status.contains("OVERRIDE") && status.contains("a trial"), "{status}");
 
     let _down = ctl.run(&["override", RS_1.0, "--down"]).succeeded();
-    let gone = ["> override  forced down by ", "lvs-1     not in its table"];
+    let gone = ["> override  forced down by ", "lvs-1     not in its IPVS table"];
     explained("an operator holds it down", &gone);
     let pages = running.pages(10);
     assert!(pages.iter().all(|page| page == LVS_2.0), "{pages:?}");

@@ -193,9 +193,9 @@ fn restored(running: &Reference) {
     let refused = restore(&[]);
     assert_eq!(refused.code, 1, "{}", refused.out);
     assert!(
-        refused
-            .err
-            .contains(&format!("tcp {VIP}:80: managed by lvsmesh, so it follows the document")),
+        refused.err.contains(&format!(
+            "tcp {VIP}:80: managed by lvsmesh, so it follows the document and was not restored"
+        )),
         "{}",
         refused.err
     );

@@ -120,12 +120,20 @@ fn a_machine_without_the_package_has_the_kernel_that_it_had_before() {
 
     real_server.succeed("apt remove -y lvsmesh");
     assert_eq!(real_server.succeed(KERNEL), before[1]);
-    until(first, "the fleet knows", "lvsctl status | grep -q 'its agent has withdrawn'");
+    until(
+        first,
+        "the fleet knows",
+        "lvsctl status | grep -q 'it was taken out of service with `lvs-agent withdraw`'",
+    );
 
     // The machine is still the node that it was.
     real_server.succeed(&format!("{INSTALL} && systemctl start lvs-agent"));
     until(real_server, "the real server has the VIP again", serves);
-    until(first, "it is ready", "! lvsctl status | grep -q 'its agent has withdrawn'");
+    until(
+        first,
+        "it is ready",
+        "! lvsctl status | grep -q 'it was taken out of service with `lvs-agent withdraw`'",
+    );
 
     apply(first, VIP_ALONE);
     until(first, "the director has the VIP", "lvsctl failover --to lvs-1");

@@ -112,7 +112,7 @@ fn an_agent_that_is_killed_stopped_or_cut_off_leaves_the_next_hops_and_a_restart
 
     fleet.agent(3).end(Signal::SIGKILL);
     fleet.network.routes_to(&[1, 2]);
-    assert_eq!(prints(&fleet, "status", "it announces its last addresses as spare"), 3);
+    assert_eq!(prints(&fleet, "status", "it keeps announcing its last known VIPs as spare"), 3);
     fleet.agent(3).start();
     fleet.all_ready();
 

@@ -130,7 +130,9 @@ pub(super) fn complete(
     if !faults.is_empty() {
         return Err(CallError::Document(v1::Faults::from(&*faults)));
     }
-    let warning = |path| format!("{path} is kept: this client is too old to show or change it");
+    let warning = |path| {
+        format!("{path} keeps its current value: this client is too old to show or change it")
+    };
     Ok(kept.into_iter().map(warning).collect())
 }
 

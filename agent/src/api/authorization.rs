@@ -275,7 +275,9 @@ fn node(
 /// Their role is not enough.
 fn lack(who: String, role: OperatorRole, needed: OperatorRole, state: &State) -> CallError {
     let hint = match state.doors().are_unused() {
-        true => format!("this needs a certificate with the URI {}", role_uri(needed)),
+        true => {
+            format!("this operation needs a client certificate with the URI {}", role_uri(needed))
+        }
         false => "run it as root on a director".to_owned(),
     };
     CallError::Role { who, role, needed, hint }

@@ -70,8 +70,11 @@ pub(super) async fn trace(
             }
         };
         let silent = answer.steps.is_empty();
-        let fault =
-            if silent { "no trace: its agent was restarted since, or was offline" } else { "" };
+        let fault = if silent {
+            "no trace: its agent was restarted after the change, or was offline at the time"
+        } else {
+            ""
+        };
         steps.extend(answer.steps.into_iter().map(|step| corrected(&node, step, offset)));
         if trace_id.is_empty() {
             trace_id = answer.trace_id;

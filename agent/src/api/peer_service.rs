@@ -57,7 +57,7 @@ impl PeerService {
                 return Err(CallError::Field {
                     field: "candidate.name",
                     reason: format!(
-                        "`{}` does not match the client certificate of {peer}",
+                        "node name `{}` does not match the client certificate of {peer}",
                         candidate.name
                     ),
                 });
@@ -146,7 +146,7 @@ impl PeerService {
 fn compared(request: &wire::CompareRequest) -> Result<BTreeSet<u64>, CallError> {
     let count = request.digests.len();
     if count > SAMPLE {
-        let reason = format!("{count} items exceed the limit of {SAMPLE}");
+        let reason = format!("{count} connection digests exceed the limit of {SAMPLE}");
         return Err(CallError::Field { field: "digests", reason });
     }
     Ok(request.digests.iter().copied().collect())

@@ -98,7 +98,7 @@ async fn follow(
             message = messages.message() => {
                 let Some(message) = message? else { return Ok(()) };
                 if !message.pool.is_empty() && message.pool != pool {
-                    return Err(wrong("pool", format!("this stream is for `{pool}`, not for `{}`", message.pool)).into());
+                    return Err(wrong("pool", format!("this SyncPool stream is for pool `{pool}`, not for `{}`", message.pool)).into());
                 }
                 fills(fleet, pool)?;
                 client.say(Some(read(pool, &message)?));
@@ -130,7 +130,7 @@ fn fills(fleet: &FleetHandle, name: &str) -> Result<String, CallError> {
         Some(_) => Err(wrong(
             "pool",
             format!(
-                "pool `{name}` has another discovery source; set `discovery: {{ push: {{}} }}` in the document"
+                "pool `{name}` does not use `push` discovery; set `discovery: {{ push: {{}} }}` in the document"
             ),
         )),
         None => Err(wrong("pool", format!("pool `{name}` not found"))),

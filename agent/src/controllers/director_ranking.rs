@@ -84,7 +84,7 @@ fn policy(fleet: &FleetHandle) -> Policy {
 
 async fn give(handover: &Handover, to: &Member, deficit: &Deficit) {
     let Deficit { criterion, reason, .. } = deficit;
-    tracing::warn!(to = to.name, reason, "handing the VIPs over to a better director");
+    tracing::warn!(to = to.name, reason, "handing the VIPs over to a higher-ranked director");
     let why = format!("on {} {reason}", handover.fleet.identity.name);
     let wish =
         if *criterion == Criterion::RealServers { Trigger::Reach } else { Trigger::Ranking(&why) };

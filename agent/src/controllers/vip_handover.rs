@@ -407,7 +407,7 @@ async fn arrived(
             continue;
         }
         let holder = match timeout_at(deadline - WAY_BACK, fleet.directors_answers()).await {
-            Err(_) => "no node reported holding them in time".to_owned(),
+            Err(_) => "timed out asking which node holds the VIPs".to_owned(),
             Ok(answers) => {
                 let mut holders = answers.iter().filter_map(|(id, answer)| {
                     let said = answer.as_ref().ok().filter(|answer| answer.holding)?;
@@ -419,7 +419,7 @@ async fn arrived(
                     Some((id, epoch)) if id == target.id => return Ok(moved(epoch)),
                     other => other
                         .and_then(|(id, _)| state.member(id))
-                        .map_or("no node holds them".to_owned(), |member| {
+                        .map_or("no node holds the VIPs".to_owned(), |member| {
                             format!("`{}` holds them", member.name)
                         }),
                 }

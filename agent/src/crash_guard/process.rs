@@ -531,7 +531,7 @@ fn try_to_remove(services: &BTreeSet<ServiceKey>) -> Result<usize, KernelError> 
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            tracing::error!(%error, "the guard could not start a runtime");
+            tracing::error!(%error, "the guard process cannot remove IPVS services: its async runtime did not start");
             return Ok(services.len());
         }
     };
@@ -545,7 +545,7 @@ fn try_to_remove(services: &BTreeSet<ServiceKey>) -> Result<usize, KernelError> 
                 // ESRCH: there is none, which is the aim.
                 Err(error) if error.errno() != Some(Errno::ESRCH) => {
                     left += 1;
-                    tracing::error!(error = %chain(&error), "the guard could not remove a service");
+                    tracing::error!(error = %chain(&error), "the guard process could not remove an IPVS service");
                 }
                 Ok(()) | Err(_) => {}
             }

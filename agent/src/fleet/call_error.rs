@@ -97,10 +97,12 @@ pub enum CallError {
     #[error("a join token is required: this fleet uses the built-in CA")]
     NeedsToken,
     /// No member has that id and that key.
-    #[error("node {id} is not a fleet member, or its key does not match")]
+    #[error("node {id} is not a fleet member, or its TLS key is not the one registered for it")]
     UnknownKey { id: u64 },
     /// Only directors get the authority's key.
-    #[error("{peer} is not a director of this fleet, or its key does not match")]
+    #[error(
+        "{peer} is not a director of this fleet, or its TLS key is not the one registered for it"
+    )]
     NotEntrusted { peer: Peer },
     /// Somebody may be guessing.
     #[error("too many invalid tokens from {source_address}")]
@@ -326,7 +328,7 @@ impl CallError {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::NoCertificate => Some("use a client certificate signed by the fleet's CA".to_owned()),
-            Self::Nobody(_) => Some("issue it with the URI spiffe://FLEET/operator/NAME; to restrict it, add a role URI such as lvsmesh:role/viewer".to_owned()),
+            Self::Nobody(_) => Some("issue the client certificate with the URI spiffe://FLEET/operator/NAME; to restrict it, add a role URI such as lvsmesh:role/viewer".to_owned()),
             Self::Document(_) => Some("fix the document; nothing was changed".to_owned()),
             Self::Rejected(Rejection::Stale { .. }) => Some(
                 "run `lvsctl get` and redo the edit on the current revision; `lvsctl history` shows who changed what".to_owned(),
@@ -355,7 +357,7 @@ impl CallError {
                 Some("`lvsctl history` lists the available revisions".to_owned())
             }
             Self::UnknownToken { .. } => Some(
-                "`lvsctl token list` lists them; a token is deleted a week after it expires".to_owned(),
+                "`lvsctl token list` lists the join tokens; a token is deleted a week after it expires".to_owned(),
             ),
             Self::NotMoved { .. } | Self::Unfit { .. } | Self::NobodyFit { .. } => {
                 Some("`lvsctl status` shows the warnings of each node".to_owned())
@@ -366,7 +368,7 @@ impl CallError {
             Self::Outdated { .. } => Some("install the same version as on the fleet's nodes; `lvsctl version` shows it".to_owned()),
             Self::LastDirector { .. } => Some("undrain another director first; nothing was changed".to_owned()),
             Self::Needed { .. } => Some(
-                "restart those agents, remove their nodes first, or add other nodes; nothing was changed".to_owned(),
+                "restart the agents of the unreachable voters, remove their nodes first, or add other nodes; nothing was changed".to_owned(),
             ),
             Self::Unreachable { .. } => {
                 Some("check that its agent is running and that its gRPC port is reachable".to_owned())
@@ -385,13 +387,13 @@ impl CallError {
                 "set `listen.page = \"0.0.0.0:7403\"` in a node's agent.toml, and restart its agent".to_owned(),
             ),
             Self::NoOperators => Some(
-                "issue them with your own CA, with the URIs spiffe://FLEET/operator/NAME and lvsmesh:role/ROLE".to_owned(),
+                "issue operator certificates with your own CA, with the URIs spiffe://FLEET/operator/NAME and lvsmesh:role/ROLE".to_owned(),
             ),
             Self::Withdrawn { .. } => Some(
-                "create another with `lvsctl operator create`, as root on a director; if this one is new, try again in a moment".to_owned(),
+                "create another certificate with `lvsctl operator create`, as root on a director; if this certificate was just created, try again in a moment".to_owned(),
             ),
             Self::Rejected(Rejection::UnknownOperator { .. } | Rejection::TooManyOperators) => {
-                Some("`lvsctl operator list` lists them; `lvsctl operator revoke` revokes one".to_owned())
+                Some("`lvsctl operator list` lists the operator certificates; `lvsctl operator revoke` revokes one".to_owned())
             }
             Self::Rejected(Rejection::Token(
                 TokenRefusal::Secret { .. } | TokenRefusal::Unknown { .. },

@@ -71,7 +71,7 @@ impl FleetHandle {
             reason: error.to_string(),
         })?;
         let name = &self.identity.name;
-        Ok(local.then(|| format!("the Raft log cannot commit, so for now this applies only on the holder {name}; it is lost if that agent restarts first")))
+        Ok(local.then(|| format!("the Raft log cannot commit, so for now this applies only on the holder {name}; the change is lost if that agent restarts before it is committed")))
     }
 }
 

@@ -144,7 +144,7 @@ impl MembershipState {
             tracing::error!(
                 reason = non_member.reason,
                 hint = non_member.hint(),
-                "this machine is not a fleet member: it does not campaign, refuses writes, and leaves its kernel state unchanged"
+                "this machine is not a fleet member: it starts no Raft elections, refuses writes, and leaves its kernel state unchanged"
             );
         }
     }

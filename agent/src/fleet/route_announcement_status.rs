@@ -41,7 +41,8 @@ impl OwnRoutes {
                 exports: !it.exports.is_disjoint(addresses),
             });
             let sessions_unknown = match &self.sessions {
-                None => "agent.toml names no routing daemon".to_owned(),
+                None => "agent.toml names no routing daemon (`routing.bird` or `routing.frr`)"
+                    .to_owned(),
                 Some(read) => read.as_ref().err().cloned().unwrap_or_default(),
             };
             let route = v1::DirectorRoute {
@@ -94,7 +95,7 @@ pub(crate) fn routes<'a>(
             }),
             Some(Err(_)) | None => without(
                 "unknown",
-                "its agent is unreachable; if the machine runs, it announces its last addresses as spare, even deleted ones",
+                "its agent is unreachable; if the machine is still up, it keeps announcing its last known VIPs as spare (lower preference), even those since removed from the document",
             ),
         };
         let drained = state.routes().drains.contains_key(&member.name);

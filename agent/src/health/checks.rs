@@ -178,7 +178,7 @@ impl Checks {
             match prober {
                 None => tracing::info!(reason, "health checks are running again"),
                 Some(agent) => {
-                    tracing::info!(%agent, reason, "the agent runs the health check of its real server again");
+                    tracing::info!(%agent, reason, "health checks by the real server's own agent are running again");
                 }
             }
         }

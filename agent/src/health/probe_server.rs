@@ -49,7 +49,9 @@ pub async fn second_opinion(
     let query = all.and_then(|all| all.into_iter().nth(usize::try_from(*position).ok()?));
     let query = query.ok_or_else(|| CallError::Field {
         field: "real_server",
-        reason: format!("pool {pool} has no such health check of {real_server}"),
+        reason: format!(
+            "pool {pool} does not have the requested health check for real server {real_server}"
+        ),
     })?;
     let how = match query.agent {
         Some(agent) => {

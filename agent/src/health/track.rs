@@ -94,10 +94,10 @@ impl Follower<'_> {
             if reading != before {
                 match &reading {
                     Reading::Fails(fault) | Reading::Adds(_, Some(fault)) => {
-                        tracing::warn!(fault, "a tracked program fails");
+                        tracing::warn!(fault, "a tracked program is failing");
                     }
                     Reading::Adds(_, None) | Reading::Pending => {
-                        tracing::info!(name, "a tracked program passes");
+                        tracing::info!(name, "a tracked program is passing");
                     }
                 }
                 before = reading.clone();

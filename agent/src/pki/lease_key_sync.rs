@@ -71,7 +71,7 @@ async fn fetch(pki: &Pki, wanted: KeyName) -> Result<(), String> {
     let mut others: Vec<&Member> =
         state.members().filter(|member| member.id != pki.fleet.identity.id).collect();
     others.sort_by_key(|member| Some(member.id) != leader);
-    let mut failure = "there is no other member".to_owned();
+    let mut failure = "there is no other member to fetch it from".to_owned();
     for member in others {
         let mut peer = pki.fleet.channels.peer(member.grpc);
         let request = Request::new(FetchLeaseKeyRequest { id: wanted.id });

@@ -292,7 +292,7 @@ async fn entrusted(
                         tracing::info!(from = director.name, "this director received the CA key");
                         return Ok(());
                     }
-                    Ok(_) => "the key belongs to another CA".to_owned(),
+                    Ok(_) => "the key that it sent belongs to another CA".to_owned(),
                     Err(error) => error,
                 }
             }

@@ -251,7 +251,8 @@ impl<K: Kernel> Rounds<K> {
         self.report.obstacles.clear();
         let Some(member) = state.member(self.own) else {
             // An unknown or removed node leaves its kernel as it is; only `lvs-agent leave` clears it.
-            let why = "this node is not a fleet member in the state that it has applied";
+            let why =
+                "this node is not a fleet member according to its own copy of the replicated state";
             self.report.converged = false;
             self.report.ineligible = Some(why.to_owned());
             self.report.real_server_fault = Some(why.to_owned());

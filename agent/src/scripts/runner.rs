@@ -54,7 +54,10 @@ pub async fn serve(path: &Path) -> Result<(), RunnerError> {
         if std::mem::replace(&mut version, present) != present {
             match load(path) {
                 Ok(fresh) => config = fresh,
-                Err(error) => tracing::error!(error, "keeping the previous configuration"),
+                Err(error) => tracing::error!(
+                    error,
+                    "the script runner cannot reload agent.toml; keeping the previous configuration"
+                ),
             }
         }
         tokio::spawn(answer(stream, Arc::clone(&config)));
@@ -122,7 +125,9 @@ async fn run(config: &Config, request: &Request) -> Response {
         Request::Notify { name, state, priority } => {
             let found = config.notify_scripts.get(name);
             if found.is_some_and(|it| !it.on.contains(state)) {
-                return Err(format!("notify.script.{name} is not for the state {state:?}"));
+                return Err(format!(
+                    "notify.script.{name} is not configured to run in the state {state:?}"
+                ));
             }
             let instance = config.instance(found.and_then(|it| it.vip()).unwrap_or_default());
             let values = vec![

@@ -50,7 +50,10 @@ async fn only_listed_scripts_run_and_only_in_their_role() {
     for (request, why) in [
         (Request::Track { name: "up".into() }, "agent.toml has no track.script.up"),
         (notify("db", "MASTER"), "agent.toml has no notify.script.db"),
-        (notify("up", "BACKUP; id"), "notify.script.up is not for the state \"BACKUP; id\""),
+        (
+            notify("up", "BACKUP; id"),
+            "notify.script.up is not configured to run in the state \"BACKUP; id\"",
+        ),
     ] {
         assert_eq!(runner.run(&request).await.unwrap_err().to_string(), why);
     }

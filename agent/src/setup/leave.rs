@@ -50,7 +50,7 @@ pub async fn leave(config: &Config, insecure: bool) -> Result<(), BootstrapError
 ///
 /// If an agent still runs here, or the kernel keeps something; then the record of what is left stays.
 pub async fn withdraw(config: &Config, insecure: bool) -> Result<(), BootstrapError> {
-    clear(config, insecure, "its agent has withdrawn").await.map(drop)
+    clear(config, insecure, "it was taken out of service with `lvs-agent withdraw`").await.map(drop)
 }
 
 /// The log, which keeps an agent from starting for as long as it is held. A damaged one is no reason to stay.

@@ -69,9 +69,10 @@ impl MachineError {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Config(error) => error.hint(),
-            Self::Contradiction { path, .. } => {
-                Some(format!("omit the option, or change {}", path.display()))
-            }
+            Self::Contradiction { path, .. } => Some(format!(
+                "omit the command-line option, or change {} to match it",
+                path.display()
+            )),
             Self::Unfit(_) => Some(
                 "use --name, --roles and --address, or create /etc/lvsmesh/agent.toml".to_owned(),
             ),
@@ -79,7 +80,8 @@ impl MachineError {
                 "use --address to set the address at which other nodes reach this one".to_owned(),
             ),
             Self::Undecided => Some(
-                "--roles director, --roles realserver, or --roles director,realserver".to_owned(),
+                "use --roles director, --roles realserver, or --roles director,realserver"
+                    .to_owned(),
             ),
             Self::System { .. } => None,
         }

@@ -90,7 +90,7 @@ impl RecoverError {
             Self::Identity(error) => error.hint(),
             Self::Store(error) => error.hint(),
             Self::Running { .. } => Some("stop it first: `systemctl stop lvs-agent`".to_owned()),
-            Self::Entry { .. } => Some("a newer version wrote it: use that version".to_owned()),
+            Self::Entry { .. } => Some("a newer version of lvs-agent wrote this log entry: use that version for the recovery".to_owned()),
             Self::Empty | Self::Removed { .. } => {
                 Some("choose another surviving node; `lvs-agent recover inspect` shows the state of each".to_owned())
             }

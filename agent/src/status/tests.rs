@@ -229,7 +229,7 @@ fn what_is_wrong_is_told_in_one_line_each_most_urgent_first() {
 
     insta::assert_snapshot!(see(&fleet, &answers).warnings.join("\n"), @r"
     VIP group web has no holder
-    VIP group web: an address is also on lvs-1, which is not the holder
+    VIP group web: one of its addresses is also configured on lvs-1, which is not the holder
     node web-1 (192.168.3.3:7400) is unreachable: connection refused
     real server 192.168.3.102:80 (lvs-2) gets no traffic: VIP 192.168.3.100 is not on lo
     pool web: its file discovery source is stale: the file is gone
@@ -254,7 +254,7 @@ fn an_address_that_stayed_behind_is_seen() {
     let status = see(&fleet, &answers);
     assert_eq!(status.vips[0].also_on, ["lvs-2"]);
     assert_eq!(status.warnings.len(), 1, "{:?}", status.warnings);
-    assert!(status.warnings[0].contains("also on lvs-2"), "{:?}", status.warnings);
+    assert!(status.warnings[0].contains("also configured on lvs-2"), "{:?}", status.warnings);
 }
 
 #[test]

@@ -63,7 +63,7 @@ impl Expiry {
         let refusing = if given { "clients" } else { "other agents and clients" };
         if now < self.begins {
             let what = format!(
-                "this node's certificate is not valid for another {}: {refusing} may reject this node",
+                "this node's certificate only becomes valid in {}: {refusing} may reject this node",
                 rough(self.begins - now)
             );
             let remedy = "check the clock here and where the certificate was issued";

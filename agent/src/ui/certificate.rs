@@ -138,7 +138,7 @@ impl Material {
     fn of(cert: &[u8], key: &[u8]) -> Result<Self, String> {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(cert).collect();
         let chain = chain.map_err(|error| error.to_string())?;
-        let leaf = chain.first().ok_or("there is no certificate")?.clone();
+        let leaf = chain.first().ok_or("the file contains no PEM certificate")?.clone();
         let digest = Sha256::digest(&leaf);
         let fingerprint = digest.iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>();
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| error.to_string())?;
@@ -228,7 +228,7 @@ mod tests {
         assert_eq!(UiCertificate::given(made.files.clone()).unwrap().fingerprint(), None);
         let mixed = Pair { cert: made.files.key.clone(), key: made.files.key.clone() };
         let error = UiCertificate::given(mixed).unwrap_err().to_string();
-        assert!(error.contains("key.pem") && error.contains("no certificate"), "{error}");
+        assert!(error.contains("key.pem") && error.contains("no PEM certificate"), "{error}");
         let none = Pair { cert: dir.path().join("none"), ..made.files };
         assert!(UiCertificate::given(none).unwrap_err().to_string().starts_with("cannot read"));
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::finding::{Check, Finding};
 
 /// What to do about a `run_dir` on a disk.
-pub const RUN_DIR: &str = "use a directory below /run";
+pub const RUN_DIR: &str = "set `run_dir` in agent.toml to a directory below /run";
 
 const MIB: u64 = 1 << 20;
 /// A document with its history may take this much, and is written anew beside the old one.

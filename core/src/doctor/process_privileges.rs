@@ -5,7 +5,7 @@ use super::finding::{Check, Finding};
 /// What to do where the kernel refuses for lack of rights.
 pub const PRIVILEGES: &str = "lvs-agent needs CAP_NET_ADMIN and CAP_NET_RAW in the machine's own user namespace, and a writable /proc/sys/net: run it as root, keep the unit's `CapabilityBoundingSet=`, and give a container both";
 /// What the gate needs.
-pub const GATE: &str = "it needs Linux 5.8, and CAP_BPF and `SystemCallFilter=bpf` in the unit; `beat.gate = false` disables it";
+pub const GATE: &str = "the filter needs Linux 5.8 or later, and CAP_BPF and `SystemCallFilter=bpf` in the systemd unit; `beat.gate = false` in agent.toml disables it";
 /// What lets the lease come first.
 pub const PRIORITY: &str = "set `LimitNICE=-20` in the systemd unit";
 

@@ -29,7 +29,7 @@ pub fn judge(comparisons: &[Comparison]) -> Option<Finding> {
         std::cmp::Ordering::Greater => &names,
     };
     let remedy = format!(
-        "run `lvsctl snapshot save --stale` on both sides for a bug report, then remove and rejoin {outlier}: see docs/troubleshooting.md"
+        "run `lvsctl snapshot save --stale` on each of the differing nodes for a bug report, then remove and rejoin {outlier}: see docs/troubleshooting.md"
     );
     Some(Finding::fault(Check::State, what, remedy))
 }

@@ -41,7 +41,7 @@ pub(crate) const DISCOVERY: Object = Object { name: "Discovery", planned: &[], k
 /// `discovery.file`.
 #[rustfmt::skip]
 pub(crate) const FILE_SOURCE: Object = Object { name: "FileSource", planned: &[], keys: &[
-    Key::new("path", Kind::Text("absolute path"), "File on the directors. The leader watches it").required(),
+    Key::new("path", Kind::Text("absolute path"), "File on the directors that lists the real servers. The leader watches it").required(),
     Key::new("interval", Kind::Duration(&INTERVAL), "Maximum time between reads of the file").default("`5s`"),
 ] };
 

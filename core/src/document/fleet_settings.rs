@@ -18,7 +18,7 @@ pub(crate) const FLEET: Object = Object { name: "Fleet", planned: &[], keys: &[
     Key::new("failback", Kind::Word(&FAILBACK), "Whether the VIPs move back to a preferred director").default("`never`"),
     Key::new("ipvs", Kind::Map(&ipvs::IPVS), "IPVS settings for all directors"),
     Key::new("failback_delay", Kind::Duration(&FAILBACK_DELAY), "With `failback: delayed`: how long the preferred director must stay eligible before the VIPs move back").default("`60s`"),
-    Key::new("notifications", Kind::Map(&notifications::NOTIFICATIONS), "Where events are sent"),
+    Key::new("notifications", Kind::Map(&notifications::NOTIFICATIONS), "Mail and webhook notifications of events"),
     Key::new("publish", Kind::List(&Kind::Map(&service_registration::PUBLICATION)), "Up to 16 registries in which services are published"),
 ] };
 

@@ -9,7 +9,7 @@ use crate::model::{Encapsulation, Forwarding, TunnelChecksum};
 pub(crate) const TUNNEL: Object = Object { name: "Tunnel", planned: &[], keys: &[
     Key::new("kind", Kind::Word(&TUNNEL_KIND), "Encapsulation").default("`ipip`"),
     Key::new("port", Kind::Number(&PORT), "UDP port on the real servers").default("required with `gue`"),
-    Key::new("checksum", Kind::Word(&TUNNEL_CHECKSUM), "For `gue` and `gre`; `remcsum` only for `gue`. GUE to IPv6 real servers needs `csum`").default("`none`"),
+    Key::new("checksum", Kind::Word(&TUNNEL_CHECKSUM), "Tunnel checksum mode for `gue` and `gre`; `remcsum` is only for `gue`. GUE to IPv6 real servers needs `csum`").default("`none`"),
 ] };
 
 pub(crate) const FORWARDING: Words<Forwarding> = Words {
@@ -49,7 +49,7 @@ pub(super) fn read(map: &mut Map<'_, '_>) -> Option<Forwarding> {
             map.refuse(
                 "tunnel",
                 "only valid with `forwarding: tunnel`",
-                "set `forwarding: tunnel` at the same level",
+                "set `forwarding: tunnel` at the same level as `tunnel`",
             );
             forwarding
         }
@@ -75,7 +75,10 @@ fn tunnel(at: At<'_>, faults: &mut Faults) -> Encapsulation {
         }
         Encapsulation::Gue { .. } => {
             if port.is_none() {
-                map.missing("port", "gue needs the UDP port on the real servers");
+                map.missing(
+                    "port",
+                    "set `port` to the UDP port on which the real servers receive GUE packets",
+                );
             }
             Encapsulation::Gue { port: port.unwrap_or_default(), checksum }
         }

@@ -25,7 +25,7 @@ pub(crate) const IPVS: Object = Object { name: "Ipvs", planned: &[], keys: &[
 #[rustfmt::skip]
 pub(crate) const TIMEOUTS: Object = Object { name: "IpvsTimeouts", planned: &[], keys: &[
     Key::new("tcp", Kind::Duration(&IPVS_TIMEOUT), "Idle TCP connections").default("the kernel's, 900s"),
-    Key::new("tcp_fin", Kind::Duration(&IPVS_TIMEOUT), "TCP connections after a FIN").default("the kernel's, 120s"),
+    Key::new("tcp_fin", Kind::Duration(&IPVS_TIMEOUT), "Timeout of TCP connections after a FIN").default("the kernel's, 120s"),
     Key::new("udp", Kind::Duration(&IPVS_TIMEOUT), "UDP flows").default("the kernel's, 300s"),
 ] };
 
@@ -43,7 +43,7 @@ pub(crate) const SYNC: Object = Object { name: "IpvsSync", planned: &[], keys: &
 /// `fleet.ipvs.sysctls`.
 #[rustfmt::skip]
 pub(crate) const SYSCTLS: Object = Object { name: "IpvsSysctls", planned: &[], keys: &[
-    Key::new("profile", Kind::Word(&PROFILE), "`recommended` sets four sysctls").default("`kernel`"),
+    Key::new("profile", Kind::Word(&PROFILE), "Preset of IPVS sysctls. `recommended` sets `backup_only`, `expire_nodest_conn`, `expire_quiescent_template` and `ignore_tunneled` to 1").default("`kernel`"),
     Key::new("values", Kind::List(&Kind::Map(&SYSCTL)), "Sysctls that override the profile"),
 ] };
 
@@ -189,7 +189,9 @@ pub(super) fn rules(ipvs: &Ipvs, found: &mut Findings) {
         found.span(&path, span, &IPVS_TIMEOUT);
         if !whole(span, Duration::from_secs(1)) {
             let message = format!("{} is not in whole seconds", text::duration(span));
-            found.add(path, message).hint("the kernel counts seconds");
+            found
+                .add(path, message)
+                .hint("round it: the kernel stores this timeout in whole seconds");
         }
     }
     if let Some(sync) = &ipvs.sync {

@@ -37,10 +37,10 @@ pub(crate) const MAIL: Object = Object { name: "Mail", planned: &[], keys: &[
 /// One of `fleet.notifications.webhooks`.
 #[rustfmt::skip]
 pub(crate) const WEBHOOK: Object = Object { name: "Webhook", planned: &[], keys: &[
-    Key::new("url", Kind::Text("URL"), "Where events are posted").default("required, or `url_file`"),
+    Key::new("url", Kind::Text("URL"), "Webhook URL that events are posted to").default("required, or `url_file`"),
     keys::TOKEN_FILE,
     keys::VERIFY,
-    Key::new("url_file", Kind::SecretFile, "Replaces `url` if the URL contains a secret. Read for each post"),
+    Key::new("url_file", Kind::SecretFile, "File containing the webhook URL, read before each request. Use it instead of `url` if the URL contains a secret"),
     Key::new("format", Kind::Word(&FORMATS), "Payload format").default("`json`"),
     keys::CA_FILE,
     keys::CERT_FILE,

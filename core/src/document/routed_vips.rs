@@ -74,7 +74,10 @@ pub(super) fn group_rules(path: &str, vip: &Vip, found: &mut Findings) {
         vip.addresses.iter().enumerate().filter(|(_, it)| vip.prefixes.contains_key(it))
     {
         found
-            .add(format!("{path}.addresses[{index}]"), "a routed group announces single addresses")
+            .add(
+                format!("{path}.addresses[{index}]"),
+                "a routed group announces single addresses, so a prefix length is not allowed",
+            )
             .hint(format!("write {address}"));
     }
 }
@@ -100,7 +103,7 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
         {
             found
                 .add(format!("{path}.gateway"), "a routed VIP group cannot be a gateway: NAT replies must return through one director")
-                .hint("name a group with `attach: responder` or `address`");
+                .hint("set `gateway` to a VIP group with `attach: responder` or `attach: address`");
         }
         if document.routed_group(service).is_none() {
             continue;

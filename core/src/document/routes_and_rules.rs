@@ -20,13 +20,13 @@ pub(crate) const ROUTE: Object = Object { name: "VipRoute", planned: &[], keys: 
     Key::new("source", Kind::Text("address"), "Preferred source address, such as a VIP"),
     Key::new("metric", Kind::Number(&METRIC), "Route metric").default("the kernel's"),
     Key::new("table", Kind::Number(&TABLE), "Routing table; 254 is `main`. 7400 to 8399 are reserved").default("`254`"),
-    Key::new("blackhole", Kind::Boolean, "Drop the packets. Excludes `via` and `interface`").default("`false`"),
+    Key::new("blackhole", Kind::Boolean, "Drop packets to this destination. Cannot be combined with `via` or `interface`").default("`false`"),
 ] };
 
 #[rustfmt::skip]
 pub(crate) const RULE: Object = Object { name: "VipRule", planned: &[], keys: &[
     Key::new("priority", Kind::Number(&PRIORITY), "Rule priority. 7400 is reserved").required(),
-    Key::new("from", Kind::Text("network"), "Source. A rule with neither `from` nor `to` is for IPv4").default("any"),
+    Key::new("from", Kind::Text("network"), "Source network. A rule with neither `from` nor `to` is for IPv4").default("any"),
     Key::new("to", Kind::Text("network"), "Destination").default("any"),
     Key::new("fwmark", Kind::Number(&MARK), "Firewall mark").default("any"),
     Key::new("interface", Kind::Text("1 to 15 bytes"), "Incoming interface").default("any"),

@@ -24,7 +24,7 @@ pub(crate) const SERVICE: Object = Object { name: "Service", planned: &[], keys:
     Key::new("name", Kind::Name, "Name of the service").required(),
     Key::new("vip", Kind::Name, "Its VIP group").required(),
     Key::new("addresses", Kind::List(&Kind::Text("address")), "Addresses of the group to listen on. Other services can use the same port on the others").default("all"),
-    Key::new("port", Kind::Number(&PORT_OR_ALL), "0 matches all ports and requires `persistence`").default("required, or `fwmark`"),
+    Key::new("port", Kind::Number(&PORT_OR_ALL), "Port to listen on. 0 matches all ports and requires `persistence`").default("required, or `fwmark`"),
     Key::new("protocol", Kind::Word(&listen::PROTOCOL), "Protocol").default("`tcp`"),
     Key::new("fwmark", Kind::Number(&MARK), "Match packets with this firewall mark instead of a port"),
     Key::new("ports", Kind::List(&Kind::Range), "With `fwmark`: up to 64 ports or ranges that the directors mark. If omitted, your own firewall rules must set the mark"),
@@ -35,8 +35,8 @@ pub(crate) const SERVICE: Object = Object { name: "Service", planned: &[], keys:
     Key::new("tunnel", Kind::Map(&forwarding::TUNNEL), "With `forwarding: tunnel`"),
     Key::new("gateway", Kind::Name, "With `nat`: the VIP group that real servers route their replies through"),
     Key::new("persistence", Kind::Duration(&persistence::PERSISTENCE), "How long a client stays on its real server, in whole seconds").default("`0s`"),
-    Key::new("persistence_netmask", Kind::Text("IPv4 netmask"), "IPv4 clients in one such network share a real server").default("`255.255.255.255`"),
-    Key::new("persistence_prefix", Kind::Number(&persistence::PERSISTENCE_PREFIX), "The same for IPv6").default("`128`"),
+    Key::new("persistence_netmask", Kind::Text("IPv4 netmask"), "With `persistence`: IPv4 clients in the same network under this netmask share a real server").default("`255.255.255.255`"),
+    Key::new("persistence_prefix", Kind::Number(&persistence::PERSISTENCE_PREFIX), "With `persistence`: IPv6 clients with the same prefix of this length share a real server").default("`128`"),
     Key::new("persistence_engine", Kind::Word(&persistence::ENGINE), "Persist by SIP Call-ID; UDP only"),
     Key::new("pool", Kind::Name, "Its pool").required(),
 ] };
@@ -220,7 +220,7 @@ fn bare_gue(service: &Service, pool: &Pool, index: usize, path: &str, found: &mu
                 .add(
                     at.clone(),
                     format!(
-                        "{address} would drop GUE of service `{}`: UDP over IPv6 needs a checksum",
+                        "{address} would drop the GUE packets of service `{}`: UDP over IPv6 needs a checksum",
                         service.name
                     ),
                 )

@@ -24,7 +24,7 @@ pub(crate) const PUBLICATION: Object = Object { name: "Publication", planned: &[
     Key::new("dns", Kind::Map(&DNS_ZONE), "Publish with dynamic DNS updates"),
     Key::new("etcd", Kind::Map(&etcd::ETCD_SOURCE), "Publish as etcd keys below `prefix`"),
     Key::new("services", Kind::List(&Kind::Name), "Services to publish").default("all"),
-    Key::new("ttl", Kind::Duration(&TTL), "When entries expire if the fleet stops renewing them. In DNS, the record TTL").default("`30s`"),
+    Key::new("ttl", Kind::Duration(&TTL), "Time after which published entries expire if the fleet stops renewing them. In DNS, the record TTL").default("`30s`"),
 ] };
 
 /// `fleet.publish[].consul`.
@@ -32,7 +32,7 @@ pub(crate) const PUBLICATION: Object = Object { name: "Publication", planned: &[
 pub(crate) const CONSUL_AGENT: Object = Object { name: "ConsulAgent", planned: &[], keys: &[
     Key::new("url", Kind::Text("URL"), "Consul's HTTP API, as the leader reaches it").default("`http://127.0.0.1:8500`"),
     Key::new("tags", Kind::List(&Kind::Text("tag")), "Tags for each service"),
-    Key::new("token_file", Kind::SecretFile, "ACL token with `service:write`"),
+    Key::new("token_file", Kind::SecretFile, "File containing a Consul ACL token with `service:write`"),
     keys::VERIFY,
     keys::CA_FILE,
     keys::CERT_FILE,
@@ -44,7 +44,7 @@ pub(crate) const CONSUL_AGENT: Object = Object { name: "ConsulAgent", planned: &
 pub(crate) const DNS_ZONE: Object = Object { name: "DnsZone", planned: &[], keys: &[
     Key::new("zone", Kind::Text("DNS name"), "A zone that accepts updates").required(),
     Key::new("server", Kind::Text("`ADDRESS` or `ADDRESS:PORT`"), "The zone's primary server").required(),
-    Key::new("key_file", Kind::SecretFile, "TSIG key, in the format of `dig -y`"),
+    Key::new("key_file", Kind::SecretFile, "File containing the TSIG key, in the format of `dig -y`"),
 ] };
 
 /// Registries: each has a task of its own.

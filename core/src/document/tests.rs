@@ -163,7 +163,7 @@ fn every_fault_is_reported_at_once() {
     services[0].scheduler: invalid scheduler "wlcc"; did you mean "wlc"?
     services[0].persistence: 50 has no unit; use an integer and a unit (ms, s, m, h), such as `6s` or `500ms`
     fleet.name: invalid name "Blue Fleet"; use only a-z, 0-9 and `-`
-    vips[0].vrrp.priority: 255 is outside 1 to 254; 0 tells backups to take over, and 255 is reserved for the address owner
+    vips[0].vrrp.priority: 255 is outside 1 to 254; in VRRP, priority 0 tells backups to take over, and 255 is reserved for the address owner
     pools[0].real_servers[0].weight: 3000000000 is outside 0 to 2147483647
     services[0].pool: no pool is named "wbe"; did you mean "web"?
     "#);
@@ -180,7 +180,7 @@ fn who_holds_without_a_quorum_needs_a_priority_below_the_holders_and_sound_arbit
     let low = [("fleet.no_quorum", tree!("auto")), ("vips.0.vrrp.priority", tree!(1))];
     let arbiters = tree!(["192.0.2.1", "192.0.2.1", "192.0.2.100", "127.0.0.1"]);
     assert_snapshot!(faults(&low) + "\n" + &faults(&[("vips.0.arbiters", arbiters)]), @r#"
-    vips[0].vrrp.priority: 1 is outside 2 to 254 under `no_quorum: auto`; without a quorum, a holder advertises a priority below this one
+    vips[0].vrrp.priority: 1 is outside 2 to 254 under `no_quorum: auto`; without a quorum, a holder advertises a priority below this one, so it must be at least 2
     vips[0].arbiters[1]: 192.0.2.1 is listed twice
     vips[0].arbiters[2]: 192.0.2.100 is an address of VIP group `web`; use a router or another host outside the fleet
     "#);
@@ -258,7 +258,7 @@ fn types_are_not_guessed() {
     vips: expected a list, found a map
     vips[0]: expected a map, found the string "web"
     vips[0].addresses: expected a list, found the string "192.0.2.100"; put it in [ ]
-    vips[0].addresses[0]: "192.0.2.100:80" is not an IP address; the port is a separate key
+    vips[0].addresses[0]: "192.0.2.100:80" is not an IP address; remove the port: this key takes only an IP address
     vips[0].addresses[0]: "vip.example" is not an IP address
     vips[0].vrrp: expected a map, found nothing; remove the key, or give it a value
     vips[0].vrrp.version: 4 is outside 2 to 3
@@ -333,7 +333,7 @@ fn limits_say_the_value_and_the_range() {
     vips[0].preference[2]: `lvs-1` is listed twice
     vips[0].vrrp.vrid: 0 is outside 1 to 255
     vips[0].vrrp.vrid: 256 is outside 1 to 255
-    vips[0].vrrp.priority: 0 is outside 1 to 254; 0 tells backups to take over, and 255 is reserved for the address owner
+    vips[0].vrrp.priority: 0 is outside 1 to 254; in VRRP, priority 0 tells backups to take over, and 255 is reserved for the address owner
     vips[0].vrrp.advert_interval: 1500ms is not valid in VRRP version 2: expected 1s to 255s in steps of 1s
     vips[0].vrrp.advert_interval: 256s is not valid in VRRP version 2: expected 1s to 255s in steps of 1s
     vips[0].vrrp.auth.pass: is empty: expected 1 to 8 bytes
@@ -351,7 +351,7 @@ fn limits_say_the_value_and_the_range() {
     pools[0].check.timeout: 61s is outside 10ms to 1m
     pools[0].check.retries: 101 is outside 0 to 100
     pools[0].check.delay_before_retry: 0s is outside 10ms to 1h
-    services[0].persistence: 1500ms is not in whole seconds; the kernel counts seconds
+    services[0].persistence: 1500ms is not in whole seconds; round it: the kernel stores this timeout in whole seconds
     services[0].persistence: 745h is outside 0s to 744h
     "#);
 }
@@ -409,15 +409,15 @@ fn sources_ask_for_what_they_need() {
     pools[0].discovery.consul.service: is missing
     pools[0].discovery.consul.tags[1]: "a" is listed twice
     pools[0].discovery.consul.url: invalid URL; use `http://HOST/PATH` or `https://HOST:PORT/PATH`; put credentials in the file named by `token_file`
-    pools[0].discovery.consul.verify: only valid with `https`
+    pools[0].discovery.consul.verify: only valid with `https` URLs
     pools[0].discovery.etcd.prefix: is missing
     pools[0].discovery.etcd.endpoints: 0 endpoints: expected 1 to 9
     pools[0].discovery.etcd.password_file: is missing; `user` requires it
-    pools[0].discovery.etcd.verify: only valid with `https`
+    pools[0].discovery.etcd.verify: only valid with `https` URLs
     pools[0].discovery.kubernetes.service: is missing
     pools[0].discovery.kubernetes.namespace: "a..b" is not a DNS name; expected dot-separated labels of 1 to 63 letters, digits, `-` and `_`
-    pools[0].discovery.kubernetes.verify: only valid with `https`
-    pools[0].discovery.kubernetes.ca_file: only valid with `https`
+    pools[0].discovery.kubernetes.verify: only valid with `https` URLs
+    pools[0].discovery.kubernetes.ca_file: only valid with `https` URLs
     pools[0].discovery.kubernetes.ca_file: "c" is not an absolute path
     pools[0].discovery.kubernetes.ca_file: has no effect with `verify: false`
     pools[0].discovery.nacos.service: is missing

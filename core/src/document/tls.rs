@@ -21,7 +21,7 @@ pub(super) fn rules(path: &str, tls: &TlsFiles, https: bool, verify: bool, found
     for (key, file) in tls.files() {
         file_path(&at(key), file, found);
         if !https {
-            found.add(at(key), "only valid with `https`");
+            found.add(at(key), "only valid with `https` URLs");
         } else if key == "ca_file" && !verify {
             found.add(at(key), "has no effect with `verify: false`").about([at("verify")]);
         }

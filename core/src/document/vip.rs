@@ -21,22 +21,22 @@ pub(crate) const VIP: Object = Object { name: "Vip", planned: &[], keys: &[
     Key::new("name", Kind::Name, "Name of the VIP group").required(),
     Key::new("addresses", Kind::List(&Kind::Text("address")), "IPv4 and IPv6 addresses: 1 to 20, which is as many as keepalived reads from an advert, or up to 200 in a routed group. A prefix length gives the holder a route to that network; a routed group takes none. If all are IPv6, the first may be link-local: such an address appears in adverts but is not served").required(),
     Key::new("excluded", Kind::List(&Kind::Text("address")), "Up to 200 more addresses that are left out of VRRP adverts, like `virtual_ipaddress_excluded`"),
-    Key::new("interface", Kind::Text("1 to 15 bytes"), "The interface on each director").default("required, unless routed"),
+    Key::new("interface", Kind::Text("1 to 15 bytes"), "Network interface for the VIPs on each director").default("required, unless routed"),
     Key::new("attach", Kind::Word(&ATTACH), "Whether the holder answers ARP and NDP for the addresses, or adds them to the interface, or all directors announce them by BGP").default("`responder`"),
     Key::new("preference", Kind::List(&Kind::Name), "Preferred directors, best first. Others follow by node ID"),
     Key::new("garp", Kind::Map(&GARP), "Gratuitous ARP and unsolicited neighbour advertisements"),
     Key::new("vrrp", Kind::Map(&vrrp::VRRP), "VRRP adverts").default("required, unless routed"),
-    Key::new("arbiters", Kind::List(&Kind::Text("address")), "Up to 8 hosts, such as routers. A director that reaches one of them counts as connected").default("default gateways"),
+    Key::new("arbiters", Kind::List(&Kind::Text("address")), "Up to 8 hosts, such as routers, that directors probe to test their own connectivity. A director that reaches one of them counts as connected").default("default gateways"),
     Key::new("unnumbered", Kind::Boolean, "Allows an interface without an IPv4 address; adverts use another address of the machine. Use it with `attach: address` and a prefix length").default("`false`"),
     Key::new("routes", Kind::List(&Kind::Map(&routes_and_rules::ROUTE)), "Up to 1000 routes that the holder adds"),
     Key::new("rules", Kind::List(&Kind::Map(&routes_and_rules::RULE)), "Up to 1000 policy rules that the holder adds"),
-    Key::new("routed", Kind::Map(&routed_vips::ROUTED), "With `attach: routed`, which refuses all other keys but `name` and `addresses`"),
+    Key::new("routed", Kind::Map(&routed_vips::ROUTED), "Settings for `attach: routed`. The only other keys allowed in such a group are `name` and `addresses`"),
 ] };
 
 /// `garp` of a VIP group.
 #[rustfmt::skip]
 pub(crate) const GARP: Object = Object { name: "Garp", planned: &[], keys: &[
-    Key::new("repeat", Kind::Number(&GARP_REPEAT), "Announcements for each address after a failover").default("`9`"),
+    Key::new("repeat", Kind::Number(&GARP_REPEAT), "Number of announcements for each address after a failover").default("`9`"),
     Key::new("refresh", Kind::Duration(&GARP_REFRESH), "Interval of later announcements. `0s` disables them").default("`30s`"),
     Key::new("interval", Kind::Duration(&GARP_INTERVAL), "Minimum time between two announcements on the interface").default("`0s`"),
 ] };
@@ -85,7 +85,11 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
         return Vip { prefixes, routed, ..Vip::new_routed(&name, addresses) };
     }
     if map.has("routed") {
-        map.refuse("routed", "needs `attach: routed`", "set that, or remove it");
+        map.refuse(
+            "routed",
+            "needs `attach: routed`",
+            "set `attach: routed`, or remove the `routed` key",
+        );
     }
     Vip {
         name,

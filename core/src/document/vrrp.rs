@@ -15,9 +15,9 @@ use crate::model::{
 #[rustfmt::skip]
 pub(crate) const VRRP: Object = Object { name: "Vrrp", planned: &[], keys: &[
     Key::new("vrid", Kind::Number(&VRID), "Virtual router ID, unique on the interface").required(),
-    Key::new("version", Kind::Number(&VRRP_VERSION), "An IPv6-only group needs 3. A dual-stack group is advertised over IPv4").default("`2`"),
-    Key::new("advert_interval", Kind::Text("duration"), "Version 2: 1s to 255s in whole seconds. Version 3: 10ms to 40950ms in steps of 10ms").default("`1s`"),
-    Key::new("priority", Kind::Number(&PRIORITY), "The same on every director, so that a keepalived outside the fleet sees no change at a failover. At least 2 unless `no_quorum` is `strict`").default("`200`"),
+    Key::new("version", Kind::Number(&VRRP_VERSION), "VRRP version. An IPv6-only group needs 3. A dual-stack group is advertised over IPv4").default("`2`"),
+    Key::new("advert_interval", Kind::Text("duration"), "Time between VRRP adverts. Version 2: 1s to 255s in whole seconds. Version 3: 10ms to 40950ms in steps of 10ms").default("`1s`"),
+    Key::new("priority", Kind::Number(&PRIORITY), "Priority in VRRP adverts. The same on every director, so that a keepalived outside the fleet sees no change at a failover. At least 2 unless `no_quorum` is `strict`").default("`200`"),
     Key::new("auth", Kind::Map(&AUTH), "Authentication of version 2"),
     Key::new("checksum", Kind::Word(&CHECKSUM), "Version 3 over IPv4: whether the checksum covers a pseudo-header. Cisco and Juniper send `plain`").default("`pseudo`"),
     Key::new("coexist", Kind::Word(&COEXIST), "What the holder does if a router outside the fleet is master").default("`yield`"),
@@ -156,7 +156,7 @@ pub(super) fn rules(path: &str, vrrp: &Vrrp, found: &mut Findings) {
         let message = outside(vrrp.priority, PRIORITY.start(), PRIORITY.end());
         found
             .add(path, message)
-            .hint("0 tells backups to take over, and 255 is reserved for the address owner");
+            .hint("in VRRP, priority 0 tells backups to take over, and 255 is reserved for the address owner");
     }
 
     let version = format!("{path}.version");
@@ -240,7 +240,7 @@ pub(super) fn no_quorum(document: &Document, found: &mut Findings) {
                     format!("vips[{index}].vrrp.priority"),
                     format!("{message} under `no_quorum: {policy}`"),
                 )
-                .hint("without a quorum, a holder advertises a priority below this one")
+                .hint("without a quorum, a holder advertises a priority below this one, so it must be at least 2")
                 .about(["fleet.no_quorum".to_owned()]);
         }
     }

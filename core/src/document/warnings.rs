@@ -74,7 +74,7 @@ fn without_quorum(document: &Document) -> Vec<String> {
     )];
     if !bare.is_empty() {
         lines.push(format!(
-            "vips[].arbiters: {} has none, so a director without a quorum probes its default gateway, or relies on link state if it has no gateway",
+            "vips[].arbiters: {} has no arbiters, so a director without a quorum probes its default gateway, or relies on link state if it has no gateway",
             names(&bare)
         ));
     }
@@ -194,7 +194,7 @@ fn unreachable(document: &Document) -> impl Iterator<Item = String> {
             let needed = sorry.needed(true);
             return (all < needed).then(|| {
                 format!(
-                    "pools[{index}].quorum: the total weight of `{name}` is {all}, but {needed} is needed"
+                    "pools[{index}].quorum: the total weight of `{name}` is {all}, but {needed} is needed to reach its quorum"
                 )
             });
         };

@@ -99,7 +99,9 @@ impl<'a> Tier<'a> {
         match up {
             0 => format!("no real server of pool {name} accepts new connections"),
             _ => {
-                format!("pool {name} has weight {up} up, but needs {needed}")
+                format!(
+                    "pool {name} has an available weight of {up}, but its quorum needs {needed}"
+                )
             }
         }
     }

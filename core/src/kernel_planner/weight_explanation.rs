@@ -319,9 +319,11 @@ fn check(
             let least = tier.pool.min_healthy;
             Link::fine("check", format!("{kind}: {fault}{since}; kept by min_healthy {least}"))
         }
-        Some(fault @ Unhealthy::Unprobed) => {
-            Link::holds("check", format!("{kind}: {fault}"), "wait for the first result")
-        }
+        Some(fault @ Unhealthy::Unprobed) => Link::holds(
+            "check",
+            format!("{kind}: {fault}"),
+            "wait for the first result of the health check",
+        ),
         Some(fault) => {
             let on_agent = matches!(fault, Unhealthy::FailedOnAgent(_));
             let whom = if on_agent { "its agent" } else { "the directors" };

@@ -42,10 +42,13 @@ pub fn letter(state: &State, facts: &Facts, events: &[&Event], lost: u64) -> Mai
     text += "What happened:\n";
     if lost > 0 {
         // Writing to a String cannot fail.
-        let _ = writeln!(text, "{lost} earlier events are no longer kept");
+        let _ = writeln!(
+            text,
+            "{lost} earlier events are no longer kept, and are missing from this message"
+        );
     }
     text += &told(events);
-    text += "\nlvsctl status shows more.\n";
+    text += "\nRun `lvsctl status` for details.\n";
     MailText { subject, text }
 }
 
@@ -95,8 +98,12 @@ fn headlines(
             Kind::RouteReady => _ = routes.insert((&event.node, &event.target), "is ready"),
             Kind::RouteSpare => _ = routes.insert((&event.node, &event.target), "is spare"),
             Kind::RouteWithdrawn => _ = routes.insert((&event.node, &event.target), "is withdrawn"),
-            Kind::DirectorsDisagree => _ = rest.insert("directors disagree on health".to_owned()),
-            Kind::DirectorsAgree => _ = rest.insert("directors agree on health again".to_owned()),
+            Kind::DirectorsDisagree => {
+                rest.insert("directors disagree on health check results".to_owned());
+            }
+            Kind::DirectorsAgree => {
+                rest.insert("directors agree on health check results again".to_owned());
+            }
         }
     }
     rest.extend(routes.into_iter().map(|((node, _), state)| format!("director {node} {state}")));
@@ -356,7 +363,7 @@ mod tests {
         2024-03-01, UTC
         00:00:00 node lvs-1 is unreachable
 
-        lvsctl status shows more.
+        Run `lvsctl status` for details.
         ");
     }
 
@@ -376,7 +383,7 @@ mod tests {
         23:59:50 4 real servers of pool web are down: no response within 3s
           10.0.0.1:80, 10.0.0.2:80, 10.0.0.3:80, 10.0.0.4:80
 
-        lvsctl status shows more.
+        Run `lvsctl status` for details.
         ");
         let last = health("web", [5], Some("Connection refused"));
         let spare = health("api", [200], Some("Connection refused"));
@@ -395,7 +402,7 @@ mod tests {
         00:00:00 real server 10.0.0.200:81 of pool api is down: Connection refused
         00:00:00 pool api is below its quorum: no real server accepts new connections; using sorry pool spare
 
-        lvsctl status shows more.
+        Run `lvsctl status` for details.
         ");
         let back = vec![health("web", 1..=5, None), health("api", [200], None)];
         insta::assert_snapshot!(told(&mut state, back), @r"
@@ -414,7 +421,7 @@ mod tests {
         00:00:00 real server 10.0.0.200:81 of pool api is up
         00:00:00 pool api has recovered
 
-        lvsctl status shows more.
+        Run `lvsctl status` for details.
         ");
     }
 }

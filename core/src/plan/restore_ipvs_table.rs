@@ -27,7 +27,9 @@ pub fn restore(observed: &Table, saved: &Table, ours: &BTreeSet<ServiceKey>) -> 
             if found == Some(wanted) {
                 out.standing += 1 + wanted.destinations.len();
             } else {
-                out.kept.push(format!("{key}: managed by lvsmesh, so it follows the document"));
+                out.kept.push(format!(
+                    "{key}: managed by lvsmesh, so it follows the document and was not restored"
+                ));
             }
             continue;
         }
@@ -132,7 +134,10 @@ mod tests {
         for observed in [Table::new(), Table::from([(key(80), service("rr", &[]))])] {
             let observed = observed.into_iter().chain(standing.clone()).collect();
             let restoration = restore(&observed, &saved, &BTreeSet::from([key(80), key(81)]));
-            let kept = vec![format!("{}: managed by lvsmesh, so it follows the document", key(80))];
+            let kept = vec![format!(
+                "{}: managed by lvsmesh, so it follows the document and was not restored",
+                key(80)
+            )];
             let expected = Restoration { actions: vec![], standing: 2, kept };
             assert_eq!(restoration, expected, "{observed:?}");
         }

@@ -68,7 +68,7 @@ impl Ca {
                 if !begun.ending.is_empty() {
                     let names: Vec<&str> = begun.ending.iter().map(|it| it.name.as_str()).collect();
                     tell(&format!(
-                        "these logins will stop working with the old CA; replace them with `lvsctl operator create`: {}",
+                        "these logins will stop working when the old CA is retired; replace them with `lvsctl operator create`: {}",
                         names.join(", ")
                     ));
                 }

@@ -15,7 +15,7 @@ use crate::render;
 /// Switch between fleets.
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Context {
-    /// List the contexts from `lvsctl login`, and config.yaml as `default`.
+    /// List the saved contexts. The settings in config.yaml appear as the context `default`.
     List,
     /// Switch to a context.
     Use {

@@ -289,6 +289,9 @@ mod tests {
         let (args, _) = read("undrain --self --endpoint 192.0.2.1").unwrap();
         let Command::Undrain(undrain) = args.command else { panic!("{:?}", args.command) };
         let refused = undrain.run(&args.options).await.unwrap_err();
-        assert_eq!(refused.message, "--self uses the local agent's socket");
+        assert_eq!(
+            refused.message,
+            "--self uses the local agent's socket, so it cannot be combined with a remote --endpoint"
+        );
     }
 }

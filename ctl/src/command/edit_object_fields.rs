@@ -180,7 +180,8 @@ fn add(
     changed(document, kind, |objects| {
         if objects.iter().any(|object| is_named(object, name)) {
             let message = format!("{} `{name}` already exists", kind.noun);
-            return Err(Failure::new(Exit::Failed, message).hint("change it with `set`"));
+            return Err(Failure::new(Exit::Failed, message)
+                .hint("change it with the `set` subcommand instead of `add`"));
         }
         let mut object = Value::Map(vec![("name".to_owned(), name.into())]);
         if kind == POOL && settings.iter().all(|setting| setting.path[0] != "discovery") {
@@ -216,7 +217,9 @@ fn remove(document: &Document, kind: Kind, name: &str) -> Result<Document, Failu
 fn merge(document: &Document, file: &Value, name: &str) -> Result<Document, Failure> {
     let refused = |message: String| Failure::new(Exit::Failed, format!("{name}: {message}"));
     let Value::Map(lists) = file else {
-        return Err(refused("it contains no document".to_owned()));
+        return Err(refused(
+            "the file is not an lvsmesh document: expected keys such as `services`".to_owned(),
+        ));
     };
     let mut tree = document::encode(document);
     let mut given: Vec<(&str, &str)> = Vec::new();
@@ -250,7 +253,7 @@ fn merge(document: &Document, file: &Value, name: &str) -> Result<Document, Fail
         }
     }
     match given.iter().find(|one| !meant.contains(one)) {
-        Some((list, own)) => Err(refused(format!("no service in it uses {list}/{own}"))),
+        Some((list, own)) => Err(refused(format!("no service in this file uses {list}/{own}"))),
         None => Ok(merged),
     }
 }
@@ -395,7 +398,7 @@ mod tests {
         );
         let stranger = "pools: [{name: web, real_servers: [{address: 192.0.2.4, port: 80}]}]";
         let refused = merged(stranger).unwrap_err();
-        assert_eq!(refused.message, "mail.yaml: no service in it uses pools/web");
+        assert_eq!(refused.message, "mail.yaml: no service in this file uses pools/web");
         let refused = merged("fleet: {name: blue}").unwrap_err();
         assert!(refused.message.starts_with("mail.yaml: `fleet` is not allowed here"));
     }

@@ -39,7 +39,7 @@ fn table(answer: &v1::FailoverResponse) -> String {
     let v1::FailoverResponse { from, to, epoch, only_leadership } = answer;
     if *only_leadership {
         return format!(
-            "`{to}` leads; routed VIP groups do not move, see `lvsctl drain --director`\n"
+            "`{to}` is the Raft leader; routed VIP groups do not move, see `lvsctl drain --director`\n"
         );
     }
     if from == to {

@@ -46,7 +46,9 @@ impl Login {
             return Err(wrong("it needs `ca`, `cert` and `key`"));
         };
         if [ca, cert, key].into_iter().any(|pem| matches!(pem, Pem::File(_))) {
-            return Err(wrong("it refers to certificates in other files"));
+            return Err(wrong(
+                "it refers to certificates in other files instead of embedding them",
+            ));
         }
         if file.endpoints.is_empty() {
             return Err(wrong("`endpoints` is empty"));

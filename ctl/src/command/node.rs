@@ -154,7 +154,7 @@ async fn known(client: &Client, name: &str) -> Result<v1::StatusResponse, Failur
 /// Says what will happen, and asks if there is somebody to ask.
 fn confirmed(name: &str) -> Result<bool, Failure> {
     prompt::confirmed(
-        &format!("removing node `{name}` permanently ends its vote and its traffic"),
+        &format!("removing node `{name}` is permanent: it will no longer vote or get traffic"),
         &format!(
             "This permanently removes node `{name}`: it will no longer vote, hold VIPs, or get traffic as a real server.\nRemove it? [y/N] "
         ),

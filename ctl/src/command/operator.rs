@@ -86,8 +86,13 @@ async fn create(client: &Client, format: Format, wish: Create) -> Result<Done, F
     let printed = !as_pem && file == Path::new("-");
     let shown = file.display().to_string();
     if !printed && file.exists() {
-        return Err(Failure::new(Exit::Failed, format!("{shown} already exists"))
-            .hint(if as_pem { "choose a new directory" } else { "choose another file with -f" }));
+        return Err(Failure::new(Exit::Failed, format!("{shown} already exists")).hint(
+            if as_pem {
+                "choose a directory that does not exist yet"
+            } else {
+                "choose another file with -f"
+            },
+        ));
     }
     let failed =
         |error: rcgen::Error| Failure::new(Exit::Failed, format!("cannot generate a key: {error}"));
@@ -147,7 +152,7 @@ async fn create(client: &Client, format: Format, wish: Create) -> Result<Done, F
             ),
         };
         format!(
-            "{shown} is for {} ({}), valid until {}. {next}\n",
+            "{shown} contains the credentials of operator {} ({}), valid until {}. {next}\n",
             operator.name, operator.role, login.until
         )
     })

@@ -178,7 +178,8 @@ fn add(document: &Document, which: &Which, pool: &str, weight: u32) -> Result<Do
     };
     if listed.iter().any(|one| one.socket_addr() == new.socket_addr()) {
         let message = format!("pool `{pool}` already lists {which}");
-        return Err(Failure::new(Exit::Failed, message).hint("change its weight with `set`"));
+        return Err(Failure::new(Exit::Failed, message)
+            .hint("change its weight with `lvsctl realserver set`"));
     }
     listed.push(new);
     Ok(document)

@@ -88,7 +88,7 @@ async fn save(client: &Client, format: Format, file: &Path, stale: bool) -> Resu
     })?;
     let mut done = Done::printed(text);
     if stale {
-        "warning: not confirmed by a quorum; a newer revision may exist\n"
+        "warning: the snapshot was not confirmed by a quorum; a newer revision may exist\n"
             .clone_into(&mut done.complaint);
     }
     Ok(done)

@@ -65,7 +65,10 @@ fn without_quorum(answer: &v1::StatusResponse) -> Failure {
     let failure = |message: &str| Failure::new(Exit::NoQuorum, message);
     let own = answer.nodes.iter().find(|node| node.name == answer.answered_by);
     if own.is_some_and(|node| matches!(node.raft.as_str(), "removed" | "copy" | "superseded")) {
-        let message = format!("{} is not a fleet member: see its warnings", answer.answered_by);
+        let message = format!(
+            "{} is not a fleet member: see its warnings in the status output above",
+            answer.answered_by
+        );
         return failure(&message)
             .hint("for the fleet's status, use one of its nodes: --endpoint HOST");
     }
@@ -141,7 +144,7 @@ mod tests {
         let cases = [
             (node("a", "voter", false),  node("b", "voter", true),   "no quorum: a majority of the voters is unreachable"),
             (node("a", "voter", true),   node("b", "voter", true),   "no leader yet: an election is in progress"),
-            (node("a", "voter", true),   node("b", "removed", true), "b is not a fleet member: see its warnings"),
+            (node("a", "voter", true),   node("b", "removed", true), "b is not a fleet member: see its warnings in the status output above"),
             // What others are is not what this one is.
             (node("a", "removed", true), node("b", "voter", true),   "no leader yet: an election is in progress"),
         ];

@@ -82,7 +82,7 @@ pub(super) fn table(answer: &v1::ApplyResponse, dry_run: bool, read: &[String]) 
                 "warning: this revision is awaiting confirmation; applying the same document without --confirm-within would confirm it\n"
             }
             (_, false) => {
-                "warning: it was awaiting confirmation and is now confirmed: it will not be rolled back\n"
+                "warning: this revision was awaiting confirmation and is now confirmed: it will not be rolled back\n"
             }
         };
         return format!("revision {revision} already matches; nothing changed\n{confirmed}");

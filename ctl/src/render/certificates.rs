@@ -109,10 +109,10 @@ pub(crate) fn begun(answer: &RotateAuthorityResponse, over: bool) -> String {
     let verb = if answer.under_way { "is already replacing" } else { "is replacing" };
     let tokens = match answer.tokens {
         0 => String::new(),
-        1 => "1 join token becomes invalid when it starts issuing: create another then with `lvsctl token create`\n"
+        1 => "1 join token becomes invalid when the new CA starts issuing certificates: after that, create another with `lvsctl token create`\n"
             .to_owned(),
         count => format!(
-            "{count} join tokens become invalid when it starts issuing: create others then with `lvsctl token create`\n"
+            "{count} join tokens become invalid when the new CA starts issuing certificates: after that, create others with `lvsctl token create`\n"
         ),
     };
     format!("CA {to} {verb} the old one; `lvsctl ca status` shows the progress\n{tokens}")

@@ -112,7 +112,7 @@ fn in_kernel(kernel: &KernelWeight) -> String {
     let KernelWeight { weight, active, inactive, persistent, reason, .. } = kernel;
     let mut parts = match weight {
         Some(weight) => vec![format!("weight {weight}")],
-        None => vec!["not in its table".to_owned()],
+        None => vec!["not in its IPVS table".to_owned()],
     };
     for (count, what) in
         [(active, "connection"), (inactive, "inactive one"), (persistent, "persistence template")]

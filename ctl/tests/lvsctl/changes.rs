@@ -96,7 +96,11 @@ async fn one_service_is_changed_alone() {
     assert_eq!(applied().document.unwrap().services.len(), 2);
     let removed = lvsctl(&["service", "remove", "mail", "--max-delete", "0"]).await;
     assert_eq!(removed.code, 1);
-    assert!(removed.err.contains("this removes 1 service, more than 0 objects"), "{}", removed.err);
+    assert!(
+        removed.err.contains("this removes 1 service, more than the limit of 0 objects"),
+        "{}",
+        removed.err
+    );
     assert_eq!(lvsctl(&["service", "remove", "mail"]).await.code, 0);
     assert_eq!(applied().document.unwrap().services.len(), 1);
     assert_eq!(lvsctl(&["vip", "set", "wbe", "interface=eth1"]).await.code, 4);

@@ -85,7 +85,7 @@ pub fn export(document: &Document, node: Option<&str>, known: &Known) -> Exporte
         }
     }
     for vip in document.vips.iter().filter(|vip| vip.unnumbered) {
-        out.note(format!("VIP group {}: keepalived needs an address on {}, or its VIPs in another instance with `dev`", vip.name, vip.interface));
+        out.note(format!("VIP group {}: keepalived needs an address on {}; add one, or list the VIPs in another vrrp_instance with `dev`", vip.name, vip.interface));
     }
     for vip in document.vips.iter().filter(|vip| !vip.arbiters.is_empty()) {
         out.note(format!("VIP group {}: keepalived has no arbiters", vip.name));
@@ -208,7 +208,7 @@ impl Writer {
         let priority =
             self.agent.track.priority.unwrap_or(vrrp.priority.saturating_sub(step).max(1));
         if vrrp.checksum == Checksum::Plain && vrrp.version == VrrpVersion::V3 {
-            self.note(format!("VIP group {}: from 2.2.8 on, add v3_checksum_as_v2", vip.name));
+            self.note(format!("VIP group {}: with keepalived 2.2.8 or later, add v3_checksum_as_v2 to its vrrp_instance", vip.name));
         }
         self.block(format_args!("vrrp_instance {name}"), |out| {
             out.line("state BACKUP");

@@ -94,7 +94,10 @@ impl TryFrom<&v1::IpvsService> for ServiceKey {
         if wire.mark != 0 {
             return match (wire.protocol, wire.address.as_str(), wire.port) {
                 (0, "", 0) => Ok(Self::Mark { ipv6: wire.ipv6, mark: wire.mark }),
-                _ => Err(impossible("mark", "a service has a mark or an address, not both")),
+                _ => Err(impossible(
+                    "mark",
+                    "a service can have a firewall mark or an address, not both",
+                )),
             };
         }
         let protocol = match wire.protocol {
@@ -124,7 +127,8 @@ impl TryFrom<&v1::IpvsService> for VirtualService {
         const KNOWN: u32 = ServiceSpec::PERSISTENT | ServiceSpec::ONE_PACKET | 0x8 | 0x10 | 0x20;
 
         if wire.flags & !KNOWN != 0 {
-            let reason = format!("{:#x} has bits beyond {KNOWN:#x}", wire.flags);
+            let reason =
+                format!("{:#x} has flag bits outside the supported mask {KNOWN:#x}", wire.flags);
             return Err(impossible("flags", &reason));
         }
         if wire.scheduler.is_empty() {
@@ -270,12 +274,12 @@ mod tests {
         };
         #[rustfmt::skip]
         let cases = [
-            (with(|s| s.mark = 7),                          "mark: a service has a mark or an address, not both"),
+            (with(|s| s.mark = 7),                          "mark: a service can have a firewall mark or an address, not both"),
             (with(|s| s.protocol = 1),                      "protocol: invalid protocol 1: expected 6 (TCP), 17 (UDP) or 132 (SCTP)"),
             (with(|s| s.address = "web".into()),            "address: `web` is not an IP address"),
             (with(|s| s.ipv6 = false),                      "ipv6: false does not match the address family of 2001:db8::1"),
             (with(|s| s.port = 65_536),                     "port: 65536 exceeds the limit of 65535"),
-            (with(|s| s.flags = 0x40),                      "flags: 0x40 has bits beyond 0x3d"),
+            (with(|s| s.flags = 0x40),                      "flags: 0x40 has flag bits outside the supported mask 0x3d"),
             (with(|s| s.scheduler.clear()),                 "scheduler: it is empty"),
             (with(|s| s.destinations[2].port = 65_536),     "destinations[2].port: 65536 exceeds the limit of 65535"),
             (with(|s| s.destinations[0].address.clear()),   "destinations[0].address: `` is not an IP address"),

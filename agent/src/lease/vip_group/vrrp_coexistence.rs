@@ -78,7 +78,7 @@ impl Group {
             None => {}
             Some(Effect::Claim) => self.attach(tools),
             Some(Effect::Silence) => {
-                tracing::warn!(vip = %self.vip.name, "yielding to an external VRRP master until it stops");
+                tracing::warn!(vip = %self.vip.name, "yielding to an external VRRP master until it stops sending adverts");
                 self.detach(tools);
             }
             Some(Effect::Reassert) => {

@@ -23,8 +23,11 @@ pub(super) fn body(format: WebhookFormat, message: &Message, size: Size) -> Valu
     let (subject, whole) = (&message.letter.subject, &message.letter.text);
     let most = if size == Size::Whole { CHAT_TEXT } else { SHORT_TEXT };
     let text: String = whole.chars().take(most).collect();
-    let chat =
-        if text == *whole { text.clone() } else { format!("{text}…\nlvsctl events shows all.") };
+    let chat = if text == *whole {
+        text.clone()
+    } else {
+        format!("{text}…\nTruncated; run `lvsctl events` for the full list.")
+    };
     match format {
         WebhookFormat::Json => {
             let mut body = json!({ "id": message.id, "fleet": message.fleet, "subject": subject });
@@ -102,7 +105,10 @@ mod tests {
     fn a_chat_message_is_bounded() {
         for format in [WebhookFormat::Slack, WebhookFormat::Teams, WebhookFormat::Dingtalk] {
             let sent = body(format, &message(&"𝄞".repeat(50_000)), Size::Whole).to_string();
-            assert!(sent.len() < 20_000 && sent.contains("lvsctl events shows all"), "{format:?}");
+            assert!(
+                sent.len() < 20_000 && sent.contains("`lvsctl events` for the full list"),
+                "{format:?}"
+            );
         }
     }
 }

@@ -39,7 +39,7 @@ pub(in crate::document) fn page(
         file_path(&format!("{path}.token_file"), file, found);
     }
     if !verify && !asked.starts_with("https:") {
-        found.add(format!("{path}.verify"), "only valid with `https`").about([url]);
+        found.add(format!("{path}.verify"), "only valid with `https` URLs").about([url]);
     }
 }
 

@@ -17,7 +17,7 @@ pub(crate) const CONSUL_SOURCE: Object = Object { name: "ConsulSource", planned:
     Key::new("url", Kind::Text("URL"), "Consul's HTTP API, as the leader reaches it").default("`http://127.0.0.1:8500`"),
     Key::new("datacenter", Kind::Text("name"), "Datacenter").default("the Consul agent's"),
     Key::new("tags", Kind::List(&Kind::Text("tag")), "An instance must have all of these tags"),
-    Key::new("token_file", Kind::SecretFile, "ACL token with `service:read` and `node:read`"),
+    Key::new("token_file", Kind::SecretFile, "File containing a Consul ACL token with `service:read` and `node:read`"),
     keys::VERIFY,
     keys::CA_FILE,
     keys::CERT_FILE,

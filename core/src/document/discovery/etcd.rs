@@ -15,7 +15,7 @@ use crate::model::EtcdSource;
 #[rustfmt::skip]
 pub(crate) const ETCD_SOURCE: Object = Object { name: "EtcdSource", planned: &[], keys: &[
     Key::new("prefix", Kind::Text("1 to 255 bytes"), "Key prefix").required(),
-    Key::new("endpoints", Kind::List(&Kind::Text("URL")), "Up to 9 client URLs, tried in order").default("`[\"http://127.0.0.1:2379\"]`"),
+    Key::new("endpoints", Kind::List(&Kind::Text("URL")), "Up to 9 etcd client URLs, tried in order").default("`[\"http://127.0.0.1:2379\"]`"),
     keys::USER_NAME,
     keys::PASSWORD_FILE,
     keys::VERIFY,
@@ -75,7 +75,7 @@ pub(in crate::document) fn rules(path: &str, etcd: &EtcdSource, found: &mut Find
     login(path, etcd.user.as_deref(), etcd.password_file.as_deref(), found);
     tls::rules(path, &etcd.tls, is_encrypted(etcd), etcd.verify, found);
     if !etcd.verify && !is_encrypted(etcd) {
-        found.add(format!("{path}.verify"), "only valid with `https`").about([endpoints]);
+        found.add(format!("{path}.verify"), "only valid with `https` URLs").about([endpoints]);
     }
 }
 

@@ -83,7 +83,7 @@ pub(super) fn rules(path: &str, nacos: &NacosSource, found: &mut Findings) {
     login(path, nacos.user.as_deref(), nacos.password_file.as_deref(), found);
     tls::rules(path, &nacos.tls, nacos.url.starts_with("https:"), nacos.verify, found);
     if !nacos.verify && !nacos.url.starts_with("https:") {
-        found.add(at("verify"), "only valid with `https`").about([at("url")]);
+        found.add(at("verify"), "only valid with `https` URLs").about([at("url")]);
     }
     found.span(&at("interval"), nacos.interval, &INTERVAL);
 }

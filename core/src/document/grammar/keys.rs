@@ -9,7 +9,8 @@ pub(crate) const CA_FILE: Key =
     Key::new("ca_file", Kind::SecretFile, "CA certificates, PEM").default("the system's");
 pub(crate) const CERT_FILE: Key =
     Key::new("cert_file", Kind::SecretFile, "Client certificate, PEM");
-pub(crate) const KEY_FILE: Key = Key::new("key_file", Kind::SecretFile, "Its private key, PEM");
+pub(crate) const KEY_FILE: Key =
+    Key::new("key_file", Kind::SecretFile, "PEM file with the private key for `cert_file`");
 pub(crate) const TOKEN_FILE: Key = Key::new("token_file", Kind::SecretFile, "Bearer token");
 pub(crate) const USER_NAME: Key = Key::new("user", Kind::Text("name"), "User name");
 pub(crate) const PASSWORD_FILE: Key =

@@ -368,7 +368,7 @@ pub(crate) fn address(at: At<'_>, faults: &mut Faults) -> IpAddr {
         if bare('/') {
             faults.hint(&at.path, message, "remove the prefix length");
         } else if given.parse::<SocketAddr>().is_ok() {
-            faults.hint(&at.path, message, "the port is a separate key");
+            faults.hint(&at.path, message, "remove the port: this key takes only an IP address");
         } else {
             faults.add(&at.path, message);
         }

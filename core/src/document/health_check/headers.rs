@@ -12,8 +12,8 @@ use crate::model::{Header, HeaderValue, Page};
 #[rustfmt::skip]
 pub(crate) const HEADER: Object = Object { name: "Header", planned: &[], keys: &[
     Key::new("name", Kind::Text("name"), "Header name").required(),
-    Key::new("value", Kind::Text("text"), "Visible to everyone who can read the document").default("required, or `value_file`"),
-    Key::new("value_file", Kind::SecretFile, "Replaces `value` for secrets"),
+    Key::new("value", Kind::Text("text"), "Header value. Visible to everyone who can read the document").default("required, or `value_file`"),
+    Key::new("value_file", Kind::SecretFile, "File containing the header value; use it instead of `value` for secrets"),
 ] };
 
 /// Headers of one request.
@@ -70,7 +70,14 @@ pub(super) fn rules(path: &str, headers: &[Header], found: &mut Findings) {
                 .add(at("name"), format!("invalid header name {name:?}"))
                 .hint("omit the colon, as in `X-Probe`");
         } else if OWN.iter().any(|own| own.eq_ignore_ascii_case(name)) {
-            found.add(at("name"), format!("`{name}` is set by the HTTP client")).hint("remove it");
+            found
+                .add(
+                    at("name"),
+                    format!(
+                        "the header `{name}` is set by the HTTP client and cannot be overridden"
+                    ),
+                )
+                .hint("remove it");
         }
         match value {
             HeaderValue::File(file) => file_path(&at("value_file"), file, found),

@@ -34,7 +34,10 @@ pub(super) fn rules(path: &str, service: &Service, document: &Document, found: &
 /// What was probably meant instead of an address that the VIP group at `index` does not have.
 fn suggestion(address: IpAddr, index: usize, document: &Document) -> String {
     if let Some(other) = document.vips.iter().find(|vip| vip.addresses.contains(&address)) {
-        return format!("it is in `{}`; a service belongs to one VIP group", other.name);
+        return format!(
+            "that address is in VIP group `{}`; a service can use only one VIP group",
+            other.name
+        );
     }
     let has: Vec<String> = document.vips[index].served().map(|it| it.to_string()).collect();
     match nearest(&address.to_string(), has.iter().map(String::as_str)) {

@@ -58,7 +58,9 @@ pub(super) fn rules(path: &str, service: &Service, found: &mut Findings) {
     found.span(&at, span, &PERSISTENCE);
     if !whole(span, Duration::from_secs(1)) {
         let message = format!("{} is not in whole seconds", text::duration(span));
-        found.add(at.clone(), message).hint("the kernel counts seconds");
+        found
+            .add(at.clone(), message)
+            .hint("round it: the kernel stores this timeout in whole seconds");
     }
     let prefix = format!("{path}.persistence_prefix");
     found.within(&prefix, persistence.prefix.into(), &PERSISTENCE_PREFIX);

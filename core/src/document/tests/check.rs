@@ -59,7 +59,7 @@ fn each_kind_has_the_keys_that_it_makes_use_of() {
         (tree!({ kind: "ping", port: 7 }),          "port: only valid for checks of kind `tcp`, `tls`, `http`, `https`, `command`, `dns`, `smtp`, `udp`, `grpc` and `grpcs`; remove it"),
         (tree!({ kind: "tcp", headers: [] }),       "headers: only valid for checks of kind `http` and `https`; remove it"),
         (tree!({ kind: "http", headers: [{ name: "a b", value: "" }] }), "headers[0].name: invalid header name \"a b\"; omit the colon, as in `X-Probe`"),
-        (tree!({ kind: "http", headers: [{ name: "TE", value: "a" }] }), "headers[0].name: `TE` is set by the HTTP client; remove it"),
+        (tree!({ kind: "http", headers: [{ name: "TE", value: "a" }] }), "headers[0].name: the header `TE` is set by the HTTP client and cannot be overridden; remove it"),
         (tree!({ kind: "http", http2: true, headers: [{ name: "Host", value: "a" }] }), "headers: HTTP/2 has no `Host` header; use `check.host`"),
         (tree!({ kind: "http", headers: [{ name: "a", value: "b\nc" }] }), "headers[0].value: contains characters that are not valid in a header; use printable ASCII"),
         (tree!({ kind: "http", headers: [{ name: "a" }] }), "headers[0].value: is missing; set `value` or `value_file`"),
@@ -97,7 +97,7 @@ fn a_page_of_real_servers_has_a_url_without_a_password() {
         assert!(said.starts_with("pools[0].discovery.http.url: invalid URL"), "{said}");
     }
     let said = said(tree!({ url: "http://web.example/", verify: false }));
-    assert_eq!(said, "pools[0].discovery.http.verify: only valid with `https`");
+    assert_eq!(said, "pools[0].discovery.http.verify: only valid with `https` URLs");
 }
 
 #[test]

@@ -73,7 +73,7 @@ fn nobody_is_told_where_that_cannot_work() {
     fleet.notifications.webhooks[0].url: invalid URL; use `http://HOST/PATH` or `https://HOST:PORT/PATH`; put credentials in the file named by `token_file`
     fleet.notifications.webhooks[1].url: invalid URL; use `http://HOST/PATH` or `https://HOST:PORT/PATH`; put credentials in the file named by `token_file`
     fleet.notifications.webhooks[1].token: unknown key; did you mean "token_file"?
-    fleet.notifications.webhooks[0].verify: only valid with `https`
+    fleet.notifications.webhooks[0].verify: only valid with `https` URLs
     fleet.notifications.webhooks[1].url: the URL is listed twice
     "#);
 }

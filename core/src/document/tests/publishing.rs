@@ -47,7 +47,7 @@ fn nothing_is_published_where_that_cannot_work() {
     fleet.publish[0].services[0]: no service is named "wep"; did you mean "web"?
     fleet.publish[0].services[2]: web is listed twice
     fleet.publish[0].consul.token_file: "t" is not an absolute path
-    fleet.publish[0].consul.verify: only valid with `https`
+    fleet.publish[0].consul.verify: only valid with `https` URLs
     fleet.publish[0].consul.tags[1]: "a" is listed twice
     fleet.publish[0].dns.key: unknown key; did you mean "key_file"?
     fleet.publish[0].dns.server: "ns.lab.test" is not a DNS server's address; use `192.0.2.53` or `192.0.2.53:5353`

@@ -152,9 +152,9 @@ fn what_a_service_cannot_be_is_refused_with_the_reason() {
     # persistence, persistence_engine
     services[0].persistence_engine: the kernel's sip engine supports only UDP; remove it, or set `protocol: udp`
     # tunnel
-    services[0].tunnel: only valid with `forwarding: tunnel`; set `forwarding: tunnel` at the same level
+    services[0].tunnel: only valid with `forwarding: tunnel`; set `forwarding: tunnel` at the same level as `tunnel`
     # forwarding, tunnel
-    services[0].tunnel.port: is missing; gue needs the UDP port on the real servers
+    services[0].tunnel.port: is missing; set `port` to the UDP port on which the real servers receive GUE packets
     # forwarding, tunnel
     services[0].tunnel.port: gre has no port; remove it
     services[0].tunnel.checksum: gre has no remote checksum offload; use `csum` or `none`
@@ -176,7 +176,7 @@ fn what_a_service_cannot_be_is_refused_with_the_reason() {
     fleet.ipvs.sysctls.values[0].name: unknown IPVS sysctl "sloppy"; expected one of `am_droprate`, `amemthresh`, `backup_only`, `cache_bypass`, `conn_reuse_mode`, `conntrack`, `drop_entry`, `drop_packet`, `expire_nodest_conn`, `expire_quiescent_template`, `ignore_tunneled`, `nat_icmp_send`, `pmtu_disc`, `run_estimation`, `schedule_icmp`, `secure_tcp`, `sloppy_sctp`, `sloppy_tcp`, `snat_reroute`, `sync_period`, `sync_persist_mode`, `sync_ports`, `sync_qlen_max`, `sync_refresh_period`, `sync_retries`, `sync_sock_size`, `sync_threshold`, `sync_version`
     # fleet.ipvs.timeouts.tcp
     fleet.ipvs.timeouts.tcp: 500ms is outside 1s to 744h
-    fleet.ipvs.timeouts.tcp: 500ms is not in whole seconds; the kernel counts seconds
+    fleet.ipvs.timeouts.tcp: 500ms is not in whole seconds; round it: the kernel stores this timeout in whole seconds
     # fleet.ipvs.sync
     fleet.ipvs.sync.group: 192.0.2.1 is not a multicast address; the default is 224.0.0.81
     "#);

@@ -103,7 +103,7 @@ fn a_pool_that_does_not_serve_says_why() {
         ]
     );
     fleet.check(102, Some("refused"));
-    let short = "pool web has weight 3 up, but needs 4";
+    let short = "pool web has an available weight of 3, but its quorum needs 4";
     let pool = format!("pool: web does not serve: {short}; ");
     let check = "check: tcp: refused; check why 192.168.3.102:80 does not respond to the directors; if the health check is wrong, run `lvsctl override 192.168.3.102:80 --up`";
     assert_eq!(

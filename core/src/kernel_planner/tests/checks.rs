@@ -223,7 +223,7 @@ fn a_pool_that_serves_below_its_quorum_says_how_much_is_up() {
     };
     assert_eq!(seen(&fleet), (None, vec![true]));
     fleet.check(10, Some("refused"));
-    let short = "pool web has weight 1 up, but needs 2".to_owned();
+    let short = "pool web has an available weight of 1, but its quorum needs 2".to_owned();
     assert_eq!(seen(&fleet), (Some(short), vec![false]));
     assert_eq!(fleet.table()[0].1, [(9, 1)], "it serves with whatever is up");
 }

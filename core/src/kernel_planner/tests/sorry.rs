@@ -205,16 +205,16 @@ fn a_status_says_which_pool_serves_and_why() {
     assert_eq!(
         told(&fleet),
         [
-            "spare: pool web has weight 2 up, but needs 3: 192.168.3.20 true -, 192.168.3.21 false health check failed: refused",
+            "spare: pool web has an available weight of 2, but its quorum needs 3: 192.168.3.20 true -, 192.168.3.21 false health check failed: refused",
             "last: -: 192.168.3.30 false -",
         ]
     );
     assert_eq!(
         fleet.told(),
         [
-            "web 192.168.3.9:80 unmanaged true no new connections: pool web has weight 2 up, but needs 3",
+            "web 192.168.3.9:80 unmanaged true no new connections: pool web has an available weight of 2, but its quorum needs 3",
             "web 192.168.3.10:80 unmanaged false health check failed: refused",
-            "web 192.168.3.11:80 unmanaged true no new connections: pool web has weight 2 up, but needs 3",
+            "web 192.168.3.11:80 unmanaged true no new connections: pool web has an available weight of 2, but its quorum needs 3",
         ]
     );
 }

@@ -49,7 +49,7 @@ pub(in crate::command) async fn settle(
                 tell(&format!("remaining: {}", counted(&left)));
                 if last.is_none() && left.unsynchronized {
                     tell(
-                        "without `fleet.ipvs.sync`, a connection that the router has moved to another director also counts until it expires",
+                        "without `fleet.ipvs.sync`, a connection that the router has moved to another director is counted as remaining until its IPVS entry expires",
                     );
                 }
                 if last.is_none() {
@@ -66,7 +66,7 @@ pub(in crate::command) async fn settle(
                     Exit::TimedOut,
                     "cannot count the remaining connections: a director that carries traffic did not respond",
                 )
-                .hint("it stays drained; `lvsctl vip status` shows the directors")
+                .hint("the real server stays drained; `lvsctl vip status` shows the directors")
             };
             return last.map(Some).ok_or_else(unknown);
         }

@@ -37,8 +37,10 @@ impl Losses {
         if count <= most {
             return Ok(());
         }
-        let message =
-            format!("this removes {}, more than {most} objects; nothing was changed", self.told());
+        let message = format!(
+            "this removes {}, more than the limit of {most} objects; nothing was changed",
+            self.told()
+        );
         Err(Failure::new(Exit::Failed, message)
             .hint(format!("if that is intended, use --max-delete {count}")))
     }
@@ -102,7 +104,7 @@ mod tests {
         let refused = some.within(2).unwrap_err();
         assert_eq!(
             refused.message,
-            "this removes 2 services and 1 real server, more than 2 objects; nothing was changed"
+            "this removes 2 services and 1 real server, more than the limit of 2 objects; nothing was changed"
         );
         assert_eq!(refused.hint.unwrap(), "if that is intended, use --max-delete 3");
         let all = Losses([("VIP group", 1), ("service", 2), ("pool", 1), ("real server", 0)]);

@@ -326,7 +326,7 @@ fn a_service_says_what_stands_in_for_it_and_why_it_does() {
         text.lines().skip(1).collect::<Vec<_>>().join("\n")
     };
     let well = services(&status);
-    let reason = "pool web has weight 3 up, but needs 4";
+    let reason = "pool web has an available weight of 3, but its quorum needs 4";
     let service = &mut status.services[0];
     service.ready = 0;
     service.real_servers = vec![
@@ -350,9 +350,9 @@ fn a_service_says_what_stands_in_for_it_and_why_it_does() {
       sorry pool page          1/2 ready             standby
       192.168.3.21:80          weight 1   unmanaged  out: health check failed: refused
 
-    web  tcp 192.168.3.100:80  0/2 ready  wlc        down: on sorry pool spare: pool web has weight 3 up, but needs 4
+    web  tcp 192.168.3.100:80  0/2 ready  wlc        down: on sorry pool spare: pool web has an available weight of 3, but its quorum needs 4
       192.168.3.3:80           weight 3   web-1      out: health check failed: refused
-      192.168.3.102:80         weight 0   lvs-2      no new connections: pool web has weight 3 up, but needs 4
+      192.168.3.102:80         weight 0   lvs-2      no new connections: pool web has an available weight of 3, but its quorum needs 4
       sorry pool spare         1/1 ready             serves
       192.168.3.9:80           weight 1   unmanaged  serving (no agent)
       sorry pool page          1/2 ready             standby

@@ -95,7 +95,7 @@ pub(super) fn without_quorum(policy: NoQuorum, status: &StatusResponse) -> Vec<S
     let (resolved, directors) = resolved(policy, status);
     let first = match (policy, resolved) {
         (NoQuorum::Auto, resolved) => {
-            format!("auto: `{}`, because {directors} directors vote", resolved.name())
+            format!("auto: `{}`, because {directors} directors are Raft voters", resolved.name())
         }
         (NoQuorum::Strict | NoQuorum::Sticky | NoQuorum::VrrpFallback, resolved) => {
             format!("{}:", resolved.name())

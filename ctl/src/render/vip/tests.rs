@@ -71,11 +71,11 @@ fn what_is_promised_without_a_quorum_follows_the_policy_and_the_directors() {
     let learner = NodeStatus { raft: "learner".into(), ..director.clone() };
     status.nodes = vec![director.clone(), director.clone(), learner];
     let auto = without_quorum(NoQuorum::Auto, &status);
-    assert_eq!(auto[0], "auto: `vrrp-fallback`, because 2 directors vote");
+    assert_eq!(auto[0], "auto: `vrrp-fallback`, because 2 directors are Raft voters");
     assert_eq!(auto[1..], without_quorum(NoQuorum::VrrpFallback, &status)[1..]);
     status.nodes.push(director);
     let auto = without_quorum(NoQuorum::Auto, &status);
-    assert_eq!(auto, ["auto: `strict`, because 3 directors vote", "the VIPs go down"]);
+    assert_eq!(auto, ["auto: `strict`, because 3 directors are Raft voters", "the VIPs go down"]);
     assert!(without_quorum(NoQuorum::Sticky, &status)[2].contains("no other director takes"));
     let partition = |policy| overlap(Attach::Responder, false, policy)[0];
     assert!(partition(Policy::Strict).starts_with("partition, "));

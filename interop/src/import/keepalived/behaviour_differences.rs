@@ -31,7 +31,7 @@ pub(super) fn directors(directors: &[Director], document: &Document) -> Vec<Stri
     let tracked: BTreeSet<&String> = directors.iter().flat_map(|it| it.track.names()).collect();
     if !tracked.is_empty() {
         lines.push(format!(
-            "tracked: {}. If something fails on every director, the VIPs stay where they are; keepalived releases them. A script must report through its exit status: stopping keepalived has no effect",
+            "tracked: {}. If a tracked item fails on every director, the VIPs stay where they are, whereas keepalived releases them. A script must report through its exit status: stopping keepalived has no effect",
             some(&Vec::from_iter(tracked))
         ));
     }

@@ -290,7 +290,9 @@ fn missing(directors: &[Director], groups: &[MergedGroup], report: &mut Report) 
         if group.directors.len() < directors.len() {
             let name = &group.instance.name;
             let (has, all) = (group.directors.len(), directors.len());
-            report.remark(format!("vrrp_instance {name} is in {has} of {all} files"));
+            report.remark(format!(
+                "vrrp_instance {name} is defined in only {has} of {all} imported files"
+            ));
         }
     }
 }

@@ -336,7 +336,7 @@ impl<'a> Reader<'a> {
         let (word, rest) = rest.split_at(end);
         let (negative, word) = word.strip_prefix('^').map_or((false, word), |word| (true, word));
         let Some(id) = self.id else {
-            let why = "depends on the director: name it with --node NAME=FILE or --id";
+            let why = "this conditional line depends on the director: name it with --node NAME=FILE or --id";
             self.report.add(place.clone(), line, Outcome::Wrong, why);
             return Condition::Fails;
         };

@@ -300,5 +300,5 @@ fn a_director_that_says_no_source_leaves_all_peers_listed() {
     let vip = &made.document.vips[0];
     assert_eq!(vip.vrrp.peers.listed().len(), 2);
     assert_eq!((vip.garp.repeat, vip.garp.refresh.is_zero()), (4, true));
-    assert!(made.report.text().contains("its TTL limits are ignored"));
+    assert!(made.report.text().contains("this peer's TTL limits are ignored"));
 }

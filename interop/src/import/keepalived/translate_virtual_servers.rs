@@ -132,7 +132,7 @@ fn sorry_server(
         return None;
     }
     if real.address.is_loopback() {
-        let why = "this address is a different machine on each director: create a pool with their own addresses, and set it as `pools[].sorry`";
+        let why = "a loopback address is a different machine on each director: create a pool with the directors' own addresses, and set it as `pools[].sorry`";
         outcomes.unsupported(real.origin, why);
         return None;
     }

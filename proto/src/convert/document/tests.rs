@@ -86,7 +86,7 @@ fn every_fault_has_the_path_of_the_document() {
             "pools[0].check.kind: is missing",
             "pools[1].discovery: expected exactly one discovery source; use `file`, `dns`, `http`, `consul`, `etcd`, `kubernetes`, `nacos` or `push`",
             "services[0].scheduler: expected a scheduler, found the number 99",
-            "services[0].persistence: 1500ms is not in whole seconds; the kernel counts seconds",
+            "services[0].persistence: 1500ms is not in whole seconds; round it: the kernel stores this timeout in whole seconds",
         ]
     );
 }

@@ -205,7 +205,7 @@ impl Check {
         let Some((name, weight)) = &self.file else { return true };
         match blocks.file(name, *weight, outcomes) {
             Some((path, 0)) => self.settings.file = Some(path),
-            Some(_) => outcomes.unsupported(self.origin, "only with `weight 0`: a file cannot change a weight, but a `command` check with `dynamic` can"),
+            Some(_) => outcomes.unsupported(self.origin, "a file check is imported only with `weight 0`: a file cannot change a weight, but a `command` check with `dynamic` can"),
             None => outcomes.wrong(self.origin, format!("no valid track_file `{name}`")),
         }
         self.settings.file.is_some()

@@ -43,7 +43,7 @@ impl MailSettings {
             "smtp_server" => {
                 let port = node.value(2).map(str::parse::<NonZeroU16>);
                 if let Some(Err(_)) = port {
-                    outcomes.wrong(node.id, "the second value is not a valid port");
+                    outcomes.wrong(node.id, "the value after the SMTP server is not a valid port");
                 } else if let Some((server, id)) = text() {
                     let port = port.and_then(Result::ok).map(NonZeroU16::get);
                     match mail_server(&server) {

@@ -85,4 +85,4 @@ impl Real {
 }
 
 /// Why a name of a host matters to nothing.
-pub(super) const NO_PAGE: &str = "there is no HTTP health check";
+pub(super) const NO_PAGE: &str = "there is no HTTP health check that would use this host name";

@@ -142,7 +142,7 @@ pub(super) fn section(
         if kind
             .is_some_and(|(kind, _)| !all.contains_key(&(*kind, node.value(1).unwrap_or_default())))
         {
-            outcomes.set(node.id, Outcome::Idle, "no instance tracks it");
+            outcomes.set(node.id, Outcome::Idle, "no vrrp_instance tracks it");
         }
     }
     let first = instances.first().map(|(instance, _)| instance.vrrp.priority);
@@ -165,12 +165,14 @@ fn weighted(line: &Node, instance: &Instance, group: Option<&Node>, outcomes: &m
         group.child("sync_group_tracking_weight").or(group.child("global_tracking")).is_some()
     };
     if group.is_some_and(|group| !counts(group)) {
-        outcomes
-            .differs(line.id, "a weight can move the VIPs; keepalived ignores it in a sync group");
+        outcomes.differs(
+            line.id,
+            "in lvsmesh, a weight can move the VIPs; keepalived ignores it in a sync group",
+        );
     } else if instance.preempt.is_none() && instance.vrrp.priority < u8::MAX {
         outcomes.differs(
             line.id,
-            "a weight can move the VIPs to this director; keepalived with `nopreempt` leaves them",
+            "in lvsmesh, a weight can move the VIPs to this director; keepalived with `nopreempt` leaves them where they are",
         );
     }
 }

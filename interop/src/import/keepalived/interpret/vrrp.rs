@@ -205,7 +205,7 @@ fn unicast(block: &Node, outcomes: &mut Outcomes) -> Peers {
             Ok(peer) => {
                 listed.push(peer);
                 if line.words.len() > 1 {
-                    outcomes.changed(line.id, "its TTL limits are ignored");
+                    outcomes.changed(line.id, "this peer's TTL limits are ignored");
                 }
             }
             Err(_) => outcomes.wrong(line.id, format!("invalid address `{}`", line.keyword())),

@@ -4,7 +4,8 @@ use super::definition::{Context, Keyword, changed, idle, not, taken};
 
 const OWN: &str = "belongs to a health check that lvsmesh does not have";
 const TLS: &str = "a connection that closes early counts as a failure";
-const PROGRAM: &str = "`checks.script` in `agent.toml`; the document has only its name";
+const PROGRAM: &str =
+    "the script goes in `checks.script` in `agent.toml`; the document refers to it by name";
 const SOURCE: &str = "probes follow the system's routing";
 const ADDRESS: &str = "a fixed source address cannot apply to every director: set the directors' network in `pools[].check.source`";
 

@@ -4,7 +4,7 @@ use super::definition::{Context, Keyword, changed, idle, not, taken};
 
 const SCRIPTS: &str = "`notify.script` in `agent.toml`";
 const ALERTS: &str = "all recipients get all events, once for the whole fleet";
-const SNMP: &str = "no SNMP: metrics name services and pools";
+const SNMP: &str = "no SNMP: metrics are labelled with the names of services and pools";
 
 pub(super) const VIRTUAL: &[Keyword] = &[
     taken("lb_algo", "`services[].scheduler`"),

@@ -19,7 +19,7 @@ pub(super) const INSTANCE: &[Keyword] = &[
     taken("virtual_router_id", "`vips[].vrrp.vrid`"),
     changed(
         "priority",
-        "`vips[].vrrp.priority` is the highest of the pair; the order is `vips[].preference`",
+        "`vips[].vrrp.priority` is set to the highest of the directors' priorities; `vips[].preference` keeps their order",
     ),
     taken("advert_int", "`vips[].vrrp.advert_interval`"),
     taken("version", "`vips[].vrrp.version`"),
@@ -29,7 +29,7 @@ pub(super) const INSTANCE: &[Keyword] = &[
     not("auth_hmac", HMAC).holding(Context::AuthHmac).newer(),
     idle("state", "an election chooses the master; `vips[].preference` lists the preferred directors"),
     taken("nopreempt", "`fleet.failback: never`"),
-    taken("preempt", "`fleet.failback: immediate`, also without this keyword"),
+    taken("preempt", "`fleet.failback: immediate`, which is also imported without this keyword, because keepalived preempts by default"),
     taken("preempt_delay", "`fleet.failback`, delayed"),
     changed(
         "old_unicast_checksum",
@@ -50,7 +50,7 @@ pub(super) const INSTANCE: &[Keyword] = &[
     .listing(),
     idle("unicast_ttl", "adverts are sent with TTL 255"),
     idle("unicast_fault_no_peer", "`lvsctl status` warns if there is no peer"),
-    idle("check_unicast_src", "any router outside the fleet counts as external, listed or not"),
+    idle("check_unicast_src", "any router outside the fleet counts as external, whether or not it is listed as a unicast peer"),
     taken("use_vmac", "`vips[].vrrp.virtual_mac`; lvsmesh names the device, and the VIP is on `lo`"),
     not("use_vmac_addr", MAC),
     idle("vmac_xmit_base", "adverts always leave by the parent interface"),

@@ -98,7 +98,7 @@ fn a_tracked_script_becomes_lines_for_the_agents_configuration() {
             + "vrrp_script disk {\n script \"/etc/k/free.sh /var\"\n}\nvrrp_script idle {\n script /bin/true\n}\n";
     let made =
         one(&(scripts + &instance("a", 9, 100, " track_script {\n  chk_proxy\n  disk\n }\n")));
-    assert!(made.report.text().contains("vrrp_script idle  # no instance tracks it"));
+    assert!(made.report.text().contains("vrrp_script idle  # no vrrp_instance tracks it"));
     insta::assert_snapshot!(made.agents[0].1.text().unwrap(), @r#"
     # Written by lvsctl import keepalived. Install it as /etc/lvsmesh/agent.toml; `lvs-agent init` or `join` adds what is missing.
 
@@ -354,7 +354,7 @@ fn a_sorry_server_becomes_a_pool_of_its_own() {
     }
     #[rustfmt::skip]
     let cases = [
-        (" sorry_server 127.0.0.1 80",         "not supported  sorry_server 127.0.0.1 80  # this address is a different machine on each director"),
+        (" sorry_server 127.0.0.1 80",         "not supported  sorry_server 127.0.0.1 80  # a loopback address is a different machine on each director"),
         (" sorry_server fd00::9 80",           "not supported  sorry_server fd00::9 80  # its IP version differs"),
         (" sorry_server 198.51.100.9 80",         "not supported  sorry_server 198.51.100.9 80  # real server skipped"),
         (" sorry_server_lvs_method NAT",       "wrong          sorry_server_lvs_method NAT  # no sorry_server"),
