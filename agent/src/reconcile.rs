@@ -106,8 +106,8 @@ pub async fn run<K: Kernel>(
     // So that the first round has the state that was there at the start.
     applied.mark_changed();
     let mut next = Instant::now();
+    let mut previous = Applied::default();
     loop {
-        let mut cause = String::new();
         let mut stopping = false;
         let mut look = ReadDepth::Known;
         let mut put_back = None;
@@ -116,7 +116,6 @@ pub async fn run<K: Kernel>(
             () = shutdown.cancelled() => stopping = true,
             Ok(()) = lease.tenure.changed() => {}
             Ok(()) = applied.changed() => {
-                cause = applied.borrow().traceparent.clone();
                 // After a change of the desired state nothing is read first, so that it takes effect sooner.
                 look = ReadDepth::Change;
             }
@@ -162,13 +161,14 @@ pub async fn run<K: Kernel>(
             lease.inputs.send(Input::TableReady { epoch });
         }
 
-        // The regular look belongs to no trace.
+        // A round that sees a new state joins its trace, whatever has started the round.
+        let cause = state.cause_since(&std::mem::replace(&mut previous, state.clone()));
         let span = if cause.is_empty() {
             tracing::Span::none()
         } else {
             tracing::info_span!("reconcile.round", revision = state.state.revision())
         };
-        set_parent(&span, &cause);
+        set_parent(&span, cause);
         let observed = rounds.run(&state, tenure, &seen, look).instrument(span).await;
         if let (Tenure::Preparing { epoch }, true) = (tenure, observed) {
             // Even if some operations failed: the other services work.

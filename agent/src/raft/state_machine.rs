@@ -21,6 +21,7 @@ const CHECKPOINT: u64 = 64;
 pub(super) struct Machine {
     state: State,
     traceparent: String,
+    revision_traceparent: String,
     /// As in [`Applied`].
     checkpoints: Vec<Arc<State>>,
     /// Bytes applied since the last snapshot was made or restored.
@@ -53,6 +54,7 @@ impl Machine {
             let outcome = self.state.apply_at(index, entry.unix_ms, entry.command);
             if self.state.revision() != before {
                 span.record("revision", self.state.revision());
+                self.revision_traceparent.clone_from(&self.traceparent);
             }
             outcome
         }))
@@ -81,6 +83,7 @@ impl Machine {
         Applied {
             state: Arc::new(self.state.clone()),
             traceparent: self.traceparent.clone(),
+            revision_traceparent: self.revision_traceparent.clone(),
             checkpoints: self.checkpoints.clone(),
         }
     }
@@ -129,6 +132,28 @@ mod tests {
             let part = |text: &str, at| text.split('-').nth(at).map(str::to_owned);
             assert_eq!(part(&applied, 1), part(&proposer, 1), "another trace");
             assert_ne!(part(&applied, 2), part(&proposer, 2), "not a span of its own");
+
+            // A reader that sees a revision together with a later entry joins the revision's trace.
+            machine.state = crate::fixtures::TestFleet::new().state;
+            let (before, next) = (machine.published(), machine.state.applied() + 1);
+            let mut document = crate::fixtures::document();
+            document.services.clear();
+            let change = Command::Apply(lvsmesh_core::command::Apply {
+                document,
+                expected_revision: None,
+                author: "test".into(),
+                message: String::new(),
+                unix_ms: 0,
+            });
+            let data = convert::encode_entry(&change, &proposer, 1, next);
+            machine.apply(&Committed { data, ..entry(next, "") }).unwrap();
+            let revised = machine.published();
+            machine.apply(&entry(next + 1, "")).unwrap();
+            let after = machine.published();
+            assert_ne!(after.traceparent, revised.traceparent);
+            assert_eq!(after.cause_since(&before), revised.traceparent);
+            assert_eq!(after.cause_since(&revised), after.traceparent);
+            assert_eq!(after.cause_since(&after), "");
         });
     }
 

@@ -13,8 +13,24 @@ pub struct Applied {
     pub state: Arc<State>,
     /// W3C trace context of the `raft.apply` span of the entry that last changed it; empty if there is none to join.
     pub traceparent: String,
+    /// The same for the entry that created the current revision.
+    pub revision_traceparent: String,
     /// Up to two earlier states, oldest first. Every node keeps those of the same log indexes, so they can be compared while the log grows.
     pub checkpoints: Vec<Arc<State>>,
+}
+
+impl Applied {
+    /// The trace context for acting on what has changed since `before`; empty if nothing has. A new revision takes precedence over the entries
+    /// after it, so that `lvsctl trace` also shows a node that handles them together.
+    pub(crate) fn cause_since(&self, before: &Self) -> &str {
+        if self.state.revision() != before.state.revision() {
+            &self.revision_traceparent
+        } else if self.traceparent != before.traceparent {
+            &self.traceparent
+        } else {
+            ""
+        }
+    }
 }
 
 /// What Raft knows of itself; published whenever it changes.
