@@ -92,7 +92,8 @@ fn a_fleet_examines_itself_and_finds_each_fault_that_is_made() {
     let elsewhere: IpAddr = [192, 168, 3, 200].into();
     let stranger = Instance { vrid: 60, ..Instance::backup(2, "1", &[elsewhere]) };
     let lodger = Keepalived::start(&fleet.lab, both, &[stranger]);
-    let cluster = Instance::backup(2, "1", &[elsewhere]);
+    // Faster than the fleet: each advert that keepalived rejects restarts its advert timer, so at the same interval it falls silent.
+    let cluster = Instance::backup(3, "0.6", &[elsewhere]);
     let neighbour = Keepalived::start(&fleet.lab, fleet.lab.node(PEER.0), &[cluster]);
     // A certificate that was not renewed.
     let _soon =

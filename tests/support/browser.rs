@@ -69,6 +69,8 @@ impl Browser {
         });
         let wanted = json!({ "capabilities": { "alwaysMatch": {
             "goog:chromeOptions": { "debuggerAddress": format!("127.0.0.1:{CHROMIUM}") },
+            // As for page loads. The default of 30 s is too short for axe-core on a busy machine.
+            "timeouts": { "script": 300_000 },
         } } });
         let session = browser.tell("POST", "/session", wanted);
         let id = session["sessionId"].as_str().expect("a session has an id");
