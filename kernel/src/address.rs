@@ -2,6 +2,7 @@
 
 mod events;
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::unix::net::UnixDatagram;
@@ -112,10 +113,15 @@ impl Addresses {
             let messages = self.dump("list", "addresses", request).await?;
             let mut addresses = BTreeSet::new();
             let mut nameless = false;
+            let mut names: BTreeMap<u32, Option<String>> = BTreeMap::new();
             for message in messages {
                 let RouteNetlinkMessage::NewAddress(message) = message else { continue };
                 let Some(address) = local_address(&message) else { continue };
-                match self.name(message.header.index)? {
+                let name = match names.entry(message.header.index) {
+                    Entry::Occupied(known) => known.into_mut(),
+                    Entry::Vacant(new) => new.insert(self.name(message.header.index)?),
+                };
+                match name.clone() {
                     Some(interface) => {
                         addresses.insert(Address {
                             interface,
