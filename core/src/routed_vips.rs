@@ -11,8 +11,8 @@ mod kernel_state_lag;
 #[cfg(test)]
 mod tests;
 
-pub use announcer::{Announcer, Decision, Inputs};
+pub use announcer::{Announcer, Decision, Inputs, OrderRank};
 pub use bgp_sessions::{Bfd, ExportMonitor, Session};
-pub use directors::{Director, directors, is_relieved, senior};
+pub use directors::{Director, by_seniority, directors, is_relieved};
 pub use forwarding::{GroupTable, inspect};
 pub use kernel_state_lag::{Freshness, PATIENCE};

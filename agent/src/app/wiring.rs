@@ -99,6 +99,7 @@ impl Wiring {
             hash_order: hash_scheduler_sync::HashOrder {
                 fleet: fleet.clone(),
                 rounds: rounds.subscribe(),
+                routes: local.observer.routes.subscribe(),
                 report: local.report.clone(),
             },
             pools: PoolSync { fleet: fleet.clone(), pushed: PushQueues::default() },

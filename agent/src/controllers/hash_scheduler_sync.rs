@@ -10,6 +10,7 @@ use std::time::Duration;
 use lvsmesh_core::model::Member;
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::plan::hash_schedulers::{order_digest, put_back};
+use lvsmesh_core::routed_vips::OrderRank;
 use lvsmesh_kernel::ipvs::Ipvs;
 use lvsmesh_kernel::{KernelError, chain};
 use lvsmesh_proto::internal::v1::{OrderRequest, OrderResponse, OrderedService};
@@ -19,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::route_announcement_status::OwnRoutes;
 use crate::lease::Tenure;
 use crate::reconcile::{NodeReport, PutBack, RoutedRound};
 use crate::transport::channels::one_line;
@@ -35,6 +37,26 @@ pub struct HashOrder {
     pub(crate) fleet: FleetHandle,
     pub(crate) report: watch::Receiver<NodeReport>,
     pub(crate) rounds: watch::Receiver<Option<RoutedRound>>,
+    pub(crate) routes: watch::Receiver<OwnRoutes>,
+}
+
+/// The result of a comparison with another director.
+#[derive(Debug)]
+pub(crate) struct Comparison {
+    /// The other director's rank. The holder ranks as ready.
+    pub(crate) rank: OrderRank,
+    /// What to reinsert to get its order, by service.
+    pub(crate) differing: Vec<(ServiceKey, Vec<SocketAddr>)>,
+}
+
+impl Comparison {
+    /// Has the reconciler copy the other director's order.
+    pub(crate) async fn adopt(self, out: &mpsc::Sender<PutBack>) {
+        for (service, real_servers) in self.differing {
+            // The reconciler ends only with the agent.
+            drop(out.send(PutBack { service, real_servers }).await);
+        }
+    }
 }
 
 /// Has the reconciler put back what is out of order, until `shutdown` is cancelled.
@@ -42,7 +64,7 @@ pub async fn run(task: HashOrder, out: mpsc::Sender<PutBack>, shutdown: Cancella
     let follow = async {
         loop {
             sleep(PAUSE).await;
-            if let Err(fault) = compare(&task, &out).await {
+            if let Err(fault) = follow_holder(&task, &out).await {
                 tracing::warn!(%fault, "cannot compare the order of real servers with the holder's; a failover may remap some connections");
             }
         }
@@ -51,55 +73,55 @@ pub async fn run(task: HashOrder, out: mpsc::Sender<PutBack>, shutdown: Cancella
 }
 
 /// Compares this kernel's order with the holder's once.
-async fn compare(task: &HashOrder, out: &mpsc::Sender<PutBack>) -> Result<(), String> {
+async fn follow_holder(task: &HashOrder, out: &mpsc::Sender<PutBack>) -> Result<(), String> {
     if *task.fleet.lease.tenure.borrow() != Tenure::None {
         return Ok(());
     }
     let Some(leader) = leader(&task.fleet) else { return Ok(()) };
-    follow(task, &leader, None, out).await.map(drop)
+    if let Some(found) = compare(task, &leader, None).await?
+        && found.rank == OrderRank::Ready
+    {
+        found.adopt(out).await;
+    }
+    Ok(())
 }
 
-/// Compares with `other`'s order: these `routed` services, or else all of held groups if `other` holds. Returns whether they were found equal.
-pub(crate) async fn follow(
+/// Compares the services of a `routed` group, or else of all held groups, with `other`'s order. `None`: no answer.
+pub(crate) async fn compare(
     task: &HashOrder,
     other: &Member,
-    routed: Option<&BTreeSet<ServiceKey>>,
-    out: &mpsc::Sender<PutBack>,
-) -> Result<bool, String> {
-    let all = task
-        .rounds
-        .borrow()
-        .iter()
-        .flat_map(|round| round.tables.values())
-        .flat_map(|it| it.services.clone())
-        .collect::<BTreeSet<_>>();
-    let own = orders(task, |key| routed.map_or(!all.contains(key), |routed| routed.contains(key)))
+    routed: Option<&str>,
+) -> Result<Option<Comparison>, String> {
+    let round = task.rounds.borrow().clone();
+    let tables = round.iter().flat_map(|round| &round.tables);
+    let groups: BTreeMap<&ServiceKey, &str> = tables
+        .flat_map(|(group, table)| table.services.iter().map(|key| (key, group.as_str())))
+        .collect();
+    let own = orders(task, |key| groups.get(key).copied() == routed)
         .await
         .map_err(|error| chain(&error))?;
     if own.is_empty() {
-        return Ok(true);
+        return Ok(Some(Comparison { rank: OrderRank::Ready, differing: Vec::new() }));
     }
     let services = own.iter().map(|(key, order)| described(key, order, false)).collect();
-    let (mut peer, request) =
-        (task.fleet.channels.peer(other.grpc), OrderRequest { services, routed: routed.is_some() });
+    let request = OrderRequest { services, routed_group: routed.unwrap_or_default().to_owned() };
+    let mut peer = task.fleet.channels.peer(other.grpc);
     let answer = match timeout(task.fleet.timeouts.answer, peer.order(request)).await {
         Ok(Ok(answer)) => answer.into_inner(),
         // Its version is older; that ends with the upgrade.
-        Ok(Err(status)) if status.code() == Code::Unimplemented => return Ok(false),
+        Ok(Err(status)) if status.code() == Code::Unimplemented => return Ok(None),
         Ok(Err(status)) => return Err(format!("{}: {}", other.name, one_line(&status))),
         // It may be about to be replaced, and is asked again soon.
-        Err(_) => return Ok(false),
+        Err(_) => return Ok(None),
     };
-    if !answer.holding && routed.is_none() {
-        return Ok(false);
-    }
-    let differing = differing(&own, &answer.services);
-    let equal = differing.is_empty();
-    for (service, real_servers) in differing {
-        // The reconciler ends only with the agent.
-        drop(out.send(PutBack { service, real_servers }).await);
-    }
-    Ok(equal)
+    let rank = if routed.map_or(answer.holding, |_| answer.ready) {
+        OrderRank::Ready
+    } else if answer.was_ready {
+        OrderRank::WasReady
+    } else {
+        OrderRank::NeverReady
+    };
+    Ok(Some(Comparison { rank, differing: differing(&own, &answer.services) }))
 }
 
 /// The node that should hold, unless it is this one.
@@ -129,12 +151,18 @@ fn differing(own: &Orders, holders: &[OrderedService]) -> Vec<(ServiceKey, Vec<S
 /// If the kernel does not say.
 pub async fn told(task: &HashOrder, request: &OrderRequest) -> Result<OrderResponse, KernelError> {
     let holding = matches!(*task.fleet.lease.tenure.borrow(), Tenure::Holding { .. });
-    if !holding && !request.routed {
+    if !holding && request.routed_group.is_empty() {
         return Ok(OrderResponse::default());
     }
+    let rank = task.routes.borrow().rank(&request.routed_group);
     let asked: BTreeSet<&String> = request.services.iter().map(|it| &it.service).collect();
     let own = orders(task, |key| asked.contains(&key.to_string())).await?;
-    Ok(OrderResponse { holding, services: others(&own, request) })
+    Ok(OrderResponse {
+        holding,
+        services: others(&own, request),
+        ready: rank == OrderRank::Ready,
+        was_ready: rank >= OrderRank::WasReady,
+    })
 }
 
 /// The services that the caller has in another order.
@@ -195,7 +223,7 @@ mod tests {
             (key(82), order([2, 1])),
         ]);
         let services = standby.iter().map(|(key, order)| described(key, order, false)).collect();
-        let told = others(&holder, &OrderRequest { services, routed: false });
+        let told = others(&holder, &OrderRequest { services, routed_group: String::new() });
         assert_eq!(told, [described(&key(80), &order([1, 2, 3]), true)]);
         assert_eq!(differing(&standby, &told), [(key(80), order([2, 1]))]);
         assert!(differing(&holder, &told).is_empty());

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use lvsmesh_core::command::{Announcement, Export, RouteReport};
 use lvsmesh_core::model::{Member, Vip};
-use lvsmesh_core::routed_vips::Session;
+use lvsmesh_core::routed_vips::{OrderRank, Session};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 
@@ -28,12 +28,18 @@ pub(crate) struct OwnRoute {
     pub(crate) report: RouteReport,
     /// Those that are announced.
     pub(crate) addresses: BTreeSet<IpAddr>,
+    pub(crate) rank: OrderRank,
 }
 
 impl OwnRoutes {
+    /// The rank of this director's order of real servers in a group.
+    pub(crate) fn rank(&self, group: &str) -> OrderRank {
+        self.groups.get(group).map(|it| it.rank).unwrap_or_default()
+    }
+
     /// For this node's status.
     pub(crate) fn written(&self) -> impl Iterator<Item = (String, v1::DirectorRoute)> {
-        self.groups.iter().map(|(group, OwnRoute { report, addresses })| {
+        self.groups.iter().map(|(group, OwnRoute { report, addresses, .. })| {
             let sessions = self.sessions.iter().flatten().flatten().map(|it| v1::BgpSession {
                 name: it.name.clone(),
                 state: it.state.clone(),

@@ -219,7 +219,8 @@ impl RouteController<'_> {
             }
             let report =
                 RouteReport { group: group.clone(), route: Route { announcement, export }, reason };
-            (group, OwnRoute { report, addresses })
+            let rank = self.announcers.get(&group).map(Announcer::rank).unwrap_or_default();
+            (group, OwnRoute { report, addresses, rank })
         };
         let groups: BTreeMap<String, OwnRoute> = decisions.into_iter().map(route).collect();
         self.shared.task.routes.send_if_modified(|known| {

@@ -1,16 +1,15 @@
-//! Keeps the real servers of routed services in the senior director's order, on which `mh` depends.
+//! Keeps the real servers of routed services in the same order on all directors, because `mh` depends on it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lvsmesh_core::command::Announcement;
-use lvsmesh_core::model::Vip;
-use lvsmesh_core::routed_vips::senior;
+use lvsmesh_core::model::{Member, Vip};
+use lvsmesh_core::routed_vips::{OrderRank, by_seniority};
 use lvsmesh_core::state::State;
 use tokio::time::{Instant, sleep};
 
 use super::task_context::Shared;
-use crate::controllers::hash_scheduler_sync;
+use crate::controllers::hash_scheduler_sync::{self, Comparison};
 
 const LOOK: Duration = Duration::from_millis(500);
 
@@ -31,15 +30,15 @@ pub(super) async fn follow(shared: &Shared) {
         }
         for vip in state.document().routed() {
             let awaits = awaiting.contains(&vip.name);
-            let equal = (awaits || routine || due.contains(&vip.name))
-                && compare(shared, &state, vip, awaits).await;
+            let equal =
+                (awaits || routine || due.contains(&vip.name)) && align(shared, &state, vip).await;
             if equal && awaits {
                 shared.unordered.send_modify(|all| {
                     all.get_mut(&vip.name).into_iter().for_each(|done| *done = true);
                 });
             }
         }
-        // At the next look, when the senior director has made the same change.
+        // At the next look, when the other directors have made the same change.
         let before =
             std::mem::replace(&mut digests, shared.task.hash_order.report.borrow().hashed.clone());
         let rounds = shared.task.rounds.borrow();
@@ -51,37 +50,42 @@ pub(super) async fn follow(shared: &Shared) {
     }
 }
 
-/// Whether the group is in order. If it is not, the reconciler is told what to put back.
-async fn compare(shared: &Shared, state: &State, vip: &Vip, awaits: bool) -> bool {
-    let task = &shared.task;
-    let services = task
-        .rounds
-        .borrow()
-        .as_ref()
-        .and_then(|round| Some(round.tables.get(&vip.name)?.services.clone()))
-        .unwrap_or_default();
-    match senior(state, vip) {
-        None => false,
-        // A record that this director is ready is from before its restart.
-        Some((senior, announcement)) if senior.id == task.fleet.identity.id => {
-            !awaits || announcement != Announcement::Ready
-        }
-        Some((senior, _)) => {
-            let outcome = hash_scheduler_sync::follow(
-                &task.hash_order,
-                senior,
-                Some(&services),
-                &task.put_back,
-            )
-            .await;
-            outcome.unwrap_or_else(|fault| {
-                tracing::debug!(
-                    vip = vip.name,
-                    fault,
-                    "cannot compare the order of IPVS real servers with another director's"
-                );
-                false
-            })
+/// Copies the order of the director with the highest rank. Returns whether the group is known to be in that order already.
+async fn align(shared: &Shared, state: &State, vip: &Vip) -> bool {
+    let mut best: Option<Comparison> = None;
+    let mut all_answered = true;
+    for director in by_seniority(state, vip) {
+        let Some(found) = compare(shared, director, &vip.name).await else {
+            all_answered = false;
+            continue;
+        };
+        let rank = found.rank;
+        best = best.filter(|best| best.rank >= rank).or(Some(found));
+        if rank == OrderRank::Ready {
+            break;
         }
     }
+    // The log may not list this director as announcing.
+    let own = shared.task.routes.borrow().rank(&vip.name);
+    let Some(best) = best.filter(|best| best.rank >= own) else { return false };
+    let in_order = best.differing.is_empty() && (all_answered || best.rank == OrderRank::Ready);
+    best.adopt(&shared.task.put_back).await;
+    in_order
+}
+
+/// `None` if the director does not answer.
+async fn compare(shared: &Shared, director: &Member, vip: &str) -> Option<Comparison> {
+    let task = &shared.task;
+    if director.id == task.fleet.identity.id {
+        return Some(Comparison { rank: task.routes.borrow().rank(vip), differing: Vec::new() });
+    }
+    let outcome = hash_scheduler_sync::compare(&task.hash_order, director, Some(vip)).await;
+    outcome.unwrap_or_else(|fault| {
+        tracing::debug!(
+            vip,
+            fault,
+            "cannot compare the order of IPVS real servers with another director's"
+        );
+        None
+    })
 }

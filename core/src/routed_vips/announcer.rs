@@ -24,7 +24,7 @@ pub struct Inputs<'a> {
     pub doubt: Option<&'a str>,
     /// What is not known yet since the agent started. It delays becoming ready, and does not end it.
     pub pending: Option<&'a str>,
-    /// Its real servers were just found in the same order as the senior director's.
+    /// Its real servers were just found in the same order as the other directors'.
     pub in_order: bool,
     /// Who has drained this director.
     pub drain: Option<&'a Drain>,
@@ -45,10 +45,22 @@ pub struct Decision {
     pub awaits_order: bool,
 }
 
+/// How likely it is that open connections were hashed by a director's order of real servers. Directors copy the order of the highest rank.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum OrderRank {
+    /// Its IPVS table is new, as after a reboot.
+    #[default]
+    NeverReady,
+    /// It has been ready with this table, which may have changed since.
+    WasReady,
+    /// It is ready.
+    Ready,
+}
+
 /// What is remembered between decisions.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Announcer {
-    ready: bool,
+    rank: OrderRank,
     warm: bool,
     forwarding_since: Option<Mono>,
 }
@@ -57,7 +69,13 @@ impl Announcer {
     /// For a group that is still ready from before the agent's restart.
     #[must_use]
     pub const fn resumed() -> Self {
-        Self { ready: true, warm: true, forwarding_since: None }
+        Self { rank: OrderRank::Ready, warm: true, forwarding_since: None }
+    }
+
+    /// The rank after the last decision.
+    #[must_use]
+    pub const fn rank(&self) -> OrderRank {
+        self.rank
     }
 
     /// Decides.
@@ -68,7 +86,10 @@ impl Announcer {
             self.warm |= now.since(*self.forwarding_since.get_or_insert(now)) >= inputs.warm_up;
         }
         let decision = self.decide(inputs);
-        self.ready = decision.announcement == Announcement::Ready;
+        self.rank = match decision.announcement {
+            Announcement::Ready => OrderRank::Ready,
+            Announcement::Spare | Announcement::Withdrawn => self.rank.min(OrderRank::WasReady),
+        };
         decision
     }
 
@@ -89,16 +110,17 @@ impl Announcer {
         } else if addresses.is_empty() {
             return withdrawn("no real server is available, and `routed.unserved` is `withdraw`");
         }
+        let ready = self.rank == OrderRank::Ready;
         let reason = inputs
             .drain
             .map(|drain| format!("{drain}; no other director is known to be ready"))
             .or_else(|| fault.clone())
-            .or_else(|| inputs.doubt.or(inputs.pending.filter(|_| !self.ready)).map(str::to_owned))
+            .or_else(|| inputs.doubt.or(inputs.pending.filter(|_| !ready)).map(str::to_owned))
             .or_else(|| {
                 (!self.warm)
                     .then(|| format!("it is warming up for {}", text::duration(inputs.warm_up)))
             });
-        let awaits_order = reason.is_none() && !self.ready && !inputs.in_order;
+        let awaits_order = reason.is_none() && !ready && !inputs.in_order;
         let reason = reason.or_else(|| {
             awaits_order.then(|| {
                 "it is checking that its IPVS hash scheduler agrees with the other directors"

@@ -34,14 +34,16 @@ pub fn is_relieved(state: &State, vip: &Vip, own: NodeId) -> bool {
         .any(|it| it.member.id != own && !it.drained && it.route.is_some_and(Route::is_dependable))
 }
 
-/// The director whose order of real servers the others follow: the one that has been ready longest, or else spare. The leader may just have booted.
+/// The announcing directors: ready before spare, then those that have been so longest. A record may be from before a reboot or a partition, so
+/// this only breaks ties in [`super::OrderRank`].
 #[must_use]
-pub fn senior<'a>(state: &'a State, vip: &'a Vip) -> Option<(&'a Member, Announcement)> {
-    let announcing =
-        directors(state, vip).filter_map(|it| Some((it.member, it.route?.announcement)));
-    announcing.filter(|(_, announcement)| *announcement != Announcement::Withdrawn).min_by_key(
-        |(member, announcement)| {
-            (Reverse(*announcement), state.routes().of(&vip.name, &member.name).map(|it| it.since))
-        },
-    )
+pub fn by_seniority<'a>(state: &'a State, vip: &'a Vip) -> Vec<&'a Member> {
+    let announces = |route: Route| route.announcement != Announcement::Withdrawn;
+    let announcing = directors(state, vip).filter(|it| it.route.is_some_and(announces));
+    let mut members: Vec<&Member> = announcing.map(|it| it.member).collect();
+    members.sort_by_key(|member| {
+        let recorded = state.routes().of(&vip.name, &member.name).unwrap_or_default();
+        (Reverse(recorded.route.announcement), recorded.since)
+    });
+    members
 }

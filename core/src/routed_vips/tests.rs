@@ -39,6 +39,23 @@ const fn sound(table: &GroupTable) -> Inputs<'_> {
 }
 
 #[test]
+fn the_order_rank_outlasts_a_lost_quorum_but_not_the_table() {
+    let (table, empty) = (table(), GroupTable::default());
+    let doubtful = Inputs { doubt: Some("no leader"), ..sound(&table) };
+    let mut announcer = Announcer::default();
+    for (inputs, rank) in [
+        (doubtful, OrderRank::NeverReady),
+        (sound(&table), OrderRank::Ready),
+        (doubtful, OrderRank::WasReady),
+        (doubtful, OrderRank::WasReady),
+        (sound(&empty), OrderRank::NeverReady),
+    ] {
+        announcer.step(at(1), &inputs);
+        assert_eq!(announcer.rank(), rank, "{inputs:?}");
+    }
+}
+
+#[test]
 fn doubt_makes_a_route_worse_and_never_withdraws_it() {
     use Announcement::{Ready, Spare, Withdrawn};
     let (table, drain) = (

@@ -9,16 +9,21 @@ use lvsmesh_tests::{eventually, pace, scaled};
 
 use super::{ALL, SOON, equal, lvsctl, open, start, weighs};
 
-#[test]
-fn connections_survive_a_death_and_a_return_without_sync() {
-    let mut fleet = start(20, "");
+/// Three ready directors whose order of real servers differs from that of a new table.
+fn fleet_with_history() -> RoutedFleet {
+    let fleet = start(20, "");
     let weighted = |count| (1..=count).map(|number| (number, 10 + u32::from(number) * 7 % 31));
-    // In two steps, so that the order in the kernel is not that of a fresh table.
     fleet.apply(&document("", "", "", weighted(20).skip(8)));
     fleet.apply(&document("", "", "", weighted(20)));
     lvsctl(&fleet, &format!("drain {}", real_server(5).1));
     weighs(&fleet, &ALL, 5, 0);
     fleet.all_ready();
+    fleet
+}
+
+#[test]
+fn connections_survive_a_death_and_a_return_without_sync() {
+    let mut fleet = fleet_with_history();
     let (mut connections, servers) = open(&fleet, 300);
     for name in ALL {
         eventually(&format!("{name} carries traffic"), SOON, || {
@@ -39,6 +44,45 @@ fn connections_survive_a_death_and_a_return_without_sync() {
     });
     fleet.network.routes_to(&[1, 2, 3]);
     assert_eq!(connections.survivors(&servers), 300, "after the return");
+}
+
+#[test]
+fn a_rebooted_director_is_not_followed_while_the_log_still_lists_it_as_ready() {
+    let mut fleet = fleet_with_history();
+    // Afterwards lvs-1 has been ready longest.
+    for name in ["lvs-2", "lvs-3"] {
+        lvsctl(&fleet, &format!("drain --director {name}"));
+    }
+    fleet.network.routes_to(&[1]);
+    for name in ["lvs-2", "lvs-3"] {
+        lvsctl(&fleet, &format!("undrain --director {name}"));
+    }
+    fleet.all_ready();
+    let (mut connections, servers) = open(&fleet, 300);
+    let order = |fleet: &RoutedFleet, name: &str| {
+        fleet.network.output(name, "awk '/Route/ { print $2 }' /proc/net/ip_vs")
+    };
+    let in_use = order(&fleet, "lvs-3");
+
+    // lvs-1 answers calls but cannot make any, so there is no quorum and the log stays as it is.
+    fleet.power_off(2);
+    fleet.power_off(1);
+    fleet.network.lab.on(
+        "lvs-1",
+        "nft 'add table ip cut; add chain ip cut out { type filter hook output priority 0; }; add rule ip cut out tcp dport 7400 drop'",
+    );
+    fleet.power_on(1);
+    weighs(&fleet, &["lvs-1"], 5, 0);
+    assert_ne!(order(&fleet, "lvs-1"), in_use);
+    pace::throughout("lvs-3 keeps its order", Duration::from_secs(30), || {
+        Some(order(&fleet, "lvs-3")).filter(|now| *now != in_use)
+    });
+
+    // With the quorum back, none is ready at first.
+    fleet.network.reconnect_agent("lvs-1");
+    fleet.power_on(2);
+    fleet.all_ready();
+    assert_eq!(connections.survivors(&servers), 300);
 }
 
 #[test]

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use super::*;
 use crate::command::{Announcement, Export, Route, RouteReport};
-use crate::routed_vips::{is_relieved, senior};
+use crate::routed_vips::{by_seniority, is_relieved};
 use crate::service_health::{Facts, Reason};
 
 fn document(directors: &[&str]) -> Document {
@@ -90,7 +90,7 @@ fn the_log_knows_who_announces_and_who_has_done_so_longest() {
         let (state, vip) = (&fleet.state, &fleet.state.document().vips[0]);
         (
             Facts::recorded(state).of_group("web"),
-            senior(state, vip).map(|(it, _)| it.id),
+            by_seniority(state, vip).first().map(|it| it.id),
             is_relieved(state, vip, LVS_1),
         )
     };
