@@ -293,7 +293,7 @@ fn all_warnings(
             lines.push(format!("VIP group {} has no holder", vip.name));
         } else if vip.authority != "lease" {
             lines.push(format!(
-                "DEGRADED: {} holds VIP group {} without a lease, by `no_quorum: {}`",
+                "DEGRADED: {} holds VIP group {} without a lease, as allowed by `no_quorum: {}`",
                 vip.holder, vip.name, vip.authority
             ));
         }
@@ -318,7 +318,7 @@ fn all_warnings(
                     && raft.voters.len() == 1
                     && raft.learners.contains(&member.id)
                 {
-                    lines.push(format!("director {name} gave up its vote when its agent stopped, and regains it on restart; it cannot take over without {}", status.leader));
+                    lines.push(format!("director {name} gave up its Raft vote when its agent stopped, and regains it on restart; it cannot take over while {} is down", status.leader));
                 }
             }
             None => lines.push(format!("node {name} ({address}) was not queried")),
@@ -375,7 +375,7 @@ fn all_warnings(
                 } else {
                     "an unknown node"
                 };
-                lines.push(format!("VIP group {}: its preference names {what}, {name}", vip.name));
+                lines.push(format!("VIP group {}: `preference` lists {what}: {name}", vip.name));
             }
         }
     }

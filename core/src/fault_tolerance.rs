@@ -62,7 +62,7 @@ impl fmt::Display for Outage {
         match self {
             Self::NoSuccessor => f.write_str("no other director can hold the VIPs"),
             Self::Unserved(group) => write!(f, "no other director can serve VIP group {group}"),
-            Self::NoMajority => f.write_str("no director would have a majority of working voters"),
+            Self::NoMajority => f.write_str("no director would reach a majority of the voters"),
         }
     }
 }

@@ -122,7 +122,7 @@ impl Feature {
             Self::OwnCa => return None,
             Self::LeaseKeyRotation => "rotation of the lease key when a node is removed",
             Self::Level4Keys => {
-                "url_file and format of webhooks; ca_file, cert_file and key_file for HTTPS; routes, rules, prefix lengths and virtual MACs of VIP groups; checks for single real servers"
+                "url_file and format of webhooks; ca_file, cert_file and key_file for HTTPS; routes, rules, prefix lengths and virtual MACs of VIP groups; health checks for individual real servers"
             }
             Self::UnhealthyInstances => {
                 "instances that a registry reports as unhealthy count as down"

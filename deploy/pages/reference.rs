@@ -58,7 +58,10 @@ pub(crate) fn commands(program: &Command) -> String {
         if !shared.is_empty() {
             let names = shared.iter().filter_map(|option| option.get_long());
             let names: Vec<String> = names.map(|name| format!("`--{name}`")).collect();
-            page += &format!("\nShared: {}.\n", names.join(", "));
+            page += &format!(
+                "\nAlso accepts the [shared options](#shared-options) {}.\n",
+                names.join(", ")
+            );
         }
     }
     page

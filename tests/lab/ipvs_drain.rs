@@ -25,7 +25,10 @@ fn a_drained_machine_loses_its_traffic_and_nobody_a_request() {
 
     let drain = ["drain", RS_1.0, "-m", "new kernel", "--wait", "--deadline", "2m"];
     let said = running.fleet.ctl.run(&drain).succeeded();
-    assert!(said.contains("192.168.3.3:80 gets no new connections, and has none left"), "{said}");
+    assert!(
+        said.contains("192.168.3.3:80 gets no new connections, and has no open connections left"),
+        "{said}"
+    );
     served(&[LVS_2.0]);
     let lost = client.requests().into_iter().filter(|request| request.answer.is_err());
     assert_eq!(lost.count(), 0, "nobody lost a request");

@@ -20,7 +20,7 @@ fn a_weight_is_explained_down_to_the_kernels_and_an_override_reaches_them() {
         });
         assert!(found.is_some(), "{why}: {expected:?} is not in\n{last}");
     };
-    let standby = "lvs-2   not in its IPVS table: a director that is also a real server for this VIP has the service only while it";
+    let standby = "lvs-2   not in its IPVS table: this director is also a real server for this VIP, so it has the IPVS service only while it";
     explained("it serves", &["new connections, with weight 3", "lvs-1   weight 3", standby]);
 
     let said = ctl.run(&["override", RS_1.0, "--weight", "7", "--for", "2h", "-m", "a trial"]);

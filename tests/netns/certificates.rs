@@ -63,7 +63,7 @@ fn a_node_changes_nothing_in_an_operators_place_and_once_removed_sees_nothing_ei
     });
     let refused = node.apply(&other.yaml(), &[]);
     assert_ne!(refused.code, 0, "{}", refused.out);
-    assert!(refused.err.contains("only operators may"), "{}", refused.err);
+    assert!(refused.err.contains("restricted to operators"), "{}", refused.err);
     // An agent on a realserver still passes on what an operator asks it for.
     let through = Lvsctl { endpoints: vec![format!("{}:7400", RS_1.1)], ..fleet.ctl.clone() };
     assert_eq!(through.apply(&other.yaml(), &[]).code, 0);

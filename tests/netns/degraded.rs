@@ -202,8 +202,11 @@ fn a_director_that_is_cut_off_is_named_and_refused_and_a_dead_network_is_an_outa
 fn a_stopped_director_of_a_strict_pair_gets_its_vote_back() {
     let mut cluster = Cluster::fleet("strict", false);
     cluster.stop(LVS_1.0);
-    let status =
-        cluster.until(LVS_2.0, "the status says so", warns("director lvs-1 gave up its vote when"));
+    let status = cluster.until(
+        LVS_2.0,
+        "the status says so",
+        warns("director lvs-1 gave up its Raft vote when"),
+    );
     assert!(status.quorum);
     cluster.start(LVS_1.0);
     cluster.settle();

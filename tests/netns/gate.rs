@@ -172,7 +172,7 @@ fn without_a_gate_it_is_said_why_and_a_standing_holder_is_ended_sooner() {
     assert_eq!(vip.ungated_reason, "`beat.gate` is false");
     let text = fleet.ctl.run(&["vip", "status"]).succeeded();
     assert!(text.contains("the eBPF egress filter is not active: `beat.gate` is false"), "{text}");
-    assert!(text.contains("hang: possible until the guard kills it"), "{text}");
+    assert!(text.contains("hang: possible until the guard kills the agent"), "{text}");
     assert!(!is_gated(&fleet, &holder));
 
     // Its kernel answers without it, so that its guard has no patience.

@@ -92,7 +92,7 @@ fn errors_and_warnings_name_their_cause() {
     assert!(said.contains("fleet created"), "{said}");
 
     let _applied = ctl.run(&["apply", "-f", &hashed]);
-    says(&["drain", "192.168.3.7"], "dh refuses new clients");
+    says(&["drain", "192.168.3.7"], "dh scheduler refuses new clients");
 }
 
 #[test]

@@ -119,7 +119,9 @@ impl Site {
         };
         self.fleet.until("the status says who has it", Duration::from_secs(30), |status| {
             assert_eq!(attached(), None);
-            status.complaints().contains("answers for 192.168.3.100 without VRRP adverts")
+            status
+                .complaints()
+                .contains("answers ARP or NDP for 192.168.3.100 but sends no VRRP adverts")
         });
         pace::throughout("the fleet claims nothing", Duration::from_secs(seconds), attached);
         let run = self.fleet.ctl.run(&["status"]);

@@ -127,7 +127,7 @@ fn an_operator_comes_and_goes(site: &Site) {
     let refused = hers.run("lvsctl token create");
     let text = String::from_utf8_lossy(&refused.stderr);
     assert_eq!(refused.status.code(), Some(9), "{text}");
-    let why = "operator/ada has the role editor, and this needs the role admin";
+    let why = "operator/ada has the role editor, but this operation requires the role admin";
     assert!(text.contains(why), "{text}");
     director.succeed(withdraw);
     let gone = within(Duration::from_secs(10), || (who().status.code() == Some(9)).then_some(()));

@@ -301,8 +301,7 @@ fn who_hears_of_no_arbiter_takes_nothing_and_holds_nothing() {
         status.quorum && status.vips.first().is_some_and(|vip| vip.authority == "lease")
     });
     site.fleet.kill(LVS_1.0);
-    let waits =
-        "no quorum; will take over if no host answers for the VIP and an arbiter is reachable";
+    let waits = "no quorum; will take over if no host answers ARP or NDP for the VIP and an arbiter is reachable";
     site.fleet.until("it says what it waits for", Duration::from_secs(40), |status| {
         status.warnings.iter().any(|line| line.contains(waits))
     });

@@ -275,7 +275,7 @@ pub(super) async fn remarks(fleet: &FleetHandle, document: &Document) -> Vec<Str
     warnings.extend(still_announced(&fleet.applied(), document));
     let before = implied_sysctls(fleet.applied().document());
     for (name, why) in implied_sysctls(document).into_iter().filter(|it| !before.contains(it)) {
-        warnings.push(format!("fleet.ipvs.sysctls: {name} is set to 1 {why}. It applies to every IPVS service on the directors; write 0 under `values` to keep it off"));
+        warnings.push(format!("fleet.ipvs.sysctls: {name} is set to 1 {why}. This sysctl affects every IPVS service on the directors; set it to 0 under `values` to keep it disabled"));
     }
     warnings.extend(on_voters(document, &fleet.applied(), &fleet.raft.status.borrow()));
     warnings

@@ -502,7 +502,7 @@ mod tests {
                 if let Err(refusal) = decision {
                     let least = least(&path).unwrap();
                     let text = format!(
-                        "operator/ada has the role {role}, and this needs the role {least}"
+                        "operator/ada has the role {role}, but this operation requires the role {least}"
                     );
                     assert_eq!(refusal.to_string(), text);
                 }

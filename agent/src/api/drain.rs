@@ -254,7 +254,9 @@ fn meant(
         Some(place) if back.is_empty() && !for_reboot => Err(CallError::NotThere {
             what: match (service.as_str(), &place.service) {
                 ("", _) | (_, Some(_)) => {
-                    format!("{what} is not drained individually; its whole address is drained")
+                    format!(
+                        "{what} is not drained individually; the drain applies to every real server at its IP address"
+                    )
                 }
                 (service, None) => {
                     format!("{what} is drained for all services, not only for service {service}")
@@ -329,7 +331,7 @@ mod tests {
         let port = count(&fleet.state, "192.168.3.3:80", true).unwrap_err();
         assert_eq!(
             port,
-            "192.168.3.3:80 is not drained individually; its whole address is drained"
+            "192.168.3.3:80 is not drained individually; the drain applies to every real server at its IP address"
         );
     }
 

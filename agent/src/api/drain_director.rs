@@ -58,7 +58,8 @@ async fn drain_here(
     if groups.is_empty() {
         return Err(CallError::NotThere {
             what: format!("{name} is not a director of any routed VIP group"),
-            hint: "`lvsctl failover` moves other VIP groups off their holder".to_owned(),
+            hint: "to move non-routed VIP groups to another director, run `lvsctl failover`"
+                .to_owned(),
         });
     }
     for vip in groups {

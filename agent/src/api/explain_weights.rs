@@ -265,7 +265,7 @@ fn weights(director: &Director, listens: &[ServiceKey], at: SocketAddr) -> Vec<v
         let reason = match listens.iter().any(|key| director.wanted.contains_key(key)) {
             true => "",
             false => {
-                "a director that is also a real server for this VIP has the service only while it holds the VIP"
+                "this director is also a real server for this VIP, so it has the IPVS service only while it holds the VIP"
             }
         };
         weights.push(v1::KernelWeight {
@@ -360,7 +360,7 @@ mod tests {
             };
             weights.map(told).collect::<Vec<_>>()
         };
-        let standby = "lvs-2 None 0 a director that is also a real server for this VIP has the service only while it holds the VIP";
+        let standby = "lvs-2 None 0 this director is also a real server for this VIP, so it has the IPVS service only while it holds the VIP";
         assert_eq!(told(3), ["lvs-1 Some(1) 7 should be 3", standby]);
         assert_eq!(told(102), ["lvs-1 None 0 should be 3", standby]);
         assert_eq!(told(9), ["lvs-1 Some(1) 7 should be absent", standby]);

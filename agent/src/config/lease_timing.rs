@@ -155,7 +155,7 @@ mod tests {
         ");
         insta::assert_snapshot!(error("promise_ms = 60\nbeat_ms = 25"), @r"
         agent.toml has 1 error:
-          beat.beat_ms: a heartbeat interval of 25ms is too long for a lease of 44ms: three may be lost before the release starts, 10ms before expiry, so the maximum is 8ms
+          beat.beat_ms: a heartbeat interval of 25ms is too long for a lease of 44ms: the holder must tolerate three lost heartbeats before it starts to release the VIPs (10ms before the lease expires), so the maximum is 8ms
         ");
         insta::assert_snapshot!(error("promise_ms = -1\nlease_ms = 900"), @r"
         agent.toml has 1 error:

@@ -81,14 +81,16 @@ fn command(words: Vec<String>, known: &[&str]) -> Result<Vec<String>, String> {
     let shell_text = after_shell.skip_while(|word| !is_c(word)).find(|word| !word.starts_with('-'));
     for placeholder in OF_CHECK.iter().chain(OF_NOTIFY) {
         if !known.contains(placeholder) && words.iter().any(|word| word.contains(placeholder)) {
-            return Err(format!("{placeholder} has no value in this kind of script"));
+            return Err(format!(
+                "the placeholder {placeholder} is not available in this kind of script"
+            ));
         }
         if program.contains(placeholder) {
             return Err(format!("{placeholder} cannot be part of the program's path"));
         }
         if shell_text.is_some_and(|text| text.contains(placeholder)) {
             return Err(format!(
-                "{placeholder} cannot be part of shell text; pass it as an argument: [\"sh\", \"-c\", \"check $1\", \"sh\", \"{placeholder}\"]"
+                "{placeholder} cannot be used inside a shell command string; pass it as an argument: [\"sh\", \"-c\", \"check $1\", \"sh\", \"{placeholder}\"]"
             ));
         }
     }

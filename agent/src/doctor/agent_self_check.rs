@@ -109,7 +109,7 @@ impl Doctor {
     fn unready(&self) -> Vec<Finding> {
         let checks = self.observer.checks.borrow().clone();
         let lines = [checks.warnings(), self.survival.borrow().warnings(&checks)].concat();
-        let remedy = "install the programs, files and kernel modules that the document needs on every director, or change the document";
+        let remedy = "on every director, install the programs, files and kernel modules that the document needs, or change the document";
         lines.into_iter().map(|what| Finding::warning(Check::Configuration, what, remedy)).collect()
     }
 

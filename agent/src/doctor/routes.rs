@@ -41,7 +41,7 @@ pub(super) fn examine(state: &State, node: &str, routes: &OwnRoutes) -> Vec<Find
         let bfd = if session.bfd == Bfd::Off {
             "has no BFD"
         } else {
-            "has BFD, but the router does not answer it"
+            "has BFD enabled, but the BFD session is not up"
         };
         let what = format!(
             "BGP session {} {bfd}: if this machine dies, the router sends it traffic until the hold timer expires",
@@ -63,7 +63,7 @@ fn of_route(RouteReport { group, route, reason }: &RouteReport) -> Option<Findin
         _ if route.export == Export::No => Some(Finding::fault(
             Check::Bgp,
             what,
-            "check that a session is established and exports the addresses of lvs-ready and lvs-spare",
+            "check that a BGP session is established and exports the addresses on the interfaces lvs-ready and lvs-spare",
         )),
         Announcement::Withdrawn => Some(Finding::fault(Check::Bgp, what, recovers)),
         Announcement::Spare => Some(Finding::warning(Check::Bgp, what, recovers)),

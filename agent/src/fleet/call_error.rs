@@ -47,10 +47,10 @@ pub enum CallError {
     #[error("{peer} is not a fleet member")]
     Stranger { peer: Peer },
     /// A node asks for what only an operator may.
-    #[error("{peer} may not do this: only operators may")]
+    #[error("{peer} is not authorized: this operation is restricted to operators")]
     NoOperator { peer: Peer },
     /// Whoever calls may not do that much.
-    #[error("{who} has the role {role}, and this needs the role {needed}")]
+    #[error("{who} has the role {role}, but this operation requires the role {needed}")]
     Role {
         /// `operator/ada`.
         who: String,
@@ -375,7 +375,7 @@ impl CallError {
             }
             Self::NoSuchCall { .. } => Some("the client and the agent have different versions; `lvsctl version` shows both".to_owned()),
             Self::NoOperator { .. } => Some(
-                "use an operator certificate; with the built-in CA, only directors accept it".to_owned(),
+                "use an operator certificate; if the fleet uses the built-in CA, also connect to a director, not a real server".to_owned(),
             ),
             Self::NoAuthority => Some(
                 "join with a certificate signed by the fleet's CA: set [tls] in agent.toml".to_owned(),
@@ -398,13 +398,13 @@ impl CallError {
             Self::Rejected(Rejection::Token(
                 TokenRefusal::Secret { .. } | TokenRefusal::Unknown { .. },
             )) => Some(
-                "check it for typos, or create a new one with `lvsctl token create`, as root on a director".to_owned(),
+                "check the token for typos, or create a new one with `lvsctl token create`, as root on a director".to_owned(),
             ),
             Self::NeedsToken | Self::Rejected(Rejection::Token(_)) => Some(
                 "`lvsctl token create`, as root on a director, prints a join command with a new token".to_owned(),
             ),
             Self::UnknownKey { .. } => Some(
-                "stop the agent there, run `lvs-agent leave`, and join again with a token from `lvsctl token create`".to_owned(),
+                "on that node, stop the agent, run `lvs-agent leave`, and join again with a token from `lvsctl token create`".to_owned(),
             ),
             Self::TooManyTries { seconds, .. } => Some(format!("try again in {seconds} s")),
             Self::NameTaken { .. } => Some(
@@ -435,7 +435,7 @@ impl CallError {
             Self::NoIpvs { hint, .. } => hint.clone(),
             Self::NoMember(non_member) => Some(non_member.hint().to_owned()),
             Self::NoLog { .. } => Some(
-                "use another agent with --endpoint, and check the disk here; this agent recovers automatically".to_owned(),
+                "use --endpoint to connect to another agent, and check this node's disk; its agent recovers automatically".to_owned(),
             ),
         }
     }

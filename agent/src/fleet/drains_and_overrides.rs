@@ -71,7 +71,7 @@ impl FleetHandle {
             reason: error.to_string(),
         })?;
         let name = &self.identity.name;
-        Ok(local.then(|| format!("the Raft log cannot commit, so for now this applies only on the holder {name}; the change is lost if that agent restarts before it is committed")))
+        Ok(local.then(|| format!("Raft cannot commit changes, so for now this change applies only on the holder {name}; it is lost if that agent restarts before the change is committed")))
     }
 }
 

@@ -60,7 +60,7 @@ impl NonMember {
     #[must_use]
     pub fn copy(id: NodeId, original: SocketAddr) -> Self {
         let reason = format!(
-            "node {id} is running at {original}; a second machine with the same identity has a copy of its disk"
+            "node {id} is already running at {original}; the second machine with this identity is a disk clone"
         );
         Self { kind: NonMemberKind::Copy, reason }
     }

@@ -47,7 +47,7 @@ impl OwnRoutes {
                 exports: !it.exports.is_disjoint(addresses),
             });
             let sessions_unknown = match &self.sessions {
-                None => "agent.toml names no routing daemon (`routing.bird` or `routing.frr`)"
+                None => "no routing daemon is configured in agent.toml (`routing.bird` or `routing.frr`)"
                     .to_owned(),
                 Some(read) => read.as_ref().err().cloned().unwrap_or_default(),
             };

@@ -261,7 +261,7 @@ pub(crate) fn uncommitted(commands: &[Command]) -> String {
             changes.push("weight changes from health checks".to_owned());
         }
     }
-    let line = "its Raft log cannot commit, so health checks, drains and overrides apply only on this node";
+    let line = "it cannot commit to the Raft log, so health check results, drains and overrides apply only on this node";
     match changes.len() {
         0 => line.to_owned(),
         1..=LISTED => format!("{line}: {}", changes.join("; ")),

@@ -78,8 +78,11 @@ impl AllowedPrograms {
             Some(Ok((_, group))) if *group == file.gid() => 0o010,
             Some(Ok(_)) => 0o001,
         };
-        (file.mode() & execute == 0)
-            .then(|| format!("check command `{name}`: its user may not execute {program}"))
+        (file.mode() & execute == 0).then(|| {
+            format!(
+                "check command `{name}`: the user it runs as has no permission to execute {program}"
+            )
+        })
     }
 
     /// The first line of a file that a document names.

@@ -67,8 +67,7 @@ impl OwnedError {
                 format!("check the owner and the mode of {}", path.display())
             }
             Self::Damaged { path, .. } => format!(
-                "move {} away and start again: the services it listed will be shown as foreign unless they are in the desired state, \
-                 and sysctls it would have restored stay as they are",
+                "move {} aside and restart the agent: the IPVS services listed in that file will be shown as foreign unless they are in the desired state, and the original sysctl values will not be restored",
                 path.display()
             ),
             Self::Newer { .. } => {

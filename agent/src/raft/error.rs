@@ -63,7 +63,9 @@ pub enum ProposeError {
     )]
     Configuration,
     /// A member might not be able to read the entry. Nothing happened.
-    #[error("the entry needs cluster version {needed}, and the fleet has {cluster_version}")]
+    #[error(
+        "the Raft log entry requires cluster version {needed}, but the fleet is at cluster version {cluster_version}"
+    )]
     NotFinalized {
         /// The entry's feature level.
         needed: u32,

@@ -102,7 +102,9 @@ fn placeholders_stay_out_of_shell_text() {
         Config::read(&text).err().map(|faults| faults[0].message.clone())
     };
     assert!(
-        fault("['timeout', '1', '/bin/sh', '-ec', 'nc {address}']").unwrap().contains("shell text")
+        fault("['timeout', '1', '/bin/sh', '-ec', 'nc {address}']")
+            .unwrap()
+            .contains("shell command string")
     );
     assert!(fault("['/opt/{port}']").unwrap().contains("program's path"));
     assert!(fault("['nc', '{state}']").unwrap().contains("no value"));

@@ -232,7 +232,7 @@ impl Registry for Dns {
         Ok(match answer.response_code {
             ResponseCode::NoError => Ok(()),
             ResponseCode::YXRRSet => Err("its name is an alias (CNAME)".to_owned()),
-            ResponseCode::ServFail if self.notes.len() >= 100 => Err("the DNS update failed, possibly because the fleet's index has more TXT records than the server allows for one name: in BIND, raise `max-records-per-type`".to_owned()),
+            ResponseCode::ServFail if self.notes.len() >= 100 => Err("the DNS update failed, possibly because the TXT records that list the fleet's published services exceed the server's limit for one name: in BIND, raise `max-records-per-type`".to_owned()),
             refusal => Err(format!("the DNS update was refused: {refusal}")),
         })
     }

@@ -273,10 +273,10 @@ fn deaf(unheard: &[String]) -> Vec<String> {
     match unheard {
         [] => vec![],
         [first] => vec![format!(
-            "no process listens on {first}, although this node is a real server for it"
+            "no process listens on {first}, although this node is a real server for that service"
         )],
         [first, more @ ..] => vec![format!(
-            "no process listens on {first} and {} more, although this node is a real server for them",
+            "no process listens on {first} and {} more, although this node is a real server for those services",
             more.len()
         )],
     }

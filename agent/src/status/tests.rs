@@ -237,8 +237,8 @@ fn what_is_wrong_is_told_in_one_line_each_most_urgent_first() {
     lvs-2: the table could not be read
     lvs-2: IPVS service tcp 192.0.2.9:25 is not managed by lvsmesh and is left unchanged
     lvs-2: 2 external kernel changes reverted since the agent started, last: service tcp 192.168.3.100:80 was removed
-    VIP group web: its preference names a node that is not a director, web-1
-    VIP group web: its preference names an unknown node, lvs-9
+    VIP group web: `preference` lists a node that is not a director: web-1
+    VIP group web: `preference` lists an unknown node: lvs-9
     ");
 }
 

@@ -74,7 +74,7 @@ pub enum TlsError {
     #[error("tls.cert {} lacks the DNS name `{SERVER_NAME}`, which other agents verify", path.display())]
     ServerName { path: PathBuf },
     /// Other agents could not connect to this one.
-    #[error("tls.cert {} may not be used by servers: its extended key usage has no `serverAuth`", path.display())]
+    #[error("tls.cert {} is not valid as a server certificate: its extended key usage lacks `serverAuth`", path.display())]
     Purpose { path: PathBuf },
     /// Certificate, key and authority do not match.
     #[error("tls.ca, tls.cert and tls.key do not match: {reason}")]

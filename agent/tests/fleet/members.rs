@@ -89,7 +89,7 @@ async fn a_copy_of_a_nodes_disk_is_refused_by_name_and_the_original_goes_on() {
     let before = term(&one).await;
 
     copy.run().await;
-    is_out(&copy, "n2", "copy", "node 2 is running at ").await;
+    is_out(&copy, "n2", "copy", "node 2 is already running at ").await;
     for agent in [&one, &two, &three] {
         let status = agent.until("all vote", |status| all_vote(status, 3)).await;
         assert_eq!(raft(&status, "n2"), Some("voter"), "{status:?}");
@@ -116,7 +116,7 @@ async fn a_copy_of_a_fleet_of_one_finds_the_original_before_it_elects_itself() {
     one.run().await;
     one.until("a leader", |status| status.quorum).await;
     copy.run().await;
-    is_out(&copy, "n1", "copy", "node 1 is running at ").await;
+    is_out(&copy, "n1", "copy", "node 1 is already running at ").await;
     assert!(!copy.log().contains("lease acquired"), "{}", copy.log());
     one.control().apply(apply(1, None)).await.unwrap();
 }

@@ -50,7 +50,7 @@ async fn roles_of_certificates_from_files_count_at_every_agent_and_those_without
     for agent in [&one, &two] {
         denied(
             agent::control(agent, Some(&tess)).apply(apply(2, None)).await,
-            "operator/tess has the role operator, and this needs the role editor",
+            "operator/tess has the role operator, but this operation requires the role editor",
         );
         let victor = fleet.operator_as("victor", "viewer");
         let mut victor = agent::control(agent, Some(&victor));
@@ -107,17 +107,26 @@ async fn a_real_server_changes_itself_alone_and_reads_no_secret() {
         if forwarded {
             denied(
                 thief.drain(request("admin", "n3")).await,
-                "may not do this: only operators may",
+                "is not authorized: this operation is restricted to operators",
             );
         }
         let request = Request::from_parts(ask("admin"), tonic::Extensions::new(), apply(9, None));
-        denied(thief.apply(request).await, "may not do this: only operators may");
+        denied(
+            thief.apply(request).await,
+            "is not authorized: this operation is restricted to operators",
+        );
         let secrets = SaveSnapshotRequest { stale: true };
         let request = Request::from_parts(ask("admin"), tonic::Extensions::new(), secrets);
-        denied(thief.save_snapshot(request).await, "may not do this: only operators may");
+        denied(
+            thief.save_snapshot(request).await,
+            "is not authorized: this operation is restricted to operators",
+        );
         let tokens = v1::ListTokensRequest {};
         let request = Request::from_parts(ask("admin"), tonic::Extensions::new(), tokens);
-        denied(thief.list_tokens(request).await, "may not do this: only operators may");
+        denied(
+            thief.list_tokens(request).await,
+            "is not authorized: this operation is restricted to operators",
+        );
     }
 
     // Its own maintenance it does itself, and does not undo what an operator did.
@@ -173,7 +182,7 @@ async fn operators_get_certificates_that_can_be_withdrawn_and_the_history_knows_
     assert!(may("Apply") && !may("CreateOperator"));
 
     asked.apply(listing([&one, &two])).await.unwrap();
-    denied(asked.create_token(v1::CreateTokenRequest::default()).await, "needs the role admin");
+    denied(asked.create_token(v1::CreateTokenRequest::default()).await, "requires the role admin");
     agent::control(&one, Some(&bob)).drain(drain("n2", false)).await.unwrap();
     let history = one.local().history(HistoryRequest { limit: 10 }).await.unwrap().into_inner();
     let last = &history.revisions[0];

@@ -93,7 +93,7 @@ pub(super) fn judge(modules: &BTreeMap<String, Presence>) -> Vec<Finding> {
             true => Finding::warning(
                 Check::Gate,
                 format!(
-                    "{what}, so the kernel cannot silence a hung holder whose lease has expired"
+                    "{what}, so the kernel cannot block VIP announcements from a hung holder whose lease has expired"
                 ),
                 remedy(module),
             ),

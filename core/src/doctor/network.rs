@@ -87,7 +87,7 @@ impl Foreign {
                 Check::Vrid,
                 format!("{what} and different settings: {misfit}"),
                 format!(
-                    "if it belongs to another cluster, change `vrrp.vrid` of vips/{group}; if the fleet is to replace it, match its settings"
+                    "if that router belongs to another cluster, change `vrrp.vrid` of vips/{group}; if the fleet is to replace that router, use the same VRRP settings"
                 ),
             ),
             None => Finding::warning(
@@ -134,7 +134,7 @@ pub(super) fn judge_vips(
         }
         findings.push(Finding::fault(
             Check::Vip,
-            format!("{}, so this machine answers for it even when it is not the holder", lodged(*address, interface)),
+            format!("{}, so this machine answers ARP or NDP for that VIP even when it is not the holder", lodged(*address, interface)),
             format!("stop that program, or run `ip address del {address}/{prefix} dev {interface}` and remove the address from the network configuration"),
         ));
     }

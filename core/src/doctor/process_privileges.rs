@@ -3,7 +3,7 @@
 use super::finding::{Check, Finding};
 
 /// What to do where the kernel refuses for lack of rights.
-pub const PRIVILEGES: &str = "lvs-agent needs CAP_NET_ADMIN and CAP_NET_RAW in the machine's own user namespace, and a writable /proc/sys/net: run it as root, keep the unit's `CapabilityBoundingSet=`, and give a container both";
+pub const PRIVILEGES: &str = "lvs-agent needs CAP_NET_ADMIN and CAP_NET_RAW in the host's user namespace, and a writable /proc/sys/net: run it as root, keep the systemd unit's `CapabilityBoundingSet=`, and in a container grant both capabilities";
 /// What the gate needs.
 pub const GATE: &str = "the filter needs Linux 5.8 or later, and CAP_BPF and `SystemCallFilter=bpf` in the systemd unit; `beat.gate = false` in agent.toml disables it";
 /// What lets the lease come first.
@@ -41,7 +41,7 @@ impl Process {
         }
         if let Some(reason) = &self.ungated {
             let what = format!(
-                "the eBPF egress filter is not active, so the kernel cannot silence a hung holder whose lease has expired: {reason}"
+                "the eBPF egress filter is not active, so the kernel cannot block VIP announcements from a hung holder whose lease has expired: {reason}"
             );
             findings.push(Finding::warning(Check::Gate, what, GATE));
         }

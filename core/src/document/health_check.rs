@@ -25,7 +25,7 @@ pub(crate) const CHECK: Object = Object { name: "Check", planned: &[], keys: &[
     Key::new("only", Kind::List(&Kind::Text("`ADDRESS:PORT`")), "The real servers that this check applies to").default("all"),
     Key::new("through", Kind::Word(&THROUGH), "`vip` sends the probe to the VIP on the real server, like client traffic. Only for connection-based checks; not with `forwarding: nat`").default("`address`"),
     Key::new("by", Kind::Word(&BY), "Where the check runs; not for `ping`").default("`director`"),
-    Key::new("source", Kind::Text("network or address"), "Probe from the director's address in this network, one of `addresses` in `agent.toml`; not for `command`, `file` and `ping`").default("as routed"),
+    Key::new("source", Kind::Text("network or address"), "Network that selects the probes' source address from `addresses` in the director's `agent.toml`; not for `command`, `file` and `ping`").default("as routed"),
     Key::new("fwmark", Kind::Number(&MARK), "Firewall mark of the probes; not for `command`, `file` and `ping`"),
     Key::new("interval", Kind::Duration(&INTERVAL), "Time between probes; keepalived's `delay_loop`").default("`6s`"),
     Key::new("timeout", Kind::Duration(&TIMEOUT), "Timeout of a probe").default("`3s`"),
@@ -239,7 +239,7 @@ pub(super) fn rules(path: &str, check: &Check, found: &mut Findings) {
         found
             .add(
                 format!("{path}.through"),
-                "cannot be combined with a probe by the real server's agent, which is always local",
+                "cannot be combined with `by: agent`: the real server's agent always probes locally",
             )
             .hint("remove it: the agent checks locally that its machine has the VIP");
     }

@@ -30,7 +30,7 @@ settings! {
     Key::new("quorum", Kind::Number(&sorry_pool::QUORUM), "Minimum total weight of healthy real servers for the pool to count as up").default("`1`");
     Key::new("hysteresis", Kind::Integer, "Margin around `quorum`: the pool goes down below `quorum` minus this, and recovers at `quorum` plus this. Must be less than `quorum`").default("`0`");
     Key::new("on_failure", Kind::Word(&ON_FAILURE), "What happens to a real server that fails its health check. `remove` ends its connections. `drain` keeps them, with weight 0").default("`remove`") => on_failure since 3;
-    Key::new("new_servers", Kind::Word(&NEW_SERVERS), "State of a new real server until its first check result. One that is up in another pool starts as up").default("`up`") => new_servers since 3;
+    Key::new("new_servers", Kind::Word(&NEW_SERVERS), "State of a new real server until its first check result. A real server that is already up in another pool starts as up").default("`up`") => new_servers since 3;
     Key::new("slow_start", Kind::Duration(&SLOW_START), "A recovered or undrained server reaches its weight in ten steps over this time") => slow_start since 3;
 }
 

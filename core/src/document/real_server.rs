@@ -19,7 +19,7 @@ pub(crate) const REAL_SERVER: Object = Object { name: "RealServer", planned: &[]
     Key::new("port", Kind::Number(&PORT_OR_ALL), "Port of the real server. Must equal the service's port, except with `nat`. Use 0 for a service on all ports").required(),
     Key::new("weight", Kind::Number(&WEIGHT), "Scheduling weight. A real server with weight 0 gets no new connections").default("`1`"),
     Key::new("upper_threshold", Kind::Number(&THRESHOLD), "Maximum number of connections. 0 is unlimited").default("`0`"),
-    Key::new("lower_threshold", Kind::Number(&THRESHOLD), "New connections resume below this number. 0 is three quarters of `upper_threshold`").default("`0`"),
+    Key::new("lower_threshold", Kind::Number(&THRESHOLD), "New connections resume below this number. With 0, IPVS uses three quarters of `upper_threshold`").default("`0`"),
     Key::new("forwarding", Kind::Word(&forwarding::FORWARDING), "Forwarding method for this real server").default("the service's"),
     Key::new("tunnel", Kind::Map(&forwarding::TUNNEL), "Tunnel settings. Requires `forwarding: tunnel` on this real server"),
 ] };

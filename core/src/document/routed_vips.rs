@@ -17,7 +17,7 @@ use crate::model::{
 #[rustfmt::skip]
 pub(crate) const ROUTED: Object = Object { name: "Routed", planned: &[], keys: &[
     Key::new("directors", Kind::List(&Kind::Name), "Directors that announce the group. They need not be voters").default("all"),
-    Key::new("unserved", Kind::Word(&UNSERVED), "What happens to an address without a serving real server. Use `withdraw` if another site announces it too").default("`announce`"),
+    Key::new("unserved", Kind::Word(&UNSERVED), "What happens to a VIP when no real server is serving it. Use `withdraw` if another site also announces the VIP").default("`announce`"),
     Key::new("warm_up", Kind::Duration(&WARM_UP), "How long a starting director announces only a spare (backup) route, while connection sync catches up").default("30s with `sync`, else 0s"),
 ] };
 
@@ -36,7 +36,7 @@ pub(super) const REFUSED: [(&str, &str); 9] = [
     ("preference", "all directors carry traffic; `routed.directors` selects them"),
     ("garp", "the router learns its addresses by BGP, not by ARP"),
     ("vrrp", "it has no holder and sends no VRRP adverts"),
-    ("arbiters", "BGP and BFD tell the router which directors it reaches"),
+    ("arbiters", "the router uses BGP and BFD to detect which directors are reachable"),
     ("unnumbered", "it has no interface"),
     ("routes", "it has no holder; put routes in the routing daemon's configuration"),
     ("rules", "it has no holder; put rules in the network configuration"),
@@ -120,13 +120,13 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
         }
         if service.scheduler != Scheduler::Mh && ipvs.sync.is_none() && !service.one_packet {
             found
-                .add(format!("{path}.scheduler"), format!("with {}, directors choose different real servers, so a connection breaks when the router moves it", service.scheduler.name()))
+                .add(format!("{path}.scheduler"), format!("with scheduler {}, directors choose different real servers, so a connection breaks when the router sends it to another director", service.scheduler.name()))
                 .hint("use `mh`, or set `fleet.ipvs.sync`");
         }
         if !service.persistence.timeout.is_zero() && service.flags.contains(&SchedulerFlag::MhPort)
         {
             found
-                .add(format!("{path}.flags"), "`mh-port` defeats `persistence` in a routed VIP group: a client's connections pass different directors")
+                .add(format!("{path}.flags"), "`mh-port` breaks `persistence` in a routed VIP group: a client's connections go through different directors")
                 .hint("remove `mh-port`");
         }
     }
@@ -150,7 +150,7 @@ pub fn routing_loops<'a>(
                 directors.get(&real_server.address).filter(|it| vip.routed.includes(it))
             {
                 found.add(format!("{at}.address"), routing_loop(director, vip)).hint(
-                    "remove it from the pool, or list the other directors in `routed.directors`",
+                    "remove this director from the pool, or list only the other directors in `routed.directors`",
                 );
             }
         }
@@ -161,7 +161,7 @@ pub fn routing_loops<'a>(
 /// Why a director of a routed group cannot be one of its real servers.
 pub(crate) fn routing_loop(director: &Member, vip: &Vip) -> String {
     format!(
-        "{} announces VIP group `{}`, so it cannot also be its real server: directors would forward packets to each other in a loop",
+        "{} announces VIP group `{}`, so it cannot also be a real server for that group: directors would forward packets to each other in a loop",
         director.name, vip.name
     )
 }

@@ -23,7 +23,7 @@ use crate::model::{
 pub(crate) const SERVICE: Object = Object { name: "Service", planned: &[], keys: &[
     Key::new("name", Kind::Name, "Name of the service").required(),
     Key::new("vip", Kind::Name, "Its VIP group").required(),
-    Key::new("addresses", Kind::List(&Kind::Text("address")), "Addresses of the group to listen on. Other services can use the same port on the others").default("all"),
+    Key::new("addresses", Kind::List(&Kind::Text("address")), "Addresses of the VIP group to listen on. Other services can use the same port on the group's other addresses").default("all"),
     Key::new("port", Kind::Number(&PORT_OR_ALL), "Port to listen on. 0 matches all ports and requires `persistence`").default("required, or `fwmark`"),
     Key::new("protocol", Kind::Word(&listen::PROTOCOL), "Protocol").default("`tcp`"),
     Key::new("fwmark", Kind::Number(&MARK), "Match packets with this firewall mark instead of a port"),
@@ -267,7 +267,7 @@ fn ports(service: &Service, pool: &Pool, index: usize, about: &[String], found: 
                     )
                 } else {
                     (
-                        format!("{port} is not the port of service `{}`, {asked}", service.name),
+                        format!("{port} is not the port of service `{}` ({asked})", service.name),
                         "only `forwarding: nat` translates ports",
                     )
                 }

@@ -342,7 +342,7 @@ fn limits_say_the_value_and_the_range() {
     vips[0].vrrp.auth: VRRP version 3 has no authentication; remove it, or set `version: 2`
     vips[0].vrrp.advert_interval: 15ms is not valid in VRRP version 3: expected 10ms to 40950ms in steps of 10ms
     vips[0].vrrp.advert_interval: 41s is not valid in VRRP version 3: expected 10ms to 40950ms in steps of 10ms
-    pools[0].real_servers[0].port: 0 is not the port of service `web`, 80; only `forwarding: nat` translates ports
+    pools[0].real_servers[0].port: 0 is not the port of service `web` (80); only `forwarding: nat` translates ports
     pools[0].real_servers[0].port: 70000 is outside 0 to 65535
     pools[0].real_servers[0].weight: 2147483648 is outside 0 to 2147483647
     pools[0].min_healthy: 65536 is outside 0 to 65535
@@ -398,7 +398,7 @@ fn sources_ask_for_what_they_need() {
     pools[0].discovery.dns.port: SRV records carry their own port; remove it
     pools[0].discovery.dns.weight: SRV records carry their own weight; remove it
     pools[0].discovery.dns.port: is missing: A records carry no port
-    pools[0].discovery.dns.port: 81 is not the port of service `web`, 80; only `forwarding: nat` translates ports
+    pools[0].discovery.dns.port: 81 is not the port of service `web` (80); only `forwarding: nat` translates ports
 
     pools[0].discovery.dns.record: invalid DNS record type "mx"; expected one of `srv`, `a`, `aaaa`
     pools[0].discovery.dns.name: "web..example" is not a DNS name; expected dot-separated labels of 1 to 63 letters, digits, `-` and `_`
@@ -465,7 +465,7 @@ fn objects_must_fit_together() {
     # pools.0.real_servers.1
     pools[0].real_servers[1]: 10.0.0.3:80 is already listed as pools[0].real_servers[0]
     # pools.0.real_servers.1
-    pools[0].real_servers[1].port: 8080 is not the port of service `web`, 80; only `forwarding: nat` translates ports
+    pools[0].real_servers[1].port: 8080 is not the port of service `web` (80); only `forwarding: nat` translates ports
     # pools.0.real_servers.1
     pools[0].real_servers[1].address: 192.0.2.100 is an address of VIP group `web`; use the real server's own address
     # pools.0.discovery

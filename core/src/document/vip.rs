@@ -19,7 +19,7 @@ use crate::model::{Attach, Document, Garp, Routed, Vip, Vrrp, text};
 #[rustfmt::skip]
 pub(crate) const VIP: Object = Object { name: "Vip", planned: &[], keys: &[
     Key::new("name", Kind::Name, "Name of the VIP group").required(),
-    Key::new("addresses", Kind::List(&Kind::Text("address")), "IPv4 and IPv6 addresses: 1 to 20, which is as many as keepalived reads from an advert, or up to 200 in a routed group. A prefix length gives the holder a route to that network; a routed group takes none. If all are IPv6, the first may be link-local: such an address appears in adverts but is not served").required(),
+    Key::new("addresses", Kind::List(&Kind::Text("address")), "IPv4 and IPv6 addresses: 1 to 20 (the most that keepalived reads from an advert), or up to 200 in a routed group. A prefix length gives the holder a route to that network, and is not allowed in a routed group. If all addresses are IPv6, the first may be link-local: it appears in adverts, but no service listens on it").required(),
     Key::new("excluded", Kind::List(&Kind::Text("address")), "Up to 200 more addresses that are left out of VRRP adverts, like `virtual_ipaddress_excluded`"),
     Key::new("interface", Kind::Text("1 to 15 bytes"), "Network interface for the VIPs on each director").default("required, unless routed"),
     Key::new("attach", Kind::Word(&ATTACH), "Whether the holder answers ARP and NDP for the addresses, or adds them to the interface, or all directors announce them by BGP").default("`responder`"),
@@ -37,7 +37,7 @@ pub(crate) const VIP: Object = Object { name: "Vip", planned: &[], keys: &[
 #[rustfmt::skip]
 pub(crate) const GARP: Object = Object { name: "Garp", planned: &[], keys: &[
     Key::new("repeat", Kind::Number(&GARP_REPEAT), "Number of announcements for each address after a failover").default("`9`"),
-    Key::new("refresh", Kind::Duration(&GARP_REFRESH), "Interval of later announcements. `0s` disables them").default("`30s`"),
+    Key::new("refresh", Kind::Duration(&GARP_REFRESH), "Interval between periodic announcements after the initial burst. `0s` disables them").default("`30s`"),
     Key::new("interval", Kind::Duration(&GARP_INTERVAL), "Minimum time between two announcements on the interface").default("`0s`"),
 ] };
 

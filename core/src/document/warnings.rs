@@ -95,7 +95,7 @@ fn failback(document: &Document) -> Option<String> {
     }
     match (fleet.failback, &fleet.ipvs.sync) {
         (Failback::Delayed(delay), None) if !document.services.is_empty() => Some(format!(
-            "fleet.failback: without `fleet.ipvs.sync`, the preferred director does not know the open connections; the VIPs move back after {} regardless",
+            "fleet.failback: without `fleet.ipvs.sync`, the preferred director has no IPVS entries for the open connections; the VIPs move back after {} regardless",
             text::duration(delay)
         )),
         (Failback::Immediate, Some(_)) => Some(
@@ -160,7 +160,7 @@ fn hashing(document: &Document) -> impl Iterator<Item = String> {
 #[must_use]
 pub fn refused_by_dh(service: &str) -> String {
     format!(
-        "dh refuses new clients of `{service}` while the real server that they hash to is drained or has weight 0"
+        "the dh scheduler refuses new clients of `{service}` while the real server that they hash to is drained or has weight 0"
     )
 }
 
@@ -206,7 +206,7 @@ fn unreachable(document: &Document) -> impl Iterator<Item = String> {
         let back = sorry.needed(true);
         (all < back).then(|| {
             format!(
-                "pools[{index}].hysteresis: the total weight of `{name}` is {all} but it recovers only at {back}: once `{other}` serves, it never switches back"
+                "pools[{index}].hysteresis: the total weight of `{name}` is {all}, but it needs {back} to recover: once the sorry pool `{other}` takes over, traffic never switches back"
             )
         })
     })
@@ -228,7 +228,7 @@ fn connections(document: &Document) -> Vec<String> {
                 return vec![];
             }
             vec![format!(
-                "fleet.ipvs.connections: open connections of {} will not survive a failover; `connections: keep`, with or without `sync`, keeps them",
+                "fleet.ipvs.connections: open connections of {} will not survive a failover; to preserve them, set `connections: keep`, with or without `sync`",
                 names(&lost)
             )]
         }
@@ -385,7 +385,7 @@ mod tests {
             )];
             advice(&document).concat()
         };
-        assert!(of(Scheduler::Dh, &[1]).contains("dh refuses new clients"));
+        assert!(of(Scheduler::Dh, &[1]).contains("dh scheduler refuses new clients"));
         assert!(of(Scheduler::Sh, &[300, 300]).contains("need 600 hash slots but sh has 256"));
         assert!(
             of(Scheduler::Mh, &[&[100; 99][..], &[99]].concat()).contains("need 4999 hash slots")
@@ -401,7 +401,7 @@ mod tests {
             (3, 0, None),
             (4, 0, Some("pools[0].quorum: the total weight of `web` is only 3")),
             (2, 1, None),
-            (3, 1, Some("recovers only at 4")),
+            (3, 1, Some("needs 4 to recover")),
         ];
         for (quorum, hysteresis, expected) in cases {
             let real_servers = vec![RealServer::new([10, 0, 0, 1].into(), 80, 3)];

@@ -263,7 +263,7 @@ pub fn listened(service: &Service, vip: &Vip) -> Vec<ServiceKey> {
 pub(super) fn stranded(at: SocketAddr) -> String {
     let version = if at.is_ipv6() { "IPv6" } else { "IPv4" };
     format!(
-        "it is {version}, but the service has no such VIP; only tunnels without connection synchronization can mix address families"
+        "it is {version}, but the service has no VIP of that address family; only tunnels without connection synchronization can mix address families"
     )
 }
 

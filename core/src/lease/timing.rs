@@ -117,7 +117,7 @@ pub enum RuleBroken {
     },
     /// Too few beats in a lease.
     #[error(
-        "a heartbeat interval of {beat:?} is too long for a lease of {lease:?}: three may be lost before the release starts, {RELEASE_MARGIN:?} before expiry, so the maximum is {most:?}"
+        "a heartbeat interval of {beat:?} is too long for a lease of {lease:?}: the holder must tolerate three lost heartbeats before it starts to release the VIPs ({RELEASE_MARGIN:?} before the lease expires), so the maximum is {most:?}"
     )]
     Beat {
         /// The beat.
@@ -313,7 +313,7 @@ mod tests {
         insta::assert_snapshot!(broken(59, 40, 7), @"invalid promise 59ms: expected 60ms to 2s; this is the failover timeout, and must leave time for three heartbeats and the removal of a VIP");
         insta::assert_snapshot!(broken(2001, 40, 7), @"invalid promise 2.001s: expected 60ms to 2s; this is the failover timeout, and must leave time for three heartbeats and the removal of a VIP");
         insta::assert_snapshot!(broken(200, 190, 25), @"a lease of 190ms could outlive a promise of 200ms: with 2 % clock drift and a send delay of 10ms, the maximum is 182ms");
-        insta::assert_snapshot!(broken(200, 170, 41), @"a heartbeat interval of 41ms is too long for a lease of 170ms: three may be lost before the release starts, 10ms before expiry, so the maximum is 40ms");
+        insta::assert_snapshot!(broken(200, 170, 41), @"a heartbeat interval of 41ms is too long for a lease of 170ms: the holder must tolerate three lost heartbeats before it starts to release the VIPs (10ms before the lease expires), so the maximum is 40ms");
         insta::assert_snapshot!(broken(200, 170, 1), @"invalid heartbeat interval 1ms: expected at least 2ms");
     }
 

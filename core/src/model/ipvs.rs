@@ -160,7 +160,7 @@ const MODE: (i64, i64) = (0, 3);
 pub const SETTINGS: [Setting; 28] = [
     setting("am_droprate",               INT,            10,   None,    "Drop rate of drop_packet in mode 3: one packet in this many"),
     setting("amemthresh",                INT,            1024, None,    "Free memory pages below which the automatic defences start"),
-    setting("backup_only",               SWITCH,         0,    Some(1), "1 stops a backup director from scheduling, which prevents packet loops on nodes with both roles"),
+    setting("backup_only",               SWITCH,         0,    Some(1), "1 stops a backup director from scheduling, which prevents packet loops on nodes that are both director and real server"),
     setting("cache_bypass",              SWITCH,         0,    None,    "1 forwards packets to their original destination if no real server is available; only for transparent caches"),
     setting("conn_reuse_mode",           (0, 7),         1,    None,    "1 reschedules a connection when a client reuses its port"),
     setting("conntrack",                 SWITCH,         0,    None,    "1 creates a conntrack entry for each connection; needed for masquerading"),

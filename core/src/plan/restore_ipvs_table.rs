@@ -36,16 +36,17 @@ pub fn restore(observed: &Table, saved: &Table, ours: &BTreeSet<ServiceKey>) -> 
         match found {
             None => out.actions.push(TableAction::AddService(key, wanted.spec.clone())),
             Some(found) if found.spec == wanted.spec => out.standing += 1,
-            Some(found) => out
-                .kept
-                .push(format!("{key}: exists as `{}`, was saved as `{}`", found.spec, wanted.spec)),
+            Some(found) => out.kept.push(format!(
+                "{key}: the kernel has `{}`, but the file has `{}`",
+                found.spec, wanted.spec
+            )),
         }
         for (&real, settings) in &wanted.destinations {
             match found.and_then(|found| found.destinations.get(&real)) {
                 None => out.actions.push(TableAction::AddDestination(key, real, *settings)),
                 Some(found) if found == settings => out.standing += 1,
                 Some(found) => out.kept.push(format!(
-                    "{real} of {key}: exists as `{found}`, was saved as `{settings}`"
+                    "{real} of {key}: the kernel has `{found}`, but the file has `{settings}`"
                 )),
             }
         }
@@ -120,8 +121,8 @@ mod tests {
         assert_eq!(
             restoration.kept,
             [
-                "tcp 192.0.2.9:80: exists as `wlc`, was saved as `rr`",
-                "198.51.100.1:80 of tcp 192.0.2.9:80: exists as `weight 5, route`, was saved as `weight 3, route`",
+                "tcp 192.0.2.9:80: the kernel has `wlc`, but the file has `rr`",
+                "198.51.100.1:80 of tcp 192.0.2.9:80: the kernel has `weight 5, route`, but the file has `weight 3, route`",
             ]
         );
     }

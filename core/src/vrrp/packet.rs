@@ -67,7 +67,7 @@ pub enum DecodeError {
         have: usize,
     },
     /// Not as long as its header says.
-    #[error("packet has {have} bytes, its address count makes it {expected}")]
+    #[error("packet has {have} bytes, but its address count requires {expected}")]
     Length {
         /// Bytes received.
         have: usize,

@@ -181,9 +181,9 @@ impl Drain {
         let alone = self.alone;
         show(format, &drained, || {
             if drained.is_empty() {
-                return format!("no pool has {what}\n");
+                return format!("{what} is not in any pool\n");
             }
-            let end = if waited { ", and has none left" } else { "" };
+            let end = if waited { ", and has no open connections left" } else { "" };
             format!(
                 "{} gets no new connections{}{end}; undo with `lvsctl undrain {what}{}`\n",
                 drained.join(", "),

@@ -234,7 +234,7 @@ fn merge(document: &Document, file: &Value, name: &str) -> Result<Document, Fail
         let known = list_of(&mut tree, list);
         for object in objects {
             let Some(own) = named(object) else {
-                return Err(refused(format!("one of its {list} has no name")));
+                return Err(refused(format!("an entry of `{list}` has no name")));
             };
             given.push((list, own));
             match known.iter_mut().find(|known| is_named(known, own)) {

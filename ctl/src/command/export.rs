@@ -106,6 +106,9 @@ fn is_preferred(document: &Document, node: &str) -> Result<(), Failure> {
     if preferred.is_empty() || preferred.contains(&node) {
         return Ok(());
     }
-    Err(Failure::new(Exit::NotFound, format!("no VIP group prefers `{node}`"))
-        .hint(format!("--node must be in `vips[].preference`: one of {}", preferred.join(", "))))
+    Err(Failure::new(
+        Exit::NotFound,
+        format!("`{node}` is not a preferred director of any VIP group"),
+    )
+    .hint(format!("--node must be in `vips[].preference`: one of {}", preferred.join(", "))))
 }

@@ -125,7 +125,7 @@ async fn remove(
         let announced = match answer.still_announced.as_slice() {
             [] => String::new(),
             groups => format!(
-                "warning: its agent was unreachable, so it may announce a spare (backup) route to VIP group {} until then\n",
+                "warning: the node's agent was unreachable, so it may announce a spare (backup) route to VIP group {} until you run `lvs-agent leave` on it\n",
                 groups.join(", ")
             ),
         };

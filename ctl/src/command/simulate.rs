@@ -118,7 +118,7 @@ async fn members(options: &Options) -> Result<Vec<Machine>, Failure> {
         .await
         .map_err(|failure| match failure.hint {
             Some(_) => failure,
-            None => failure.hint("define the nodes with --node; no agent is contacted then"),
+            None => failure.hint("define the nodes with --node to simulate without an agent"),
         })?;
     let machine = |node: v1::NodeStatus| Machine {
         name: node.name,

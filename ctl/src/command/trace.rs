@@ -17,7 +17,7 @@ Examples:
 
 /// Show the timeline of a change on each node.
 ///
-/// Agents keep the last 200 changes since they started. No OTLP collector is needed.
+/// Each agent keeps the traces of the last 200 changes in memory. No OTLP collector is needed.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Trace {

@@ -178,7 +178,7 @@ fn table(answer: &v1::ApplyResponse, group: &str, coexist: Coexist, priority: u8
     }
     text += &match coexist {
         Coexist::Contest => format!(
-            "the holder advertises `{group}` with priority {priority}, and takes its addresses when the other VRRP router steps down; `lvsctl status` warns if it does not\n"
+            "the holder advertises `{group}` with priority {priority}, and takes over the VIPs when the other VRRP router steps down; `lvsctl status` warns if that router remains master\n"
         ),
         Coexist::Yield => {
             format!(

@@ -34,7 +34,7 @@ pub(crate) fn page(answer: &ListCertificatesResponse) -> String {
 fn progress(rotation: &Rotation) -> String {
     let (from, to) = (short(&rotation.from), short(&rotation.to));
     let step = match rotation.step.as_str() {
-        "trust" => format!("step 1 of 2, distributing trust in {to}"),
+        "trust" => format!("step 1 of 2, adding {to} to the trusted CAs of every node"),
         _ => format!("step 2 of 2, reissuing all certificates from {to}"),
     };
     let (since, author) = (time(rotation.begun_unix_ms), &rotation.author);
@@ -164,7 +164,7 @@ mod tests {
         };
         insta::assert_snapshot!(page(&answer), @r"
         certificates are issued and renewed by the built-in CA
-        CA newaaaaa is replacing oldaaaaa, started 2025-12-31T23:59:59Z by local/lvs-1: step 1 of 2, distributing trust in newaaaaa
+        CA newaaaaa is replacing oldaaaaa, started 2025-12-31T23:59:59Z by local/lvs-1: step 1 of 2, adding newaaaaa to the trusted CAs of every node
           waiting for web-2: it is unreachable
 
         CA        NAME                  EXPIRES               TRUSTED BY           KEY ON

@@ -17,7 +17,11 @@ pub(crate) fn table(made: &Simulation) -> String {
     let mut text = if *all_routed { String::new() } else { format!("holder  {holder}\n") };
     text += &format!("voters  {living} of {voters} alive\n");
     for (group, directors) in routed {
-        let spare = if *living > voters / 2 { "" } else { ", as spare: there is no quorum" };
+        let spare = if *living > voters / 2 {
+            ""
+        } else {
+            ", with a lower preference (spare): there is no quorum"
+        };
         text += &match directors.as_slice() {
             [] => format!("routed  {group}: no director announces it\n"),
             directors => format!("routed  {group}: announced by {}{spare}\n", directors.join(", ")),

@@ -142,7 +142,7 @@ fn build(
                 // Only the VRID matters here; a copy of all addresses for each part would be quadratic.
                 taken.push(Group::bare(&group.name, &group.interface, vrrp.vrid, group.origin));
                 report.remark(format!(
-                    "{}: too many addresses for one VIP group; {} of them became a group with VRID {}, which no other router on that network may use",
+                    "{}: too many addresses for one VIP group; {} of them were moved to a new group with VRID {}, which no other router on that network may use",
                     group.name,
                     addresses.len(),
                     vrrp.vrid

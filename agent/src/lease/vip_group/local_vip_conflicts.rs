@@ -42,7 +42,7 @@ impl Group {
     pub(super) fn describe_lodger(&self) -> Option<String> {
         let (vip, group, interface) = (self.lodged?, &self.vip.name, &self.vip.interface);
         let then = if self.is_attached() {
-            "stop that program: on the same machine, it cannot receive the agent's VRRP adverts"
+            "stop that program: it cannot receive the agent's VRRP adverts because both run on the same machine"
         } else {
             "this node will not take over this group's VIPs until that address is removed"
         };

@@ -87,7 +87,7 @@ impl Group {
     pub(super) fn complain(&self, trouble: &str, tools: &Resources<'_>) {
         tools.counters.emission_errors.add();
         if self.trouble.as_deref() != Some(trouble) {
-            tracing::error!(vip = %self.vip.name, interface = %self.vip.interface, error = %trouble, "cannot claim, announce or answer for a VIP");
+            tracing::error!(vip = %self.vip.name, interface = %self.vip.interface, error = %trouble, "cannot claim or announce a VIP, or answer ARP or NDP requests for it");
         }
     }
 

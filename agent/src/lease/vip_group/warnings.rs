@@ -66,13 +66,13 @@ impl Group {
             && segment.is_alone()
         {
             lines.push(format!(
-                "vips/{group}: unicast adverts have no recipient: no other director has an address of their family, and `unicast_peers` is empty"
+                "vips/{group}: unicast VRRP adverts have no recipient: no other director has an address in the same address family, and `unicast_peers` is empty"
             ));
         }
         if let Some(sighting) = self.sighting.filter(|_| self.coexist.is_occupied()) {
             let ForeignClaim { address, mac } = sighting;
             lines.push(format!(
-                "vips/{group}: {} answers for {address} without VRRP adverts; not claiming the VIPs until it stops",
+                "vips/{group}: {} answers ARP or NDP for {address} but sends no VRRP adverts; not claiming the VIPs until it stops answering",
                 Hex(mac)
             ));
         }
@@ -111,7 +111,7 @@ impl Group {
             let arbiters: Vec<_> =
                 segment.interface.arbiters.iter().map(ToString::to_string).collect();
             outlook.faults.push(format!(
-                "vips/{}: no quorum; will take over if no host answers for the VIP and an arbiter is reachable ({})",
+                "vips/{}: no quorum; will take over if no host answers ARP or NDP for the VIP and an arbiter is reachable ({})",
                 self.vip.name,
                 arbiters.join(", ")
             ));

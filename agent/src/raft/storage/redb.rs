@@ -382,7 +382,7 @@ fn read_outline(db: &Database, path: &Path) -> Result<Outline, StoreError> {
         let expected = outline.last_index() + 1;
         if index.value() != expected || entry.index != expected {
             return Err(damaged(format!(
-                "found entry {} (labelled {}) where entry {expected} was expected",
+                "found an entry with key {} and index {} where entry {expected} was expected",
                 index.value(),
                 entry.index
             )));

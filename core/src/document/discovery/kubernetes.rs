@@ -13,11 +13,11 @@ use crate::model::KubernetesSource;
 #[rustfmt::skip]
 pub(crate) const KUBERNETES_SOURCE: Object = Object { name: "KubernetesSource", planned: &[], keys: &[
     Key::new("service", Kind::Text("DNS name"), "Service name").required(),
-    Key::new("namespace", Kind::Text("DNS name"), "Namespace").default("the pod's, or `default`"),
+    Key::new("namespace", Kind::Text("DNS name"), "Namespace").default("the pod's namespace, or `default`"),
     Key::new("port", Kind::Text("name"), "Name of the service's port").default("the only one"),
     Key::new("url", Kind::Text("URL"), "API server. Required outside a pod").default("the pod's"),
     Key::new("token_file", Kind::SecretFile, "File containing a bearer token with `list` and `watch` permissions on `endpointslices`").default("the pod's"),
-    Key::new("ca_file", Kind::SecretFile, "CA certificates, PEM").default("the pod's, or the system's"),
+    Key::new("ca_file", Kind::SecretFile, "CA certificates, PEM").default("the pod's CA, or the system CAs"),
     keys::VERIFY,
     keys::CERT_FILE,
     keys::KEY_FILE,

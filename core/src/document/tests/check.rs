@@ -65,7 +65,7 @@ fn each_kind_has_the_keys_that_it_makes_use_of() {
         (tree!({ kind: "http", headers: [{ name: "a" }] }), "headers[0].value: is missing; set `value` or `value_file`"),
         (tree!({ kind: "udp", through: "vip" }),    "through: only valid for checks of kind `tcp`, `tls`, `http`, `https`, `smtp`, `grpc` and `grpcs`; remove it"),
         (tree!({ kind: "ping", by: "agent" }),      "by: only valid for checks of kind `tcp`, `tls`, `http`, `https`, `command`, `file`, `dns`, `smtp`, `udp`, `grpc` and `grpcs`; remove it"),
-        (tree!({ kind: "tcp", by: "agent", through: "vip" }), "through: cannot be combined with a probe by the real server's agent, which is always local; remove it: the agent checks locally that its machine has the VIP"),
+        (tree!({ kind: "tcp", by: "agent", through: "vip" }), "through: cannot be combined with `by: agent`: the real server's agent always probes locally; remove it: the agent checks locally that its machine has the VIP"),
         (tree!({ kind: "file" }),                   "file: is missing"),
         (tree!({ kind: "file", file: "out" }),      "file: \"out\" is not an absolute path"),
         (tree!({ kind: "tcp", source: "eth1" }),    "source: invalid network \"eth1\"; use CIDR notation, such as `10.1.0.0/16`"),

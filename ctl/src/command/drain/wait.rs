@@ -54,7 +54,7 @@ pub(in crate::command) async fn settle(
                 }
                 if last.is_none() {
                     tell(
-                        "`lvsctl ipvs conns` shows their state; with direct routing, a connection that the real server has reset counts until it expires",
+                        "`lvsctl ipvs conns` shows the state of the remaining connections; with direct routing, a connection that the real server has reset counts until it expires",
                     );
                 }
                 last = Some(left);

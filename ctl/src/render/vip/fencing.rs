@@ -36,14 +36,14 @@ pub(super) fn fences(attach: Attach, seen: &VipStatus) -> Vec<String> {
         (Attach::Routed, _) => &[],
         (Attach::Responder, _) => &[
             "only the agent answers ARP and NDP for the VIP, so a dead, stopped or isolated agent stays silent",
-            "the guard process sends a priority-0 advert for a dead agent, and kills one that hangs for a second or one lease, whichever is longer",
+            "the guard process sends a priority-0 advert if the agent dies, and kills an agent that hangs for one second or one lease duration, whichever is longer",
         ],
         (Attach::Address, true) => &[
-            "the guard process removes the address for a dead agent, and kills one that hangs for a second or one lease, whichever is longer",
+            "the guard process removes the address if the agent dies, and kills an agent that hangs for one second or one lease duration, whichever is longer",
             "the kernel removes the address after 2 s unless the agent renews it, which it does twice a second",
         ],
         (Attach::Address, false) => &[
-            "the guard process removes the address for a dead agent, and kills one that hangs for one lease",
+            "the guard process removes the address if the agent dies, and kills an agent that hangs for one lease duration",
             "the kernel removes the address after 2 s unless the agent renews it, which it does twice a second",
         ],
     };
@@ -58,18 +58,18 @@ pub(super) fn overlap(attach: Attach, gated: bool, policy: Policy) -> Vec<&'stat
             "partition that leaves a majority, power loss, clock drift up to 2 %: not possible"
         }
     };
-    let paused = "paused virtual machine: possible for the rest of its lease, or until it hears the new holder";
+    let paused = "paused virtual machine: possible for the rest of its lease, or until it detects the new holder";
     let own: &[&str] = match (attach, gated) {
         (Attach::Routed, _) => return Vec::new(),
         (Attach::Responder | Attach::Address, true) => &[
-            "crash, with or without the guard: not possible; hang: not possible on the VIP's interface",
+            "agent crash, even if the guard process also crashes: not possible; agent hang: not possible on the VIP's interface",
         ],
         (Attach::Responder, false) => {
-            &["crash: not possible; hang: at most one reply that was in flight"]
+            &["agent crash: not possible; agent hang: at most one reply that was in flight"]
         }
         (Attach::Address, false) => &[
-            "agent crash: not possible while the guard runs; agent hang: possible until the guard kills it after one lease",
-            "crash together with the guard: possible until the address expires, at most 3 s",
+            "agent crash: not possible while the guard process runs; agent hang: possible until the guard kills the agent after one lease duration",
+            "crash of both the agent and the guard process: possible until the address expires, at most 3 s",
         ],
     };
     [&[partition], own, &[paused]].concat()
@@ -106,12 +106,12 @@ pub(super) fn without_quorum(policy: NoQuorum, status: &StatusResponse) -> Vec<S
         Policy::Sticky => &[
             "the holder keeps the VIP while an arbiter is reachable and it detects no holder with a lease, no higher-priority advert and no other host answering for the VIP",
             "no other director takes the VIP",
-            "if the client network is also partitioned, a director on each side may answer until it heals",
+            "if the client network is also partitioned, a director on each side may answer for the VIP until the partition heals",
         ],
         Policy::Vrrp => &[
             "the holder keeps the VIP while an arbiter is reachable and it detects no holder with a lease, no higher-priority advert and no other host answering for the VIP",
             "another director takes the VIP if an arbiter is reachable and it detects no quorum, no holder and no host answering for the VIP",
-            "if the client network is also partitioned, a director on each side may answer until it heals",
+            "if the client network is also partitioned, a director on each side may answer for the VIP until the partition heals",
         ],
     };
     std::iter::once(first).chain(promises.iter().map(ToString::to_string)).collect()
@@ -122,7 +122,7 @@ pub(super) fn failback(policy: Failback, waiting: Option<&FailbackStatus>) -> St
     let promised = match policy {
         Failback::Never => "never: the VIPs stay where they are".to_owned(),
         Failback::Delayed(delay) => format!(
-            "delayed: to a preferred director that has been eligible for {}",
+            "delayed: the VIPs move back to a preferred director that has been eligible for {}",
             text::duration(delay)
         ),
         Failback::Immediate => {

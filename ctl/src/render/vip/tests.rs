@@ -48,10 +48,10 @@ fn a_group_is_shown_with_its_fences() {
       failover        an unresponsive holder is replaced after 200 ms
       fencing         the holder's agent checks its lease before each reply, announcement and advert
                       only the agent answers ARP and NDP for the VIP, so a dead, stopped or isolated agent stays silent
-                      the guard process sends a priority-0 advert for a dead agent, and kills one that hangs for a second or one lease, whichever is longer
+                      the guard process sends a priority-0 advert if the agent dies, and kills an agent that hangs for one second or one lease duration, whichever is longer
       split brain     partition, power loss, clock drift up to 2 %: not possible
-                      crash: not possible; hang: at most one reply that was in flight
-                      paused virtual machine: possible for the rest of its lease, or until it hears the new holder
+                      agent crash: not possible; agent hang: at most one reply that was in flight
+                      paused virtual machine: possible for the rest of its lease, or until it detects the new holder
       no quorum       strict:
                       the VIPs go down
       failback        never: the VIPs stay where they are
@@ -116,7 +116,7 @@ fn a_move_back_says_what_it_waits_for() {
     let policy = Failback::Delayed(std::time::Duration::from_secs(60));
     assert_eq!(
         failback(policy, Some(&waiting("time", 41_001, ""))),
-        "delayed: to a preferred director that has been eligible for 1m; failback to lvs-1 in 42 s"
+        "delayed: the VIPs move back to a preferred director that has been eligible for 1m; failback to lvs-1 in 42 s"
     );
 }
 
@@ -129,8 +129,8 @@ fn a_gate_promises_the_same_for_both_ways_to_attach() {
         let text = table(&document, &status, &groups(&document, &status, None));
         for line in [
             "fencing         the holder's kernel drops ARP and NDP replies, announcements and adverts on the VIP's interface once the lease expires",
-            "crash, with or without the guard: not possible; hang: not possible on the VIP's interface\n",
-            "kills one that hangs for a second or one lease",
+            "agent crash, even if the guard process also crashes: not possible; agent hang: not possible on the VIP's interface\n",
+            "kills an agent that hangs for one second or one lease",
         ] {
             assert!(text.contains(line), "{attach}: {text}");
         }
@@ -141,7 +141,7 @@ fn a_gate_promises_the_same_for_both_ways_to_attach() {
     let text = table(&document, &status, &groups(&document, &status, None));
     let line = "fencing         the eBPF egress filter is not active: `beat.gate` is false";
     assert!(text.contains(line), "{text}");
-    assert!(text.contains("kills one that hangs for one lease\n"), "{text}");
+    assert!(text.contains("kills an agent that hangs for one lease duration\n"), "{text}");
 }
 
 #[test]
@@ -150,7 +150,9 @@ fn an_address_that_its_kernel_answers_for_promises_less() {
     let text = table(&document, &status, &groups(&document, &status, Some("web")));
     assert!(text.contains("web  none        7      -  kernel"), "{text}");
     assert!(
-        text.contains("crash together with the guard: possible until the address expires"),
+        text.contains(
+            "crash of both the agent and the guard process: possible until the address expires"
+        ),
         "{text}"
     );
     assert!(groups(&document, &status, Some("wbe")).is_empty());

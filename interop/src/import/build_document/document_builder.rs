@@ -124,7 +124,7 @@ impl BuiltDocument {
             if another {
                 let name = &vip.name;
                 let why = format!(
-                    "the service was assigned to VIP group {name}; all groups move together"
+                    "the service was assigned to VIP group {name}; all VIP groups fail over together"
                 );
                 outcomes.changed(entry.listen, why);
             }

@@ -26,7 +26,7 @@ pub(super) fn directors(directors: &[Director], document: &Document) -> Vec<Stri
     }
     lines.extend(links(directors));
     if document.fleet.no_quorum == NoQuorum::VrrpFallback {
-        lines.push("`fleet.no_quorum: vrrp-fallback` lets the last director hold the VIPs, as keepalived does; `strict` rules out a split brain, and needs a majority".to_owned());
+        lines.push("`fleet.no_quorum: vrrp-fallback` lets the last surviving director hold the VIPs, as keepalived does; `strict` rules out a split brain, and needs a majority".to_owned());
     }
     let tracked: BTreeSet<&String> = directors.iter().flat_map(|it| it.track.names()).collect();
     if !tracked.is_empty() {
@@ -40,7 +40,7 @@ pub(super) fn directors(directors: &[Director], document: &Document) -> Vec<Stri
     let scripts = directors.iter().any(|it| !it.notifies.is_empty() || !it.track.script.is_empty());
     if !on_lo.is_empty() && (scripts || document.vips.iter().any(|vip| vip.vrrp.virtual_mac)) {
         lines.push(format!(
-            "the VIPs of {} are on `lo` of every director: `ip address` shows them on a standby too, and programs there reach their own machine",
+            "the VIPs of {} are on `lo` of every director: `ip address` shows them on a standby too, and connections from a standby to these VIPs are delivered locally",
             some(&on_lo)
         ));
     }

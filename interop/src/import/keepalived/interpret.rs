@@ -172,10 +172,8 @@ fn fifo(node: &Node, director: &mut Director, outcomes: &mut Outcomes) {
             .unsupported(node.id, "`notify.fifo` must be one absolute path outside /tmp");
     };
     if node.keyword() != "notify_fifo" || node.value(2).is_some() {
-        outcomes.differs(
-            node.id,
-            "the FIFO gets both instance and server events, and only root can read it",
-        );
+        outcomes
+            .differs(node.id, "the FIFO gets both VRRP and LVS events, and only root can read it");
     }
     director.fifo = Some(path.to_owned());
 }

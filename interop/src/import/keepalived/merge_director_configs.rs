@@ -184,7 +184,7 @@ fn gather(
     let garp = |instance: &Instance| {
         let Garp { repeat, refresh, interval } = instance.garp;
         let [refresh, interval] = [refresh, interval].map(text::duration);
-        format!("{repeat} times, again after {refresh}, {interval} apart")
+        format!("sent {repeat} times, refreshed every {refresh}, at least {interval} apart")
     };
     note("gratuitous ARP", garp(instance), garp(known));
     let routing = |of: &Instance| {
@@ -318,7 +318,8 @@ impl Entries {
         if !differences.is_empty() {
             let first = places.name(known.origin);
             let text = differences.join("; ");
-            let why = format!("{first} is used instead; this one differs: {text}");
+            let why =
+                format!("the definition at {first} is used instead; this one differs: {text}");
             outcomes.differs(entry.origin, why);
         }
     }

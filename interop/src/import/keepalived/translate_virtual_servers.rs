@@ -132,7 +132,7 @@ fn sorry_server(
         return None;
     }
     if real.address.is_loopback() {
-        let why = "a loopback address is a different machine on each director: create a pool with the directors' own addresses, and set it as `pools[].sorry`";
+        let why = "a loopback address refers to a different machine on each director: create a pool with the directors' own addresses, and set it as `pools[].sorry`";
         outcomes.unsupported(real.origin, why);
         return None;
     }
@@ -221,7 +221,7 @@ fn real_server(
     if let Some(port) = port.filter(|port| forwarding.keeps_ports() && *port != chosen) {
         outcomes.changed(
             real.origin,
-            format!("only NAT changes ports: packets reach it on {port}, so that port is used"),
+            format!("only NAT translates ports: packets reach the real server on port {port}, so that port is used"),
         );
         chosen = port;
     }

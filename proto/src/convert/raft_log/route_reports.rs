@@ -29,7 +29,7 @@ impl TryFrom<internal::RouteReport> for RouteReport {
         let route = route(&announcement, &export).ok_or_else(|| DecodeError::Field {
             field: "route",
             value: format!("{announcement}, {export}"),
-            expected: "an announcement and its export",
+            expected: "a valid announcement state and export state",
         })?;
         Ok(Self { group, route, reason })
     }

@@ -29,7 +29,7 @@ pub(super) fn script(
         return None;
     }
     if needs_shell {
-        let why = "the command has shell syntax, so bash runs it; keepalived 2 passes such words as arguments";
+        let why = "the command has shell syntax, so bash runs it; keepalived 2 passes shell syntax to the program as literal arguments";
         outcomes.differs(node.id, why);
         let text = if appended.is_empty() { line.to_owned() } else { format!("{line} \"$@\"") };
         words = [SHELL, "-c", &text].map(str::to_owned).into();

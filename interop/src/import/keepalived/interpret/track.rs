@@ -167,12 +167,12 @@ fn weighted(line: &Node, instance: &Instance, group: Option<&Node>, outcomes: &m
     if group.is_some_and(|group| !counts(group)) {
         outcomes.differs(
             line.id,
-            "in lvsmesh, a weight can move the VIPs; keepalived ignores it in a sync group",
+            "in lvsmesh, a tracking weight can cause a failover; keepalived ignores it in a sync group",
         );
     } else if instance.preempt.is_none() && instance.vrrp.priority < u8::MAX {
         outcomes.differs(
             line.id,
-            "in lvsmesh, a weight can move the VIPs to this director; keepalived with `nopreempt` leaves them where they are",
+            "in lvsmesh, a tracking weight can move the VIPs to this director; keepalived with `nopreempt` leaves them where they are",
         );
     }
 }

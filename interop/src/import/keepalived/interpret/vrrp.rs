@@ -303,7 +303,7 @@ fn address(
     }
     let elsewhere = elsewhere.filter(|name| Some(name.as_str()) != interface);
     if let Some(name) = &elsewhere {
-        notes.push(format!("in a VIP group on {name}"));
+        notes.push(format!("imported into a VIP group on interface {name}"));
     }
     if !notes.is_empty() {
         outcomes.changed(line.id, notes.join("; "));

@@ -2,7 +2,8 @@
 
 use super::definition::{Context, Keyword, changed, idle, not, taken};
 
-const ALERTS: &str = "all recipients get all events, once for the whole fleet";
+const ALERTS: &str =
+    "all recipients get all events; each event is sent once per fleet, not once per director";
 const SCRIPTS: &str = "no script is run at startup or shutdown: use a systemd unit, or `notify.script` in `agent.toml`";
 const SNMP: &str = "no SNMP: metrics are available through Prometheus and OTLP";
 const FIFO: &str = "`notify.fifo` in `agent.toml`";
@@ -21,7 +22,8 @@ const BFD_NOTE: &str = "no BFD: a dead holder is detected when its lease expires
 pub(super) const TOP: &[Keyword] = &[
     taken("global_defs", "").holding(Context::Global),
     taken("vrrp_instance", "a VIP group in `vips`").holding(Context::Vrrp),
-    taken("virtual_server", "`services` and a pool").holding(Context::VirtualServer),
+    taken("virtual_server", "one entry each in `services` and `pools`")
+        .holding(Context::VirtualServer),
     taken("virtual_server_group", "the service listens on all of the group's addresses").listing(),
     changed("vrrp_sync_group", "all VIP groups of a fleet always move together")
         .holding(Context::SyncGroup),

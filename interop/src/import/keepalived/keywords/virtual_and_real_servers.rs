@@ -3,7 +3,8 @@
 use super::definition::{Context, Keyword, changed, idle, not, taken};
 
 const SCRIPTS: &str = "`notify.script` in `agent.toml`";
-const ALERTS: &str = "all recipients get all events, once for the whole fleet";
+const ALERTS: &str =
+    "all recipients get all events; each event is sent once per fleet, not once per director";
 const SNMP: &str = "no SNMP: metrics are labelled with the names of services and pools";
 
 pub(super) const VIRTUAL: &[Keyword] = &[

@@ -3,7 +3,8 @@
 use super::definition::{Context, Keyword, changed, idle, not, taken};
 
 const SCRIPTS: &str = "`notify.script` in `agent.toml`";
-const ALERTS: &str = "all recipients get all events, once for the whole fleet";
+const ALERTS: &str =
+    "all recipients get all events; each event is sent once per fleet, not once per director";
 const TRACKING: &str =
     "failover depends only on the Raft-backed VIP lease, which a failed node loses";
 const PROCESS: &str = "`track.process` in `agent.toml`";

@@ -31,8 +31,8 @@ fn whoever_got_mail_gets_it() {
     8   taken          smtp_server 192.0.2.25 26  # `fleet.notifications.mail.server`
     9   taken          smtp_helo_name lvs-1  # `fleet.notifications.mail.helo`
     10  changed        smtp_connect_timeout 20  # `fleet.notifications.mail.timeout`, for the whole delivery
-    11  changed        smtp_alert  # all recipients get all events, once for the whole fleet
-    12  not supported  no_checker_emails  # all recipients get all events, once for the whole fleet
+    11  changed        smtp_alert  # all recipients get all events; each event is sent once per fleet, not once per director
+    12  not supported  no_checker_emails  # all recipients get all events; each event is sent once per fleet, not once per director
     ");
 }
 
