@@ -9,7 +9,7 @@
 mod execute;
 mod interface_monitor;
 mod iteration;
-pub(crate) mod local_failures;
+pub(crate) mod local_health_overlay;
 mod report;
 pub mod routing;
 mod table_cache;

@@ -12,7 +12,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::config::{Config, Security, is_local};
-use crate::failure::{Exit, Failure, chain, is_no_quorum, is_out_of_it, tls_refusal};
+use crate::error::{Exit, Failure, chain, is_no_quorum, is_out_of_it, tls_refusal};
 use crate::telemetry;
 use crate::tls::{self, Certificates};
 

@@ -29,7 +29,7 @@ macro_rules! commands {
             pub(crate) async fn run(
                 self,
                 options: &crate::options::Options,
-            ) -> Result<crate::output::Done, crate::failure::Failure> {
+            ) -> Result<crate::output::Done, crate::error::Failure> {
                 match self {
                     $(Self::$name(command) => command.run(options).await,)*
                 }

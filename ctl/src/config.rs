@@ -13,7 +13,7 @@ use contexts::Contexts;
 use file::File;
 
 use crate::completion_argument_kinds::Names;
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::tls::Pem;
 
 /// The port of an agent that names none.

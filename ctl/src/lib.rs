@@ -16,7 +16,7 @@ mod completion;
 mod completion_argument_kinds;
 mod completion_shells;
 mod config;
-mod failure;
+mod error;
 mod manifest;
 mod options;
 mod output;
@@ -31,7 +31,7 @@ use clap::CommandFactory as _;
 use tracing::Instrument as _;
 
 use crate::args::Args;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::output::Done;
 
 pub use crate::completion_shells::Shell;

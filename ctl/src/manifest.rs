@@ -6,7 +6,7 @@ use lvsmesh_common::text::{self, Text};
 use lvsmesh_core::document::{self, Value};
 use lvsmesh_core::model::Document;
 
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 
 /// Reads the document in `path`, or on standard input if that is `-`.
 pub(crate) fn read(path: &Path) -> Result<Document, Failure> {

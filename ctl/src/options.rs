@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::client::Client;
 use crate::completion_argument_kinds::Names;
 use crate::config::{self, Config, Connection, Security};
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::output::{Done, Format, Output, output};
 
 /// What stands on the command line beside a command's own arguments.

@@ -8,7 +8,7 @@ use std::io::Write as _;
 use clap::ValueEnum as _;
 use serde::Serialize;
 
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::render::colour::printed;
 use jsonpath::JsonPath;
 

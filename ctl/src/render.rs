@@ -9,7 +9,7 @@ pub(crate) mod events;
 pub(crate) mod explain;
 pub(crate) mod history;
 pub(crate) mod node;
-pub(crate) mod operator;
+pub(crate) mod operator_certificates;
 pub(crate) mod pending_change;
 pub(crate) mod plan;
 pub(crate) mod routed_vips;

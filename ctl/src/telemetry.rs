@@ -19,7 +19,7 @@ use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 
 const PARENT: &str = "TRACEPARENT";
 const HEADER: &str = "traceparent";

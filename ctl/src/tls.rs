@@ -12,7 +12,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
-use crate::failure::{Exit, Failure, tls_refusal};
+use crate::error::{Exit, Failure, tls_refusal};
 
 /// The DNS name in every agent's certificate; which fleet it is of, its authority says.
 const SERVER_NAME: &str = "lvsmesh";

@@ -214,7 +214,7 @@ impl Wiring {
         let probed = self.local.observer.routed_results.subscribe();
         spawn.part(
             "local failures",
-            reconcile::local_failures::run(served, probed, applied_sender, self.stop()),
+            reconcile::local_health_overlay::run(served, probed, applied_sender, self.stop()),
         );
         spawn.part("kernel monitor", reconcile::monitor(links_sender, news_sender, self.stop()));
         spawn.fallible("reconciler", reconcile::run(reconciler, self.stop()));

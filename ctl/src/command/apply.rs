@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::submit_revision::{Change, ChangeOptions};
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::manifest;
 use crate::options::Options;
 use crate::output::Done;

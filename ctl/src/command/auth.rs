@@ -8,7 +8,7 @@ use rpcs_per_command::{VERBS, Verb};
 use super::submit_revision::author;
 use crate::client::Repeat;
 use crate::completion_argument_kinds::Names;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, present};
 use crate::render::{self, auth::Answer};

@@ -9,7 +9,7 @@ use lvsmesh_proto::v1;
 
 use crate::client::{Client, Repeat};
 use crate::completion_argument_kinds::Names;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::tell;
 use crate::output::{Done, present};

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use crate::completion_shells::Shell;
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};
 

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::submit_revision::{author, request_id};
 use crate::completion_argument_kinds::Names;
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};
 

@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::completion_argument_kinds::Names;
 use crate::config::contexts::Contexts;
 use crate::config::file::File;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, present};
 use crate::render;

@@ -16,7 +16,7 @@ impl Debug {
     pub(super) async fn run(
         self,
         options: &crate::options::Options,
-    ) -> Result<crate::output::Done, crate::failure::Failure> {
+    ) -> Result<crate::output::Done, crate::error::Failure> {
         let Self::Bundle(bundle) = self;
         bundle.run(options).await
     }

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::get::{Desired, revision};
 use crate::client::Repeat;
 use crate::completion_argument_kinds::Names;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
 use crate::output::{Done, present};

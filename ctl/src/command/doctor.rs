@@ -11,7 +11,7 @@ use tonic::{Code, Response};
 
 use crate::client::{Client, Repeat};
 use crate::completion_argument_kinds::Names;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::PerNode;
 use crate::output::{Done, present};

@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::submit_revision::{author, check_message};
 use crate::client::{Client, Repeat};
 use crate::completion_argument_kinds::Names;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present};
 

@@ -11,7 +11,7 @@ use lvsmesh_core::model::Document;
 use super::get::{Desired, desired};
 use super::prompt;
 use super::submit_revision::{Change, ChangeOptions};
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
 use crate::output::{Done, yaml};

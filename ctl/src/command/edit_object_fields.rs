@@ -9,7 +9,7 @@ use lvsmesh_core::model::{Document, tiers};
 use super::get::{Desired, desired, named};
 use super::submit_revision::{Change, ChangeOptions};
 use crate::completion_argument_kinds::Names;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
 use crate::output::Done;

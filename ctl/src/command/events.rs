@@ -8,7 +8,7 @@ use tokio_stream::StreamExt as _;
 
 use super::get::STALE;
 use crate::client::{Client, Repeat};
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, json_line, present, write};
 use crate::render;

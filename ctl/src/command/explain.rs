@@ -5,7 +5,7 @@ use lvsmesh_proto::v1;
 use super::watch::WatchOption;
 use crate::client::{Client, Repeat};
 use crate::completion_argument_kinds::Names;
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::render::explain as render;

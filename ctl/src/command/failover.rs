@@ -4,7 +4,7 @@ use lvsmesh_proto::v1;
 
 use crate::client::Repeat;
 use crate::completion_argument_kinds::Names;
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};
 

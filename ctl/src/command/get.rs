@@ -8,7 +8,7 @@ use lvsmesh_proto::v1;
 use super::watch::WatchOption;
 use crate::client::{Client, Repeat};
 use crate::completion_argument_kinds::Names;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present, yaml};
 

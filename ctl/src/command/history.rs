@@ -7,7 +7,7 @@ use lvsmesh_proto::v1;
 use super::get::STALE;
 use super::watch::WatchOption;
 use crate::client::{Client, Repeat};
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::render;

@@ -10,7 +10,7 @@ use lvsmesh_proto::v1;
 
 use crate::client::Repeat;
 use crate::completion_argument_kinds;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present, yaml};
 use lvsmesh_interop::import;

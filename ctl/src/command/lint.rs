@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use lvsmesh_core::document;
 use serde::Serialize;
 
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::manifest;
 use crate::options::Options;
 use crate::output::{Done, present};

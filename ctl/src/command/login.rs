@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::context;
 use crate::config::contexts::DEFAULT;
 use crate::config::file::File;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
 use crate::output::{Done, present};

@@ -7,7 +7,7 @@ use super::prompt;
 use super::watch::WatchOption;
 use crate::client::{Client, Repeat};
 use crate::completion_argument_kinds::Names;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::render;

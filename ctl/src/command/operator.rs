@@ -12,7 +12,7 @@ use super::get::STALE;
 use crate::client::{Client, Repeat};
 use crate::completion_argument_kinds::Names;
 use crate::config::file::File;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::private_file::write_private;
@@ -166,7 +166,9 @@ async fn list(client: &Client, format: Format) -> Result<Done, Failure> {
             control.list_operators(request).await
         })
         .await?;
-    let text = present(format, &answer.operators, || render::operator::table(&answer.operators))?;
+    let text = present(format, &answer.operators, || {
+        render::operator_certificates::table(&answer.operators)
+    })?;
     let complaint = if answer.stale { STALE.to_owned() } else { String::new() };
     Ok(Done { complaint, ..Done::printed(text) })
 }

@@ -8,7 +8,7 @@ use super::duration::span;
 use super::submit_revision::{author, check_message};
 use crate::client::Repeat;
 use crate::completion_argument_kinds::Names;
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};
 use crate::render::time;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use lvsmesh_proto::v1;
 
 use crate::client::{Keys, Repeat};
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
 use crate::output::{Done, present};

@@ -1,7 +1,7 @@
 //! `lvsctl pool`.
 
 use super::edit_object_fields::{Add, POOL, Remove, Set};
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::Done;
 

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead as _, IsTerminal as _, Write as _};
 
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 
 /// Whether somebody can answer.
 pub(super) fn can_ask() -> bool {

@@ -13,7 +13,7 @@ use super::edit_object_fields::submit;
 use super::submit_revision::ChangeOptions;
 use crate::client::{Client, Repeat};
 use crate::completion_argument_kinds::Names;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::Done;
 

@@ -3,7 +3,7 @@
 use super::get::revision;
 use super::submit_revision::{Change, ChangeOptions};
 use crate::completion_argument_kinds::Names;
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::Done;
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use super::edit_object_fields::{Add, Remove, SERVICE, Setting, change, merge_file, setting};
 use super::submit_revision::ChangeOptions;
 use crate::completion_argument_kinds::Names;
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::Done;
 

@@ -12,7 +12,7 @@ use lvsmesh_proto::v1;
 
 use crate::client::Repeat;
 use crate::completion_argument_kinds::Names;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
 use crate::output::{Done, present};

@@ -8,7 +8,7 @@ use lvsmesh_proto::v1;
 
 use super::{prompt, submit_revision};
 use crate::client::{Client, Keys, Repeat};
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::private_file::write_private;
@@ -114,7 +114,7 @@ fn read(file: &Path) -> Result<Backup, Failure> {
 
 fn decoded(name: &str, bytes: &[u8]) -> Result<Backup, Failure> {
     backup::decode(bytes).map_err(|error| {
-        Failure::new(Exit::Failed, format!("{name}: {}", crate::failure::chain(&error)))
+        Failure::new(Exit::Failed, format!("{name}: {}", crate::error::chain(&error)))
             .hint(error.hint())
     })
 }

@@ -8,7 +8,7 @@ use tonic::{Code, Status as CallStatus};
 
 use super::watch::{Screen, WatchOption};
 use crate::client::{Client, Repeat};
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::tell;
 use crate::output::{Done, Format, present};

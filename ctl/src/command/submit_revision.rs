@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::get::desired;
 use super::prompt;
 use crate::client::Client;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::output::{Done, Format, present};
 use crate::render::pending_change;
 pub(super) use apply_request::{

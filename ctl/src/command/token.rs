@@ -10,7 +10,7 @@ use super::get::STALE;
 use super::operator::lifetime;
 use crate::client::{Client, Repeat};
 use crate::completion_argument_kinds::Names;
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::render;

@@ -12,7 +12,7 @@ use tokio_stream::StreamExt as _;
 use tonic::Streaming;
 
 use crate::client::Client;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, json_line, present, write};
 use crate::render::top::{self, View};

@@ -6,7 +6,7 @@ use tonic::{Code, Status};
 use super::prompt;
 use super::submit_revision::author;
 use crate::client::{Client, Repeat};
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, present};
 use crate::render::upgrade as render;

@@ -5,7 +5,7 @@ use lvsmesh_proto::version::{BUILD, COMMIT};
 use serde::Serialize;
 
 use crate::client::Repeat;
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};
 

@@ -9,7 +9,7 @@ use super::submit_revision::{author, request_id};
 use super::watch::WatchOption;
 use crate::client::{Client, Repeat};
 use crate::completion_argument_kinds::Names;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, Format, present};
 use crate::render;

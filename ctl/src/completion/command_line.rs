@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::args::Args;
 use crate::client::{Client, Repeat};
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::options::Options;
 
 /// Nobody waits longer for a list.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use lvsmesh_core::model::text::is_name;
 
 use super::file::File;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::private_file::write_private;
 
 /// What `config.yaml` says, or without it this machine's agent.

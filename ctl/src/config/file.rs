@@ -7,7 +7,7 @@ use lvsmesh_core::document::reading::{At, Faults, Map, boolean, list, string};
 use lvsmesh_core::document::{Key, Kind};
 use lvsmesh_core::document::{Object, Value};
 
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::tls::Pem;
 
 const FILE: Object = Object {

@@ -1,7 +1,7 @@
 use std::os::unix::net::UnixListener;
 
 use super::*;
-use crate::failure::Exit;
+use crate::error::Exit;
 
 /// On a machine without an agent.
 fn load(connection: &Connection, home: Option<&Path>) -> Result<Config, Failure> {

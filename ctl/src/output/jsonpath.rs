@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 
 /// Text, and in braces what is to stand there.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use rcgen::{CertificateParams, KeyPair};
 use crate::client::Client;
 use crate::command::context;
 use crate::config::file::File;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::tell;
 use crate::private_file::write_private;

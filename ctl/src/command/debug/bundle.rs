@@ -13,7 +13,7 @@ use super::archive::{Part, fit, pack};
 use super::collect::{self, Findings};
 use super::redact_text::{LEFT_OUT, Secrets};
 use crate::client::{Client, Repeat};
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, json, present, yaml};
 use crate::private_file::write_private;

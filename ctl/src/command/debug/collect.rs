@@ -8,7 +8,7 @@ use super::super::doctor::examined;
 use super::archive::Part;
 use super::redact_fields;
 use crate::client::{Client, Repeat};
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::render;
 use crate::render::colour::Paint;
 use lvsmesh_interop::ipvsadm::listing::View;

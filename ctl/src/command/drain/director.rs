@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::client::{Client, Repeat};
 use crate::command::submit_revision::author;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::options::Options;
 use crate::output::{Done, present, tell};
 

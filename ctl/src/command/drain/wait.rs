@@ -8,7 +8,7 @@ use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_proto::v1;
 
 use crate::client::{Client, Repeat};
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::output::tell;
 
 /// How often connections are counted.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use lvsmesh_common::text;
 
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::manifest;
 use lvsmesh_interop::import::keepalived::{Files, Text, without_comment};
 

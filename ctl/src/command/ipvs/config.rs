@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::node_selection::{NodeSelection, each};
 use crate::client::Repeat;
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::PerNode;
 use crate::output::{Done, present};

@@ -3,7 +3,7 @@
 use lvsmesh_proto::v1;
 
 use super::node_selection::{NodeSelection, each};
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::PerNode;
 use crate::output::{Done, present};

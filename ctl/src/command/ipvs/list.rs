@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::merge_director_tables::merge;
 use super::node_selection::{NodeSelection, each};
 use crate::client::{Client, Repeat};
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::{Done, present};
 use lvsmesh_interop::ipvsadm::listing::{self as render, View};

@@ -4,7 +4,7 @@ use lvsmesh_proto::v1;
 
 use crate::client::{Client, Repeat};
 use crate::completion_argument_kinds::Names;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::output::Done;
 
 /// Whose IPVS.

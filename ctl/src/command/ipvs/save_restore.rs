@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::list::table;
 use crate::client::Repeat;
 use crate::completion_argument_kinds::Names;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::manifest;
 use crate::options::Options;
 use crate::output::{Done, present};

@@ -4,7 +4,7 @@ use lvsmesh_proto::v1;
 
 use super::node_selection::{NodeSelection, UnreachableDirectors, each};
 use crate::client::Repeat;
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::options::Options;
 use crate::output::PerNode;
 use crate::output::{Done, present};

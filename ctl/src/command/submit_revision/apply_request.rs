@@ -8,7 +8,7 @@ use lvsmesh_proto::v1;
 use super::wait::Until;
 use crate::client::{Client, Keys};
 use crate::command::duration::span;
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 
 /// Longest message that agents take, in bytes.
 const LONGEST_MESSAGE: usize = 1000;

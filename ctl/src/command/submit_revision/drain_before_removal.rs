@@ -16,7 +16,7 @@ use super::apply_request::{Change, ChangeOptions};
 use crate::client::Client;
 use crate::command::drain::wait::{counted, settle};
 use crate::command::get::desired;
-use crate::failure::Failure;
+use crate::error::Failure;
 use crate::output::tell;
 
 /// In this time a weight of 0 reaches every kernel, and the last new connections are counted there.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use lvsmesh_core::model::{Document, Pool, PoolSource};
 
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 
 /// So many objects may go at once where somebody sits at a terminal and has not said otherwise. More is rather a wrong file than a wish.
 pub(super) const MOST: usize = 10;

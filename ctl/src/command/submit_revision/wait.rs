@@ -6,7 +6,7 @@ use lvsmesh_core::service_health::Reason as Why;
 use lvsmesh_proto::v1::{RealServerStatus, StatusRequest, StatusResponse};
 
 use crate::client::{Client, Repeat};
-use crate::failure::{Exit, Failure};
+use crate::error::{Exit, Failure};
 use crate::output::tell;
 use crate::render::service_health;
 
