@@ -107,7 +107,7 @@ fn placeholders_stay_out_of_shell_text() {
             .contains("shell command string")
     );
     assert!(fault("['/opt/{port}']").unwrap().contains("program's path"));
-    assert!(fault("['nc', '{state}']").unwrap().contains("no value"));
+    assert!(fault("['nc', '{state}']").unwrap().contains("not available"));
     assert_eq!(fault("['sh', '-c', 'nc $1', 'sh', '{address}']"), None);
     assert_eq!(fault("['ping', '-c', '1', '{address}']"), None);
 }
