@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   args ─▶ command/* ─▶ options, config ─▶ client ══ gRPC ══ any agent
-//!            ▲   └─▶ render ─▶ output ─▶ stdout        failure ─▶ stderr, exit code
+//!            ▲   └─▶ render ─▶ output ─▶ stdout        error ─▶ stderr, exit code
 //!            └── manifest: a document's file;  interchange: other programs' files;  completion: what the Tab key offers
 //! ```
 //!

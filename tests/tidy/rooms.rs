@@ -24,7 +24,7 @@ const ROOMS: [(&str, &[&str]); 6] = [
     ]),
     ("interop", &["lib", "fuzzing", "export", "import", "agent_config", "ipvsadm"]),
     ("ctl", &[
-        "lib", "completion", "args", "command", "options", "client", "config", "manifest", "output", "telemetry", "tls", "private_file", "failure",
+        "lib", "completion", "args", "command", "options", "client", "config", "manifest", "output", "telemetry", "tls", "private_file", "error",
         "render", "completion_argument_kinds", "completion_shells",
     ]),
 ];
