@@ -8,6 +8,7 @@ mod bgp_sessions;
 mod directors;
 mod forwarding;
 mod kernel_state_lag;
+mod packet_meter;
 #[cfg(test)]
 mod tests;
 
@@ -16,3 +17,4 @@ pub use bgp_sessions::{Bfd, ExportMonitor, Session};
 pub use directors::{Director, by_seniority, directors, is_relieved};
 pub use forwarding::{GroupTable, inspect};
 pub use kernel_state_lag::{Freshness, PATIENCE};
+pub use packet_meter::{PacketCounters, PacketMeter, PacketRate};

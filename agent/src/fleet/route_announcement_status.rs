@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use lvsmesh_core::command::{Announcement, Export, RouteReport};
 use lvsmesh_core::model::{Member, Vip};
-use lvsmesh_core::routed_vips::{OrderRank, Session};
+use lvsmesh_core::routed_vips::{OrderRank, PacketRate, Session};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::v1;
 
@@ -16,8 +16,8 @@ use super::node_status::Answers;
 pub(crate) struct OwnRoutes {
     /// By group.
     pub(crate) groups: BTreeMap<String, OwnRoute>,
-    /// By group: packets a second.
-    pub(crate) rates: BTreeMap<String, u64>,
+    /// By group: its packet rate, or why that is unknown.
+    pub(crate) rates: BTreeMap<String, Result<PacketRate, String>>,
     /// The routing daemon's sessions, or why they cannot be read. `None`: it is not asked.
     pub(crate) sessions: Option<Result<Vec<Session>, String>>,
 }
@@ -51,13 +51,19 @@ impl OwnRoutes {
                     .to_owned(),
                 Some(read) => read.as_ref().err().cloned().unwrap_or_default(),
             };
+            let (rate, packets_unknown) = match self.rates.get(group).cloned().transpose() {
+                Ok(rate) => (rate.unwrap_or_default(), String::new()),
+                Err(why) => (PacketRate::default(), why),
+            };
             let route = v1::DirectorRoute {
                 state: report.route.announcement.name().to_owned(),
                 exported: report.route.export.name().to_owned(),
                 reason: report.reason.clone(),
                 sessions: sessions.collect(),
                 sessions_unknown,
-                packets_per_second: self.rates.get(group).copied().unwrap_or_default(),
+                packets_per_second: rate.per_second,
+ packets_unknown,
+ idle: rate.idle && addresses.is_empty(),
                 ..v1::DirectorRoute::default()
             };
             (group.clone(), route)

@@ -1,46 +1,61 @@
-//! Packets a second of each routed group. The kernel's own average takes half a minute to reach 0, which is too long for a drain.
+//! Samples the IPVS packet counters of each routed group.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use lvsmesh_core::plan::ServiceKey;
-use lvsmesh_kernel::KernelError;
+use lvsmesh_core::plan::Sysctl;
+use lvsmesh_core::routed_vips::{GroupTable, PacketCounters, PacketMeter};
 use lvsmesh_kernel::ipvs::Ipvs;
+use lvsmesh_kernel::{chain, sysctl};
 use tokio::time::sleep;
 
 use super::task_context::Shared;
 
-const INTERVAL: Duration = Duration::from_secs(2);
-
 pub(super) async fn measure(shared: &Shared) {
-    let mut before = BTreeMap::new();
+    let mut meters: BTreeMap<String, PacketMeter> = BTreeMap::new();
     loop {
         shared.until_needed().await;
-        let now = packets().await.unwrap_or_default();
-        // A counter that is lower was zeroed in between.
-        let new = |key: &ServiceKey| {
-            Some(now.get(key)?.checked_sub(*before.get(key)?).unwrap_or(now[key]))
-        };
-        let rates: BTreeMap<String, u64> = (shared
-            .task
-            .rounds
-            .borrow()
-            .iter()
-            .flat_map(|round| &round.tables))
-        .map(|(group, table)| {
-            (
-                group.clone(),
-                table.services.iter().filter_map(new).sum::<u64>().div_ceil(INTERVAL.as_secs()),
-            )
-        })
-        .collect();
-        shared.task.routes.send_modify(|routes| routes.rates = rates);
-        before = now;
-        sleep(INTERVAL).await;
+        let counters = read_counters().await;
+        let round = shared.task.rounds.borrow().clone();
+        // The meter of a group that is gone or cannot be sampled is dropped.
+        let mut previous = std::mem::take(&mut meters);
+        shared.task.routes.send_modify(|routes| {
+            routes.rates.clear();
+            for (group, table) in round.iter().flat_map(|round| &round.tables) {
+                let withdrawn = routes.groups.get(group).is_some_and(|it| it.addresses.is_empty());
+                let rate = of_group(&counters, table).map(|counters| {
+                    let meter = previous.remove(group).unwrap_or_default();
+                    meters.entry(group.clone()).or_insert(meter).sample(counters, withdrawn)
+                });
+                routes.rates.insert(group.clone(), rate);
+            }
+        });
+        sleep(PacketMeter::INTERVAL).await;
     }
 }
 
-async fn packets() -> Result<BTreeMap<ServiceKey, u64>, KernelError> {
-    let services = Ipvs::open().await?.services_with_statistics().await?;
+fn of_group(
+    all: &Result<PacketCounters, String>,
+    table: &GroupTable,
+) -> Result<PacketCounters, String> {
+    match all {
+        Ok(all) => {
+            Ok(table.services.iter().filter_map(|key| Some((*key, *all.get(key)?))).collect())
+        }
+        // There is nothing to count, as on a kernel without IPVS.
+        Err(_) if table.services.is_empty() || table.forwarded.is_empty() => {
+            Ok(PacketCounters::new())
+        }
+        Err(why) => Err(why.clone()),
+    }
+}
+
+async fn read_counters() -> Result<PacketCounters, String> {
+    if matches!(sysctl::read(&Sysctl("net/ipv4/vs/run_estimation".to_owned())), Ok(Some(0))) {
+        return Err(
+            "IPVS does not update its counters while the sysctl `run_estimation` is 0".to_owned()
+        );
+    }
+    let services = async { Ipvs::open().await?.services_with_statistics().await };
+    let services = services.await.map_err(|error| chain(&error))?;
     Ok(services.into_iter().map(|(key, (_, counted))| (key, counted.packets_in)).collect())
 }

@@ -171,11 +171,11 @@ pub const SETTINGS: [Setting; 28] = [
     setting("ignore_tunneled",           SWITCH,         0,    Some(1), "1 does not reschedule packets that came out of a tunnel; Linux 6.1 ignores it"),
     setting("nat_icmp_send",             SWITCH,         0,    None,    "1 sends ICMP errors to a NAT real server for packets of unknown connections"),
     setting("pmtu_disc",                 SWITCH,         1,    None,    "1 sends ICMP errors to clients whose packets exceed the tunnel's MTU"),
-    setting("run_estimation",            SWITCH,         1,    None,    "0 disables rate estimation, which saves CPU with tens of thousands of real servers; rates then read 0"),
+    setting("run_estimation",            SWITCH,         1,    None,    "0 disables rate estimation, which saves CPU with tens of thousands of real servers; rates and counters then stop updating"),
     setting("schedule_icmp",             SWITCH,         0,    None,    "1 schedules ICMP packets that belong to no connection"),
     setting("secure_tcp",                MODE,           0,    None,    "Flood defence with shorter TCP timeouts"),
     setting("sloppy_sctp",               SWITCH,         0,    None,    "as sloppy_tcp"),
-    setting("sloppy_tcp",                SWITCH,         0,    None,    "1 accepts mid-stream TCP connections, such as those begun on another director; `connections: keep` sets it"),
+    setting("sloppy_tcp",                SWITCH,         0,    None,    "1 accepts mid-stream TCP connections, such as those begun on another director; `connections: keep` without `sync` sets it"),
     setting("snat_reroute",              SWITCH,         1,    None,    "1 reroutes NAT replies by their new source address"),
     setting("sync_period",               INT,            50,   None,    "Packets after which a connection is synchronized again; the second number of sync_threshold"),
     setting("sync_persist_mode",         SWITCH,         0,    None,    "1 synchronizes only persistence templates"),
@@ -184,7 +184,7 @@ pub const SETTINGS: [Setting; 28] = [
     setting("sync_refresh_period",       INT,            0,    None,    "Seconds after which an unchanged connection is synchronized again; 0 uses only packet counts"),
     setting("sync_retries",              MODE,           0,    None,    "Extra sync messages for a new connection"),
     setting("sync_sock_size",            INT,            0,    None,    "Socket buffer of the sync daemon in bytes; 0 is the system default"),
-    setting("sync_threshold",            INT,            3,    None,    "Packet count at which a connection is first synchronized; must be below sync_period. `connections: keep` sets it to 2, because only established TCP connections are synchronized"),
+    setting("sync_threshold",            INT,            3,    None,    "Packet count at which a connection is first synchronized; must be below sync_period. `connections: keep` without `sync` sets it to 2, because only established TCP connections are synchronized"),
     setting("sync_version",              SWITCH,         1,    None,    "Sync protocol version; 0 only for kernels before 2.6.39"),
 ];
 

@@ -46,8 +46,8 @@ fn row(group: String, route: &DirectorRoute) -> [String; 7] {
     } else {
         count(route.sessions.iter().filter(|it| it.bfd == "up").count())
     };
-    let packets =
-        if route.route().is_some() { route.packets_per_second.to_string() } else { "-".to_owned() };
+    let counted = route.route().is_some() && route.packets_unknown.is_empty();
+    let packets = if counted { route.packets_per_second.to_string() } else { "-".to_owned() };
     let why = if route.reason.is_empty() { &route.sessions_unknown } else { &route.reason };
     [
         group,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lvsmesh_tests::routed::{RoutedFleet, VIP, document, real_server};
+use lvsmesh_tests::routed::{CLIENT, RoutedFleet, VIP, director, document, real_server};
 use lvsmesh_tests::{eventually, pace};
 use nix::sys::signal::Signal;
 
@@ -179,4 +179,33 @@ fn a_drain_loses_nothing_and_outlasts_a_reboot_and_unserved_addresses_are_withdr
     fleet.network.lab.restore("rs-1");
     fleet.network.routes_to(&[1, 2, 3]);
     open(&fleet, 30);
+}
+
+#[test]
+fn a_drain_times_out_while_packets_arrive_or_cannot_be_counted() {
+    let fleet = start(2, "");
+    fleet.apply(&document("", "", "", equal(2)));
+    fleet.all_ready();
+    // Like a router that ignores the withdrawal.
+    fleet.network.lab.on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(2).1));
+    let times_out = |reason: &str| {
+        let mut drain =
+            fleet.ctl.start(&["drain", "--director", "lvs-2", "--wait", "--deadline", "12s"]);
+        let ended = eventually("the drain ends", SOON, || {
+            open(&fleet, 1);
+            drain.ended()
+        });
+        assert!(ended.code() == Some(8) && drain.output().contains(reason), "{}", drain.output());
+    };
+    let estimation = |value: u8| {
+        fleet
+            .network
+            .lab
+            .on("lvs-2", &format!("echo {value} >/proc/sys/net/ipv4/vs/run_estimation"));
+    };
+    times_out("it still gets packets");
+    estimation(0);
+    times_out("`run_estimation` is 0");
+    estimation(1);
+    lvsctl(&fleet, "drain --director lvs-2 --wait --deadline 1m");
 }

@@ -113,6 +113,12 @@ fn remaining(status: &v1::StatusResponse, name: &str) -> Option<String> {
                 if it.reason.is_empty() { String::new() } else { format!(": {}", it.reason) };
             return Some(format!("its route to {group} is {}{reason}", it.state));
         }
-        (it.packets_per_second > 0).then(|| format!("it still gets packets for {group}"))
+        if !it.packets_unknown.is_empty() {
+            return Some(format!("cannot count its packets for {group}: {}", it.packets_unknown));
+        }
+        if it.packets_per_second > 0 {
+            return Some(format!("it still gets packets for {group}"));
+        }
+        (!it.idle).then(|| format!("checking that no more packets arrive for {group}"))
     })
 }

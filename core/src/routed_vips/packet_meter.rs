@@ -1,0 +1,96 @@
+//! Derives a routed group's packet rate from IPVS counters, and decides when a withdrawn director is idle.
+//!
+//! The kernel's own average takes half a minute to reach 0, which is too long for a drain.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::plan::ServiceKey;
+
+/// Incoming packets of each service.
+pub type PacketCounters = BTreeMap<ServiceKey, u64>;
+
+/// The kernel refreshes its counters slightly less often than every two seconds, so one interval without a change proves nothing.
+const QUIET_INTERVALS: u8 = 2;
+
+/// A group's traffic on one director.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PacketRate {
+    /// Rounded up.
+    pub per_second: u64,
+    /// No packet arrived in a measurement that began after the route was withdrawn.
+    pub idle: bool,
+}
+
+/// Measures one group.
+#[derive(Clone, Debug, Default)]
+pub struct PacketMeter {
+    previous: PacketCounters,
+    per_second: u64,
+    /// Consecutive samples with the same counters.
+    equal_samples: u8,
+    /// Consecutive samples with a withdrawn route.
+    withdrawn_samples: u8,
+}
+
+impl PacketMeter {
+    /// The time between two samples.
+    pub const INTERVAL: Duration = Duration::from_secs(2);
+
+    /// Takes a sample.
+    pub fn sample(&mut self, counters: PacketCounters, withdrawn: bool) -> PacketRate {
+        if counters == self.previous {
+            self.equal_samples = self.equal_samples.saturating_add(1);
+        } else {
+            // A counter that decreased was zeroed.
+            let increases = counters.iter().filter_map(|(key, now)| {
+                Some(now.checked_sub(*self.previous.get(key)?).unwrap_or(*now))
+            });
+            self.per_second = increases.sum::<u64>().div_ceil(Self::INTERVAL.as_secs());
+            self.equal_samples = 1;
+            self.previous = counters;
+        }
+        self.withdrawn_samples =
+            if withdrawn { self.withdrawn_samples.saturating_add(1) } else { 0 };
+        let quiet = self.equal_samples > QUIET_INTERVALS;
+        PacketRate {
+            per_second: if quiet { 0 } else { self.per_second },
+            idle: quiet && self.withdrawn_samples > QUIET_INTERVALS,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::Protocol;
+
+    /// The route is withdrawn from sample `withdrawn_at` on.
+    fn measure<const N: usize>(counts: [u64; N], withdrawn_at: usize) -> [PacketRate; N] {
+        let address = [192, 0, 2, 1].into();
+        let key = ServiceKey::Address { protocol: Protocol::Tcp, address, port: 80 };
+        let mut meter = PacketMeter::default();
+        std::array::from_fn(|at| meter.sample([(key, counts[at])].into(), at >= withdrawn_at))
+    }
+
+    #[test]
+    fn an_interval_without_a_kernel_refresh_is_not_idle() {
+        let rates = measure([100, 120, 140, 140, 160, 160, 160], 0);
+        assert_eq!(rates.map(|it| it.per_second), [0, 10, 10, 10, 10, 10, 0]);
+        assert_eq!(rates.iter().position(|it| it.idle), Some(6));
+    }
+
+    #[test]
+    fn samples_from_before_the_withdrawal_do_not_count() {
+        assert_eq!(measure([0; 8], 4).iter().position(|it| it.idle), Some(6));
+    }
+
+    #[test]
+    fn a_single_packet_or_a_zeroed_counter_ends_idleness() {
+        for last in [8, 1] {
+            let [.., before, after] = measure([7, 7, 7, last], 0);
+            assert!(before.idle);
+            assert_eq!(after, PacketRate { per_second: 1, idle: false });
+        }
+    }
+}
