@@ -7,14 +7,16 @@ mod announcer;
 mod bgp_sessions;
 mod directors;
 mod forwarding;
+mod hash_order;
 mod kernel_state_lag;
 mod packet_meter;
 #[cfg(test)]
 mod tests;
 
-pub use announcer::{Announcer, Decision, Inputs, OrderRank};
+pub use announcer::{Announcer, Decision, Inputs};
 pub use bgp_sessions::{Bfd, ExportMonitor, Session};
 pub use directors::{Director, by_seniority, directors, is_relieved};
 pub use forwarding::{GroupTable, inspect};
+pub use hash_order::{OrderRank, OrderSurvey};
 pub use kernel_state_lag::{Freshness, PATIENCE};
 pub use packet_meter::{PacketCounters, PacketMeter, PacketRate};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lvsmesh_core::model::{Member, Vip};
-use lvsmesh_core::routed_vips::{OrderRank, by_seniority};
+use lvsmesh_core::routed_vips::{OrderSurvey, by_seniority};
 use lvsmesh_core::state::State;
 use tokio::time::{Instant, sleep};
 
@@ -52,23 +52,16 @@ pub(super) async fn follow(shared: &Shared) {
 
 /// Copies the order of the director with the highest rank. Returns whether the group is known to be in that order already.
 async fn align(shared: &Shared, state: &State, vip: &Vip) -> bool {
-    let mut best: Option<Comparison> = None;
-    let mut all_answered = true;
+    let mut survey = OrderSurvey::default();
     for director in by_seniority(state, vip) {
-        let Some(found) = compare(shared, director, &vip.name).await else {
-            all_answered = false;
-            continue;
-        };
-        let rank = found.rank;
-        best = best.filter(|best| best.rank >= rank).or(Some(found));
-        if rank == OrderRank::Ready {
+        survey.record(compare(shared, director, &vip.name).await.map(|it| (it.rank, it)));
+        if survey.found_ready() {
             break;
         }
     }
-    // The log may not list this director as announcing.
-    let own = shared.task.routes.borrow().rank(&vip.name);
-    let Some(best) = best.filter(|best| best.rank >= own) else { return false };
-    let in_order = best.differing.is_empty() && (all_answered || best.rank == OrderRank::Ready);
+    let (conclusive, own) = (survey.is_conclusive(), shared.task.routes.borrow().rank(&vip.name));
+    let Some(best) = survey.choose(own) else { return false };
+    let in_order = conclusive && best.differing.is_empty();
     best.adopt(&shared.task.put_back).await;
     in_order
 }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::forwarding::GroupTable;
+use super::hash_order::OrderRank;
 use crate::command::{Announcement, Drain};
 use crate::model::{Unserved, text};
 use crate::time::Mono;
@@ -43,18 +44,6 @@ pub struct Decision {
     pub reason: String,
     /// Only the comparison of the order is missing.
     pub awaits_order: bool,
-}
-
-/// How likely it is that open connections were hashed by a director's order of real servers. Directors copy the order of the highest rank.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum OrderRank {
-    /// Its IPVS table is new, as after a reboot.
-    #[default]
-    NeverReady,
-    /// It has been ready with this table, which may have changed since.
-    WasReady,
-    /// It is ready.
-    Ready,
 }
 
 /// What is remembered between decisions.
