@@ -82,7 +82,11 @@ fn status_and_doctor_show_the_sessions_of_bird_and_frr() {
         prints(&fleet, "events", &format!("director {director} does not announce VIP group web"));
     }
     assert_eq!(
-        prints(&fleet, "node can-stop lvs-3", "no other director announces VIP group web"),
+        prints(
+            &fleet,
+            "node can-stop lvs-3",
+            "no other director is known to announce VIP group web"
+        ),
         3
     );
     let _done = fleet.network.router.birdc("enable all");
@@ -91,6 +95,8 @@ fn status_and_doctor_show_the_sessions_of_bird_and_frr() {
     fleet.network.stop_daemon("lvs-3");
     prints(&fleet, "status", "lvs-3: its BGP sessions are unknown: cannot query BIRD");
     fleet.reports(&["ready"; 3]);
+    fleet.network.stop_daemon("lvs-2");
+    assert_eq!(prints(&fleet, "node can-stop lvs-1", "no other director is known to announce"), 3);
     let without = Speaker::bird(fleet.network.lab.node("lvs-3"), &BIRD_CONF.replace("bfd on;", ""));
     fleet.network.install("lvs-3", without);
     prints(&fleet, "doctor lvs-3", "BGP session router4 has no BFD");

@@ -7,10 +7,10 @@ use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::fault_tolerance::{Fleet, Loss, Node};
 use lvsmesh_core::kernel_planner::ServiceView;
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::routed_vips::{Director, route_without};
 use lvsmesh_core::state::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_proto::internal::v1::{Links, SelfResponse};
-use lvsmesh_proto::v1::DirectorRoute;
 
 use super::node_status::{Answers, heard, holder};
 use super::route_announcement_status::routes;
@@ -19,8 +19,8 @@ use super::route_announcement_status::routes;
 pub(crate) struct Risks<'a> {
     state: &'a State,
     fleet: Fleet,
-    /// Nodes that alone announce a routed VIP group, each with one such group.
-    sole_announcers: BTreeMap<NodeId, &'a str>,
+    /// The directors of each routed VIP group.
+    routed: BTreeMap<&'a str, Vec<Director<'a>>>,
 }
 
 impl<'a> Risks<'a> {
@@ -51,21 +51,14 @@ impl<'a> Risks<'a> {
             fleet.no_calls.extend(pairs(uncalled));
             fleet.no_lease.extend(pairs(unheard));
         }
-        let sole = state.document().routed().filter_map(|vip| {
-            let routes = routes(state, vip, answers);
-            // A drained director announces again when no other is ready.
-            let able = |it: &DirectorRoute| {
-                it.route()
-                    .is_some_and(|route| it.drained || route.effective() != Announcement::Withdrawn)
-            };
-            let (drained, active): (Vec<_>, Vec<_>) =
-                routes.iter().filter(|(_, it)| able(it)).partition(|(_, it)| it.drained);
-            match (active.as_slice(), drained.as_slice()) {
-                ([(only, _)], _) | ([], [(only, _)]) => Some((only.id, vip.name.as_str())),
-                _ => None,
-            }
-        });
-        Self { state, fleet, sole_announcers: sole.collect() }
+        let routed =
+            state.document().routed().map(|vip| {
+                let directors = routes(state, vip, answers).into_iter().map(|(member, it)| {
+                    Director { member, route: it.route(), drained: it.drained }
+                });
+                (vip.name.as_str(), directors.collect())
+            });
+        Self { state, fleet, routed: routed.collect() }
     }
 
     /// Links between voters that do not work, one line each.
@@ -88,10 +81,14 @@ impl<'a> Risks<'a> {
 
     /// Why that loss would take VIPs down.
     pub(crate) fn outage(&self, node: NodeId, loss: Loss) -> Option<String> {
-        let routed = self
-            .sole_announcers
-            .get(&node)
-            .map(|group| format!("no other director announces VIP group {group}"));
+        let routed = self.routed.iter().find_map(|(group, directors)| {
+            if route_without(directors, node)? == Announcement::Withdrawn {
+                return Some(format!("no other director is known to announce VIP group {group}"));
+            }
+            // A spare director is better than none after a crash, but a planned stop can wait.
+            (loss != Loss::Crash)
+                .then(|| format!("no other director of VIP group {group} is ready"))
+        });
         self.fleet.outage(node, loss).map(|outage| outage.to_string()).or(routed)
     }
 

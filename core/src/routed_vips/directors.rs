@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use crate::command::{Announcement, Route};
+use crate::command::{Announcement, Export, Route};
 use crate::model::{Member, NodeId, Vip};
 use crate::state::State;
 
@@ -46,4 +46,16 @@ pub fn by_seniority<'a>(state: &'a State, vip: &'a Vip) -> Vec<&'a Member> {
         (Reverse(recorded.route.announcement), recorded.since)
     });
     members
+}
+
+/// What the group is left with if `node` stops: the best route known to be announced by another director. `None` if that is no worse than the
+/// node's own route.
+#[must_use]
+pub fn route_without(directors: &[Director<'_>], node: NodeId) -> Option<Announcement> {
+    let own = directors.iter().find(|it| it.member.id == node)?;
+    // A drained director may be stopped at any time.
+    let others = directors.iter().filter(|it| it.member.id != node && (own.drained || !it.drained));
+    let known = others.filter_map(|it| it.route).filter(|route| route.export != Export::Unknown);
+    let best = known.map(Route::effective).max().unwrap_or_default();
+    (best < own.route?.effective()).then_some(best)
 }

@@ -36,6 +36,10 @@ fn the_route_stays_when_every_agent_the_majority_or_a_tracked_file_fails() {
 
     write(&fleet, &["lvs-2"], "1");
     fleet.network.routes_to(&[1, 3]);
+    write(&fleet, &["lvs-3"], "1");
+    fleet.reports(&["ready", "spare", "spare"]);
+    let stop = fleet.ctl.run(&["node", "can-stop", "lvs-1"]);
+    assert!(stop.code == 3 && stop.out.contains("of VIP group web is ready"), "{stop:?}");
     write(&fleet, &ALL, "1");
     serves_until_all_are_spare(&fleet);
     write(&fleet, &ALL, "0");
