@@ -177,6 +177,24 @@ fn a_drained_director_withdraws_and_one_that_leaves_has_no_devices() {
 }
 
 #[test]
+fn a_drained_director_stays_spare_while_no_other_export_is_confirmed() {
+    let mut fleet = start([Bird; 3], "");
+    for name in ["lvs-2", "lvs-3"] {
+        let path = fleet.network.lab.directory(name).join("agent.toml");
+        let routing = format!("[routing]\nbird = {:?}\n", fleet.network.socket(name));
+        let config = std::fs::read_to_string(&path).unwrap();
+        std::fs::write(&path, config.replace(&routing, "")).unwrap();
+    }
+    (2..=3).for_each(|number| fleet.agent(number).restart());
+    fleet.all_ready();
+    let _printed = fleet.ctl.run(&["drain", "--director", "lvs-1", "--wait"]).succeeded();
+    fleet.network.routes_to(&[2, 3]);
+    fleet.network.stop_daemon("lvs-2");
+    fleet.network.stop_daemon("lvs-3");
+    fleet.network.routes_to(&[1]);
+}
+
+#[test]
 fn a_director_that_is_a_real_server_is_refused_and_none_announces_without_its_table() {
     let fleet = start([Bird; 3], "");
     let own = document("", "", "", [(1, 1)]).replace("192.168.3.21", "192.168.3.12");

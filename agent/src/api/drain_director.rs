@@ -68,7 +68,7 @@ async fn drain_here(
         }
         if !is_relieved(&state, vip, member.id) {
             answer.warnings.push(format!(
-                "no other director of VIP group {} is ready; {name} keeps a spare (backup) route until one is",
+                "no other director of VIP group {} is known to export a ready route; {name} keeps a spare (backup) route until one is",
                 vip.name
             ));
         }

@@ -63,7 +63,7 @@ impl OwnRoutes {
                 sessions_unknown,
                 packets_per_second: rate.per_second,
  packets_unknown,
- idle: rate.idle && addresses.is_empty(),
+ idle: rate.idle && report.route.announcement != Announcement::Ready,
                 ..v1::DirectorRoute::default()
             };
             (group.clone(), route)

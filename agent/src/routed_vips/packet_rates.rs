@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use lvsmesh_core::command::Announcement;
 use lvsmesh_core::plan::Sysctl;
 use lvsmesh_core::routed_vips::{GroupTable, PacketCounters, PacketMeter};
 use lvsmesh_kernel::ipvs::Ipvs;
@@ -21,10 +22,13 @@ pub(super) async fn measure(shared: &Shared) {
         shared.task.routes.send_modify(|routes| {
             routes.rates.clear();
             for (group, table) in round.iter().flat_map(|round| &round.tables) {
-                let withdrawn = routes.groups.get(group).is_some_and(|it| it.addresses.is_empty());
+                let ready = routes
+                    .groups
+                    .get(group)
+                    .is_none_or(|it| it.report.route.announcement == Announcement::Ready);
                 let rate = of_group(&counters, table).map(|counters| {
                     let meter = previous.remove(group).unwrap_or_default();
-                    meters.entry(group.clone()).or_insert(meter).sample(counters, withdrawn)
+                    meters.entry(group.clone()).or_insert(meter).sample(counters, ready)
                 });
                 routes.rates.insert(group.clone(), rate);
             }

@@ -29,7 +29,7 @@ pub struct Inputs<'a> {
     pub in_order: bool,
     /// Who has drained this director.
     pub drain: Option<&'a Drain>,
-    /// Another director is known to be ready.
+    /// Another director is known to export a ready route.
     pub relieved: bool,
 }
 
@@ -102,7 +102,7 @@ impl Announcer {
         let ready = self.rank == OrderRank::Ready;
         let reason = inputs
             .drain
-            .map(|drain| format!("{drain}; no other director is known to be ready"))
+            .map(|drain| format!("{drain}; no other director is known to export a ready route"))
             .or_else(|| fault.clone())
             .or_else(|| inputs.doubt.or(inputs.pending.filter(|_| !ready)).map(str::to_owned))
             .or_else(|| {

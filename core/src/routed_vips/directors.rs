@@ -27,11 +27,11 @@ pub fn directors<'a>(state: &'a State, vip: &'a Vip) -> impl Iterator<Item = Dir
     })
 }
 
-/// Whether a director other than `own` is ready and stays so.
+/// Whether a director other than `own` is ready, not drained, and confirmed to export its route. Only then may `own` withdraw in its favour.
 #[must_use]
 pub fn is_relieved(state: &State, vip: &Vip, own: NodeId) -> bool {
-    directors(state, vip)
-        .any(|it| it.member.id != own && !it.drained && it.route.is_some_and(Route::is_dependable))
+    let exported = Route { announcement: Announcement::Ready, export: Export::Yes };
+    directors(state, vip).any(|it| it.member.id != own && !it.drained && it.route == Some(exported))
 }
 
 /// The announcing directors: ready before spare, then those that have been so longest. A record may be from before a reboot or a partition, so

@@ -1,4 +1,4 @@
-//! Derives a routed group's packet rate from IPVS counters, and decides when a withdrawn director is idle.
+//! Derives a routed group's packet rate from IPVS counters, and decides when a drained director is idle.
 //!
 //! The kernel's own average takes half a minute to reach 0, which is too long for a drain.
 
@@ -18,7 +18,7 @@ const QUIET_INTERVALS: u8 = 2;
 pub struct PacketRate {
     /// Rounded up.
     pub per_second: u64,
-    /// No packet arrived in a measurement that began after the route was withdrawn.
+    /// No packet arrived in a measurement that began after the route stopped being ready.
     pub idle: bool,
 }
 
@@ -29,8 +29,8 @@ pub struct PacketMeter {
     per_second: u64,
     /// Consecutive samples with the same counters.
     equal_samples: u8,
-    /// Consecutive samples with a withdrawn route.
-    withdrawn_samples: u8,
+    /// Consecutive samples with a route that is not ready.
+    unready_samples: u8,
 }
 
 impl PacketMeter {
@@ -38,7 +38,7 @@ impl PacketMeter {
     pub const INTERVAL: Duration = Duration::from_secs(2);
 
     /// Takes a sample.
-    pub fn sample(&mut self, counters: PacketCounters, withdrawn: bool) -> PacketRate {
+    pub fn sample(&mut self, counters: PacketCounters, ready: bool) -> PacketRate {
         if counters == self.previous {
             self.equal_samples = self.equal_samples.saturating_add(1);
         } else {
@@ -50,12 +50,11 @@ impl PacketMeter {
             self.equal_samples = 1;
             self.previous = counters;
         }
-        self.withdrawn_samples =
-            if withdrawn { self.withdrawn_samples.saturating_add(1) } else { 0 };
+        self.unready_samples = if ready { 0 } else { self.unready_samples.saturating_add(1) };
         let quiet = self.equal_samples > QUIET_INTERVALS;
         PacketRate {
             per_second: if quiet { 0 } else { self.per_second },
-            idle: quiet && self.withdrawn_samples > QUIET_INTERVALS,
+            idle: quiet && self.unready_samples > QUIET_INTERVALS,
         }
     }
 }
@@ -70,7 +69,7 @@ mod tests {
         let address = [192, 0, 2, 1].into();
         let key = ServiceKey::Address { protocol: Protocol::Tcp, address, port: 80 };
         let mut meter = PacketMeter::default();
-        std::array::from_fn(|at| meter.sample([(key, counts[at])].into(), at >= withdrawn_at))
+        std::array::from_fn(|at| meter.sample([(key, counts[at])].into(), at < withdrawn_at))
     }
 
     #[test]

@@ -104,11 +104,13 @@ async fn settle(client: &Client, name: &str, deadline: Duration) -> Result<(), F
 
 /// Why the director cannot be taken away yet.
 fn remaining(status: &v1::StatusResponse, name: &str) -> Option<String> {
-    let routes = status.vips.iter().flat_map(|vip| {
-        vip.routed.iter().flat_map(|it| &it.directors).map(move |it| (&vip.name, it))
-    });
-    routes.filter(|(_, it)| it.director == name).find_map(|(group, it)| {
-        if it.state != Announcement::Withdrawn.name() || !it.drained {
+    status.vips.iter().find_map(|vip| {
+        let (group, routed) = (&vip.name, vip.routed.as_ref()?);
+        let it = routed.directors.iter().find(|it| it.director == name)?;
+        // It stays spare if the other directors' agents are not configured to read their routing daemons.
+        let replaced = it.state == Announcement::Withdrawn.name()
+            || (it.state == Announcement::Spare.name() && routed.has_ready_director());
+        if !replaced || !it.drained {
             let reason =
                 if it.reason.is_empty() { String::new() } else { format!(": {}", it.reason) };
             return Some(format!("its route to {group} is {}{reason}", it.state));

@@ -43,6 +43,14 @@ impl v1::DirectorRoute {
     }
 }
 
+impl v1::RoutedStatus {
+    /// Whether a director that is not drained is ready, so that routers ignore spare routes.
+    #[must_use]
+    pub fn has_ready_director(&self) -> bool {
+        self.directors.iter().any(|it| !it.drained && it.route().is_some_and(Route::is_dependable))
+    }
+}
+
 fn route(announcement: &str, export: &str) -> Option<Route> {
     Some(Route {
         announcement: Announcement::ALL.into_iter().find(|it| it.name() == announcement)?,
