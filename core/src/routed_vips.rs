@@ -15,7 +15,7 @@ mod tests;
 
 pub use announcer::{Announcer, Decision, Inputs};
 pub use bgp_sessions::{Bfd, ExportMonitor, Session};
-pub use directors::{Director, by_seniority, directors, is_relieved, route_without};
+pub use directors::{Director, by_seniority, directors, is_last, is_relieved, route_without};
 pub use forwarding::{GroupTable, inspect};
 pub use hash_order::{OrderRank, OrderSurvey};
 pub use kernel_state_lag::{Freshness, PATIENCE};

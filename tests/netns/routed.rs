@@ -195,6 +195,20 @@ fn a_drained_director_stays_spare_while_no_other_export_is_confirmed() {
 }
 
 #[test]
+fn neither_a_typo_nor_a_removal_withdraws_the_last_route() {
+    let mut fleet = start([Bird; 3], "");
+    let only = |name: &str| document("", &format!(", routed: {{ directors: [{name}] }}"), "", []);
+    let typo = fleet.ctl.apply(&only("lvs3"), &["--yes"]);
+    assert!(typo.code != 0 && typo.err.contains("vips[0].routed.directors"), "{typo:?}");
+    fleet.apply(&only("lvs-3"));
+    let removal = fleet.ctl.run(&["node", "remove", "lvs-3", "--yes"]);
+    assert!(removal.code != 0 && removal.err.contains("lvs-3 is the last director"), "{removal:?}");
+    fleet.network.routes_to(&[3]);
+    fleet.agent(3).end(Signal::SIGKILL);
+    let _printed = fleet.ctl.run(&["node", "remove", "lvs-3", "--yes"]).succeeded();
+}
+
+#[test]
 fn a_director_that_is_a_real_server_is_refused_and_none_announces_without_its_table() {
     let fleet = start([Bird; 3], "");
     let own = document("", "", "", [(1, 1)]).replace("192.168.3.21", "192.168.3.12");

@@ -127,6 +127,7 @@ pub(super) fn complete(
     let kept = keep_hidden(document, state.document(), context.level);
     let mut faults = if kept.is_empty() { Vec::new() } else { document::faults(document) };
     faults.extend(document::routing_loops(document, state.members()));
+    faults.extend(document::abandoned_groups(document, state.document(), state.members()));
     if !faults.is_empty() {
         return Err(CallError::Document(v1::Faults::from(&*faults)));
     }

@@ -2,7 +2,7 @@
 
 use lvsmesh_core::command::{Command, Drain};
 use lvsmesh_core::model::Vip;
-use lvsmesh_core::routed_vips::{directors, is_relieved};
+use lvsmesh_core::routed_vips::{is_last, is_relieved};
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
@@ -63,7 +63,7 @@ async fn drain_here(
         });
     }
     for vip in groups {
-        if directors(&state, vip).all(|it| it.member.id == member.id || it.drained) {
+        if is_last(&state, vip, member) {
             return Err(CallError::LastDirector { name: name.clone(), group: vip.name.clone() });
         }
         if !is_relieved(&state, vip, member.id) {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Outcome};
 use lvsmesh_core::model::{Member, NodeId, Pool};
+use lvsmesh_core::routed_vips::is_last;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_proto::v1;
@@ -36,6 +37,7 @@ pub(super) async fn remove(
         .call(
             &context,
             || async {
+                refuse_last_director(&handover.fleet, &name).await?;
                 before_removal(handover, &name, context.deadline).await?;
                 let pools = pools_with(&handover.fleet.applied(), &name);
                 let still_announced = still_announced(&handover.fleet, &name).await;
@@ -91,6 +93,19 @@ pub(super) async fn exclude(fleet: &FleetHandle, member: &Member) -> bool {
         );
     }
     excluded
+}
+
+/// Refuses a removal that would withdraw the last route of a routed VIP group. An unreachable director can be removed, so that it can be replaced.
+async fn refuse_last_director(fleet: &FleetHandle, name: &str) -> Result<(), CallError> {
+    let state = fleet.applied();
+    let Some(member) = state.member_by_name(name) else { return Ok(()) };
+    let group = state.document().routed().find(|vip| is_last(&state, vip, member));
+    match group {
+        Some(vip) if fleet.ask(member).await.is_ok() => {
+            Err(CallError::LastDirector { name: name.to_owned(), group: vip.name.clone() })
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The routed VIP groups of that node, if its agent cannot withdraw them.

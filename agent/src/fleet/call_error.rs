@@ -63,7 +63,7 @@ pub enum CallError {
     /// A machine that asks for itself means another one.
     #[error("node `{node}` may change only its own real servers, and {what} is not one of them")]
     NotOwn { node: String, what: String },
-    /// A drain would leave a routed VIP group without a director.
+    /// A drain or a removal would leave a routed VIP group without a director.
     #[error("{name} is the last director of VIP group {group} that is not drained")]
     LastDirector { name: String, group: String },
     /// A machine that asks for itself would undo what an operator did.
@@ -366,7 +366,7 @@ impl CallError {
                 "upgrade lvs-agent on every node first, see `lvsctl upgrade status`; `lvsctl node remove` removes a node that is permanently gone".to_owned(),
             ),
             Self::Outdated { .. } => Some("install the same version as on the fleet's nodes; `lvsctl version` shows it".to_owned()),
-            Self::LastDirector { .. } => Some("undrain another director first; nothing was changed".to_owned()),
+            Self::LastDirector { .. } => Some("first undrain another director, add one to the group, or delete the group; nothing was changed".to_owned()),
             Self::Needed { .. } => Some(
                 "restart the agents of the unreachable voters, remove their nodes first, or add other nodes; nothing was changed".to_owned(),
             ),

@@ -1,6 +1,6 @@
 //! VIP groups with `attach: routed`, and what their services cannot do.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -153,6 +153,38 @@ pub fn routing_loops<'a>(
                     "remove this director from the pool, or list only the other directors in `routed.directors`",
                 );
             }
+        }
+    }
+    found.0.into_iter().map(|finding| finding.fault).collect()
+}
+
+/// Routed groups of `document` that would leave an address without a director, although it has one in `current`. A new group may name directors
+/// that have yet to join.
+pub fn abandoned_groups<'a>(
+    document: &Document,
+    current: &Document,
+    members: impl Iterator<Item = &'a Member>,
+) -> Vec<Fault> {
+    let directors: Vec<&Member> = members.filter(|it| it.is_director()).collect();
+    let has_director =
+        |vip: &Vip| directors.iter().any(|it| !vip.is_routed() || vip.routed.includes(it));
+    let served: BTreeSet<&IpAddr> = current
+        .vips
+        .iter()
+        .filter(|vip| has_director(vip))
+        .flat_map(|vip| &vip.addresses)
+        .collect();
+    let mut found = Findings(Vec::new());
+    for (index, vip) in document.vips.iter().enumerate().filter(|(_, vip)| !has_director(vip)) {
+        if let Some(address) = vip.addresses.iter().find(|it| served.contains(it)) {
+            let names: Vec<&str> = directors.iter().map(|it| it.name.as_str()).collect();
+            found.add(
+                format!("vips[{index}].routed.directors"),
+                format!(
+                    "no director would announce {address}: expected at least one of {}",
+                    names.join(", ")
+                ),
+            );
         }
     }
     found.0.into_iter().map(|finding| finding.fault).collect()

@@ -59,3 +59,10 @@ pub fn route_without(directors: &[Director<'_>], node: NodeId) -> Option<Announc
     let best = known.map(Route::effective).max().unwrap_or_default();
     (best < own.route?.effective()).then_some(best)
 }
+
+/// Whether `node` is a director of the group and all its other directors are drained.
+#[must_use]
+pub fn is_last(state: &State, vip: &Vip, node: &Member) -> bool {
+    vip.routed.includes(node)
+        && directors(state, vip).all(|it| it.member.id == node.id || it.drained)
+}
