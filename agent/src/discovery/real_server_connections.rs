@@ -5,7 +5,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 
 use futures_util::future::join_all;
-use lvsmesh_core::command::Announcement;
+use lvsmesh_core::command::{Announcement, Route};
 use lvsmesh_core::kernel_planner::listened;
 use lvsmesh_core::model::Protocol;
 use lvsmesh_core::plan::ServiceKey;
@@ -51,11 +51,18 @@ impl Usage for FleetHandle {
     }
 }
 
-/// Real servers that other directors have connections to for routed groups. One that the log knows to be unreachable has no traffic.
+/// Real servers that other directors have connections to for routed groups. One that the log knows to be unreachable has no traffic
+/// while another is ready.
 async fn on_other_directors(fleet: &FleetHandle) -> Option<Vec<SocketAddr>> {
     const UDP: u32 = 17;
     let state = fleet.applied();
     let document = state.document();
+    for vip in document.routed() {
+        let routes: Vec<Option<Route>> = directors(&state, vip).map(|it| it.route).collect();
+        if routes.contains(&None) && !routes.into_iter().flatten().any(Route::is_dependable) {
+            return None;
+        }
+    }
     let routed =
         document.services.iter().filter_map(|it| Some(listened(it, document.routed_group(it)?)));
     let keys: BTreeSet<ServiceKey> = routed.flatten().collect();

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use lvsmesh_tests::routed::{CLIENT, VIP, director, document, real_server};
 use lvsmesh_tests::{eventually, pace};
+use nix::sys::signal::Signal;
 
 use super::{ALL, SOON, equal, lvsctl, open, start, weighs};
 
@@ -58,4 +59,23 @@ fn drains_discovery_and_plans_count_connections_on_directors_that_do_not_lead() 
     lab.on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(2).1));
     drop(second);
     eventually("it goes with its last connection", SOON, || (!listed()).then_some(()));
+}
+
+#[test]
+fn a_drain_does_not_finish_because_an_agent_restarts() {
+    let mut fleet = start(2, "");
+    fleet.apply(&document("", "", "", equal(2)));
+    fleet.all_ready();
+    fleet.network.lab.on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(3).1));
+    let connections = open(&fleet, 30);
+    let mut drain = fleet.ctl.start(&["drain", &real_server(2).1.to_string(), "--wait"]);
+    eventually("it counts", SOON, || drain.output().contains(" on lvs-3").then_some(()));
+    fleet.agent(3).end(Signal::SIGKILL);
+    // Longer than the drain's polling interval.
+    std::thread::sleep(Duration::from_millis(1500));
+    fleet.agent(3).start();
+    fleet.all_ready();
+    assert!(drain.ended().is_none(), "{}", drain.output());
+    drop(connections);
+    assert!(eventually("the drain ends", SOON, || drain.ended()).success());
 }

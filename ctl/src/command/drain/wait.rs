@@ -1,6 +1,6 @@
 //! Waits until nobody uses drained real servers any more, and says how far that is.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use lvsmesh_core::command::Announcement;
@@ -13,6 +13,28 @@ use crate::output::tell;
 
 /// How often connections are counted.
 const LOOK: Duration = Duration::from_secs(1);
+
+/// By this time, the ready route of a director whose agent is down has expired, and the router has moved its traffic.
+const ROUTE_EXPIRY: Duration = Duration::from_secs(7);
+
+/// Directors of routed groups whose route is unknown, and since when.
+#[derive(Debug, Default)]
+struct UnknownDirectors(BTreeMap<String, Instant>);
+
+impl UnknownDirectors {
+    /// Takes a new status. Returns whether one of them may still carry traffic: its kernel forwards without its agent.
+    fn may_carry_traffic(&mut self, groups: &[&v1::RoutedStatus], now: Instant) -> bool {
+        let (before, mut carries) = (std::mem::take(&mut self.0), false);
+        for group in groups {
+            for it in group.directors.iter().filter(|it| it.route().is_none()) {
+                let since = before.get(&it.director).copied().unwrap_or(now);
+                self.0.insert(it.director.clone(), since);
+                carries |= now - since < ROUTE_EXPIRY || !group.has_ready_director();
+            }
+        }
+        carries
+    }
+}
 
 /// The directors' remaining connections to the drained real servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,10 +60,10 @@ pub(in crate::command) async fn settle(
 ) -> Result<Option<OpenConnections>, Failure> {
     let drained: BTreeSet<&str> = drained.iter().map(String::as_str).collect();
     let began = Instant::now();
-    let mut last = None;
+    let (mut last, mut unknown_directors) = (None, UnknownDirectors::default());
     loop {
         // While the VIPs move, nobody can say.
-        if let Some(left) = count(client, &drained, services).await {
+        if let Some(left) = count(client, &drained, services, &mut unknown_directors).await {
             if !left.is_some() {
                 return Ok(None);
             }
@@ -79,6 +101,7 @@ async fn count(
     client: &Client,
     drained: &BTreeSet<&str>,
     services: &[v1::IpvsService],
+    unknown_directors: &mut UnknownDirectors,
 ) -> Option<OpenConnections> {
     let status = client
         .call(Repeat::Freely, v1::StatusRequest::default(), async |control, request| {
@@ -101,7 +124,10 @@ async fn count(
         });
         Some(left(&table, drained, services))
     };
-    if status.vips.is_empty() || status.vips.iter().any(|vip| vip.holder.is_empty()) {
+    if unknown_directors.may_carry_traffic(&groups, Instant::now())
+        || status.vips.is_empty()
+        || status.vips.iter().any(|vip| vip.holder.is_empty())
+    {
         return None;
     }
     let routes = groups.iter().flat_map(|it| &it.directors);
@@ -182,6 +208,28 @@ fn left(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unknown_director_counts_until_its_route_expires_and_another_is_ready() {
+        let (mut unknown, start) = (UnknownDirectors::default(), Instant::now());
+        for (second, states, carries) in [
+            (0, ["ready", "unknown"], true),
+            (7, ["ready", "unknown"], false),
+            (8, ["spare", "unknown"], true),
+            (9, ["spare", "spare"], false),
+            (10, ["ready", "unknown"], true),
+        ] {
+            let directors = states.iter().enumerate().map(|(index, state)| v1::DirectorRoute {
+                director: format!("lvs-{index}"),
+                state: (*state).to_owned(),
+                exported: "yes".to_owned(),
+                ..Default::default()
+            });
+            let group = v1::RoutedStatus { directors: directors.collect(), ..Default::default() };
+            let now = start + Duration::from_secs(second);
+            assert_eq!(unknown.may_carry_traffic(&[&group], now), carries, "at {second} s");
+        }
+    }
 
     #[test]
     fn what_clients_still_use_is_counted() {
