@@ -23,6 +23,8 @@ pub struct Inputs<'a> {
     pub warm_up: Duration,
     /// Why this director may serve worse than others.
     pub doubt: Option<&'a str>,
+    /// Why it fails to reach real servers that other directors reach.
+    pub cut_off: Option<&'a str>,
     /// What is not known yet since the agent started. It delays becoming ready, and does not end it.
     pub pending: Option<&'a str>,
     /// Its real servers were just found in the same order as the other directors'.
@@ -51,6 +53,9 @@ pub struct Decision {
 pub struct Announcer {
     rank: OrderRank,
     warm: bool,
+    /// It was cut off from real servers while another director was ready, and has not recovered. This outlasts a lost quorum, in which all
+    /// spare routes get traffic.
+    isolated: bool,
     forwarding_since: Option<Mono>,
 }
 
@@ -58,7 +63,7 @@ impl Announcer {
     /// For a group that is still ready from before the agent's restart.
     #[must_use]
     pub const fn resumed() -> Self {
-        Self { rank: OrderRank::Ready, warm: true, forwarding_since: None }
+        Self { rank: OrderRank::Ready, warm: true, isolated: false, forwarding_since: None }
     }
 
     /// The rank after the last decision.
@@ -74,6 +79,8 @@ impl Announcer {
         } else {
             self.warm |= now.since(*self.forwarding_since.get_or_insert(now)) >= inputs.warm_up;
         }
+        self.isolated |= inputs.cut_off.is_some() && inputs.relieved;
+        self.isolated &= inputs.doubt.or(inputs.cut_off).or(inputs.pending).is_some();
         let decision = self.decide(inputs);
         self.rank = match decision.announcement {
             Announcement::Ready => OrderRank::Ready,
@@ -87,8 +94,8 @@ impl Announcer {
             |reason: &str| Decision { reason: reason.to_owned(), ..Decision::default() };
         let GroupTable { forwarded, served, fault, .. } = inputs.table;
         let addresses = match inputs.unserved {
-            Unserved::Announce => forwarded.clone(),
-            Unserved::Withdraw => forwarded & served,
+            Unserved::Announce if !self.isolated => forwarded.clone(),
+            Unserved::Announce | Unserved::Withdraw => forwarded & served,
         };
         if !inputs.included {
             return withdrawn("it is not in `routed.directors`");
@@ -96,6 +103,8 @@ impl Announcer {
             return withdrawn(&drain.to_string());
         } else if forwarded.is_empty() {
             return withdrawn(fault.as_deref().unwrap_or("it has no IPVS table for the group"));
+        } else if addresses.is_empty() && self.isolated {
+            return withdrawn(inputs.cut_off.unwrap_or("no real server passes its health checks"));
         } else if addresses.is_empty() {
             return withdrawn("no real server is available, and `routed.unserved` is `withdraw`");
         }
@@ -104,7 +113,13 @@ impl Announcer {
             .drain
             .map(|drain| format!("{drain}; no other director is known to export a ready route"))
             .or_else(|| fault.clone())
-            .or_else(|| inputs.doubt.or(inputs.pending.filter(|_| !ready)).map(str::to_owned))
+            .or_else(|| {
+                inputs
+                    .doubt
+                    .or(inputs.cut_off)
+                    .or(inputs.pending.filter(|_| !ready))
+                    .map(str::to_owned)
+            })
             .or_else(|| {
                 (!self.warm)
                     .then(|| format!("it is warming up for {}", text::duration(inputs.warm_up)))

@@ -31,6 +31,7 @@ const fn sound(table: &GroupTable) -> Inputs<'_> {
         unserved: Unserved::Announce,
         warm_up: Duration::ZERO,
         doubt: None,
+        cut_off: None,
         pending: None,
         in_order: true,
         drain: None,
@@ -91,6 +92,25 @@ fn doubt_makes_a_route_worse_and_never_withdraws_it() {
                 "{inputs:?}"
             );
         }
+    }
+}
+
+#[test]
+fn a_director_that_alone_reaches_no_real_server_stays_withdrawn_without_a_quorum() {
+    use Announcement::{Ready, Spare, Withdrawn};
+    let (unserved, table) = (GroupTable { served: BTreeSet::new(), ..table() }, table());
+    let cut_off = Inputs { cut_off: Some("no route"), ..sound(&unserved) };
+    let no_quorum = Inputs { doubt: Some("no leader"), relieved: false, ..sound(&unserved) };
+    let mut announcer = Announcer::resumed();
+    for (inputs, wanted) in [
+        (Inputs { relieved: false, ..cut_off }, Spare),
+        (cut_off, Withdrawn),
+        (no_quorum, Withdrawn),
+        (Inputs { table: &table, ..no_quorum }, Spare),
+        (sound(&table), Ready),
+        (no_quorum, Spare),
+    ] {
+        assert_eq!(announcer.step(at(1), &inputs).announcement, wanted, "{inputs:?}");
     }
 }
 

@@ -76,7 +76,7 @@ fn the_route_stays_when_every_agent_the_majority_or_a_tracked_file_fails() {
 }
 
 #[test]
-fn a_leader_that_is_cut_off_from_the_real_servers_becomes_spare_and_removes_none() {
+fn a_leader_that_is_cut_off_from_the_real_servers_withdraws_and_removes_none() {
     let fleet = start(2, "");
     fleet.apply(&document("", "", CHECK, equal(2)));
     fleet.all_ready();
@@ -113,19 +113,39 @@ fn a_leader_that_is_cut_off_from_the_real_servers_becomes_spare_and_removes_none
     assert!(!events.contains(&format!("{first}:80 of pool web is down")), "{events}");
 }
 
+/// Cuts lvs-2 off from a real server as a broken VLAN would: neither probes nor forwarded packets arrive.
+fn cut(fleet: &RoutedFleet, number: u8) {
+    let address = real_server(number).1;
+    fleet
+        .network
+        .lab
+        .on("lvs-2", &format!("ip neighbour replace {address} lladdr 02:00:00:00:00:99 dev eth0"));
+}
+
+#[test]
+fn a_lost_quorum_sends_no_traffic_to_a_director_that_reaches_no_real_server() {
+    let mut fleet = start(1, "");
+    fleet.apply(&document("", "", CHECK, equal(1)));
+    fleet.all_ready();
+    cut(&fleet, 1);
+    fleet.network.routes_to(&[1, 3]);
+    for number in [1, 3] {
+        fleet.agent(number).end(Signal::SIGKILL);
+    }
+    pace::throughout("clients are served", Duration::from_secs(30), || {
+        open(&fleet, 5);
+        Some(fleet.network.next_hops(VIP).join(" ")).filter(|hops| hops.contains("lvs-2"))
+    });
+    fleet.network.lab.on("lvs-2", "ip neighbour flush dev eth0 nud permanent");
+    fleet.network.routes_to(&[1, 2, 3]);
+    open(&fleet, 30);
+}
+
 #[test]
 fn a_director_sends_nothing_to_real_servers_that_only_it_cannot_reach() {
     let mut fleet = start(3, "");
     fleet.apply(&document("", "", CHECK, equal(3)));
     fleet.all_ready();
-    // As a broken VLAN would: neither probes nor forwarded packets arrive.
-    let cut = |fleet: &RoutedFleet, number| {
-        let address = real_server(number).1;
-        fleet.network.lab.on(
-            "lvs-2",
-            &format!("ip neighbour replace {address} lladdr 02:00:00:00:00:99 dev eth0"),
-        );
-    };
     cut(&fleet, 1);
     weighs(&fleet, &["lvs-2"], 1, 0);
     weighs(&fleet, &["lvs-1", "lvs-3"], 1, 1);
