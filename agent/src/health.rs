@@ -12,6 +12,7 @@ mod probe;
 pub mod probe_server;
 mod remote_probe;
 mod running_probes;
+pub(crate) mod saved_failures;
 mod second_opinion;
 pub mod slow_start;
 mod source_address;

@@ -56,6 +56,8 @@ impl Wiring {
         telemetry: &Telemetry,
     ) -> Self {
         let config = &local.config;
+        let failures = Arc::new(health::saved_failures::load(&config.run_dir));
+        local.observer.routed_results.send_modify(|results| results.failures = failures);
         let metrics = Sources {
             served: fleet.serving.subscribe(),
             observer: local.observer.clone(),
@@ -172,7 +174,12 @@ impl Wiring {
         let (news_sender, news) = mpsc::channel(reconcile::NEWS);
         let (unordered, out_of_order) = mpsc::channel(1);
         let served = fleet.serving.subscribe();
-        let (applied_sender, applied) = watch::channel(served.borrow().clone());
+        let probed = self.local.observer.routed_results.subscribe();
+        let initial = reconcile::local_health_overlay::overlay(
+            served.borrow().clone(),
+            &probed.borrow().failures,
+        );
+        let (applied_sender, applied) = watch::channel(initial);
         let (faults, routing_faults) = watch::channel(reconcile::routing::Faults::default());
         if self.is_director() {
             let routing = reconcile::routing::Routing {
@@ -211,7 +218,6 @@ impl Wiring {
             report,
             routed: self.rounds.clone(),
         };
-        let probed = self.local.observer.routed_results.subscribe();
         spawn.part(
             "local failures",
             reconcile::local_health_overlay::run(served, probed, applied_sender, self.stop()),
@@ -250,6 +256,8 @@ impl Wiring {
         );
         let probes = health::run(serving.clone(), means, observer.checks.clone(), self.stop());
         spawn.apart("health checks", async { ((), ()) = tokio::join!(probes, standby) });
+        let (run_dir, results) = (config.run_dir.clone(), observer.routed_results.subscribe());
+        spawn.part("saved failures", health::saved_failures::run(run_dir, results, self.stop()));
         spawn.part("slow start", slow_start::run(serving.clone(), self.stop()));
         spawn.part(
             "tracking",

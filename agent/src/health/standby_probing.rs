@@ -89,7 +89,8 @@ async fn follow(
             _ = looks.tick() => {
                 let opinion = opinions.look(&checks.rounds, checks.now());
                 publish(shown, opinion);
-                publish(routed, opinions.routed(&checks.rounds, checks.now()));
+                let earlier = Arc::clone(&routed.borrow().failures);
+                publish(routed, opinions.routed(&checks.rounds, &earlier, checks.now()));
             }
             _changes = probes.step(&mut checks) => {}
         }

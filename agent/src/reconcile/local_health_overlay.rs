@@ -5,11 +5,20 @@
 
 use std::sync::Arc;
 
+use lvsmesh_core::health::LocalFailures;
 use lvsmesh_core::health_probes::RoutedResults;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::raft::Applied;
+
+/// The state with these failures.
+pub(crate) fn overlay(mut served: Applied, failures: &Arc<LocalFailures>) -> Applied {
+    if !failures.is_empty() {
+        Arc::make_mut(&mut served.state).set_local_failures(Arc::clone(failures));
+    }
+    served
+}
 
 /// Runs until `shutdown` is cancelled.
 pub(crate) async fn run(
@@ -20,11 +29,8 @@ pub(crate) async fn run(
 ) {
     loop {
         let failures = Arc::clone(&results.borrow_and_update().failures);
-        let mut next = served.borrow_and_update().clone();
-        if !failures.is_empty() {
-            Arc::make_mut(&mut next.state).set_local_failures(Arc::clone(&failures));
-        }
-        onward.send_replace(next);
+        let next = served.borrow_and_update().clone();
+        onward.send_replace(overlay(next, &failures));
         let other = async { results.wait_for(|it| it.failures != failures).await.is_ok() };
         tokio::select! {
             biased;

@@ -40,9 +40,14 @@ struct Tally<'a> {
 }
 
 impl HealthViewTracker {
-    /// Follows [`Self::look`].
+    /// Follows [`Self::look`]. `earlier` failures last until their checks pass, although a restart resets those checks.
     #[must_use]
-    pub fn routed(&self, rounds: &ProbeScheduler, now: Mono) -> RoutedResults {
+    pub fn routed(
+        &self,
+        rounds: &ProbeScheduler,
+        earlier: &LocalFailures,
+        now: Mono,
+    ) -> RoutedResults {
         let vips = rounds.state.iter().flat_map(|state| state.document().routed());
         let mut groups: BTreeMap<_, _> = vips.map(|vip| (vip.name.clone(), Reach::Good)).collect();
         let (mut tallies, mut failures) =
@@ -53,6 +58,9 @@ impl HealthViewTracker {
             }
             // Also of one that is down, so that it gets no traffic when it returns for other directors first.
             let fault = asked.checks.iter().find_map(|(_, check)| check.own_fault());
+            let passed = asked.checks.iter().all(|(_, check)| check.health() == Health::Up);
+            let fault =
+                fault.or_else(|| earlier.get(&**pool)?.get(at)?.failure().filter(|_| !passed));
             if let Some(fault) = fault {
                 let of_pool = failures.entry(pool.to_string()).or_default();
                 of_pool.insert(*at, Unhealthy::Failed(fault.to_owned()));
@@ -65,7 +73,7 @@ impl HealthViewTracker {
             if let Some(fault) = fault {
                 tally.first.get_or_insert((*at, fault));
                 tally.missed += usize::from(self.has_lasted(rounds, pool, *at, now));
-            } else if asked.checks.iter().all(|(_, check)| check.health() == Health::Up) {
+            } else if passed {
                 tally.passed += 1;
             }
         }

@@ -156,6 +156,12 @@ fn a_director_sends_nothing_to_real_servers_that_only_it_cannot_reach() {
         status.contains("director lvs-2 does not reach 1 of 3 real servers").then_some(())
     });
 
+    fleet.agent(2).restart();
+    pace::throughout("a restart keeps the weight at 0", Duration::from_secs(8), || {
+        open(&fleet, 10);
+        Some(fleet.network.output("lvs-2", "ipvsadm -Sn")).filter(|table| !table.contains("-w 0"))
+    });
+
     cut(&fleet, 2);
     fleet.network.routes_to(&[1, 3]);
     fleet.agent(2).end(Signal::SIGKILL);

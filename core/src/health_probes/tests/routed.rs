@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use super::*;
 use crate::command::{Announcement, Export, Route, RouteReport};
+use crate::health::LocalFailures;
 use crate::model::NodeId;
 use crate::state::Journal;
 
@@ -38,7 +39,7 @@ fn site(checks: Vec<model::Check>) -> (Site, Standby) {
 }
 
 fn results(standby: &Standby, site: &Site) -> RoutedResults {
-    standby.opinions.routed(&standby.rounds, site.now)
+    standby.opinions.routed(&standby.rounds, &LocalFailures::new(), site.now)
 }
 
 fn failing(standby: &Standby, site: &Site) -> Vec<u16> {
@@ -79,6 +80,17 @@ fn a_director_that_misses_half_of_a_pool_is_cut_off_from_that_pools_groups_only(
     assert_eq!(failing(&standby, &site), [80], "it is up again, but not for this director");
     standby.follow(&mut site, 7, WELL, WELL);
     assert!(failing(&standby, &site).is_empty());
+}
+
+#[test]
+fn a_failure_from_before_a_restart_lasts_until_the_check_passes() {
+    let (mut site, mut standby) = site(vec![settings(1)]);
+    let earlier = LocalFailures::from([("edge".into(), [(at(80), "no route".into())].into())]);
+    standby.follow(&mut site, 2, WELL, |port| (port == 80).then_some("no route"));
+    assert!(failing(&standby, &site).is_empty(), "the new check is still retrying");
+    assert_eq!(*standby.opinions.routed(&standby.rounds, &earlier, site.now).failures, earlier);
+    standby.follow(&mut site, 7, WELL, WELL);
+    assert!(standby.opinions.routed(&standby.rounds, &earlier, site.now).failures.is_empty());
 }
 
 #[test]

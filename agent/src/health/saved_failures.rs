@@ -1,0 +1,75 @@
+//! Saves this director's own health check failures in `run_dir`, so that a restart does not send traffic to real servers that it cannot reach.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use lvsmesh_core::health::LocalFailures;
+use lvsmesh_core::health_probes::RoutedResults;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+const FILE: &str = "local-failures.json";
+
+/// The failure of each real server, by pool.
+type Stored = BTreeMap<String, BTreeMap<SocketAddr, String>>;
+
+/// What the previous run saved. A missing or damaged file counts as empty: the health checks find the failures again.
+pub(crate) fn load(run_dir: &Path) -> LocalFailures {
+    let bytes = std::fs::read(run_dir.join(FILE)).unwrap_or_default();
+    let stored: Stored = serde_json::from_slice(&bytes).unwrap_or_default();
+    stored
+        .into_iter()
+        .map(|(pool, failed)| {
+            (pool, failed.into_iter().map(|(at, why)| (at, why.into())).collect())
+        })
+        .collect()
+}
+
+/// Saves every change, until `shutdown` is cancelled.
+pub(crate) async fn run(
+    run_dir: PathBuf,
+    mut results: watch::Receiver<RoutedResults>,
+    shutdown: CancellationToken,
+) {
+    let follow = async {
+        let mut saved = Arc::new(load(&run_dir));
+        while results.wait_for(|it| it.failures != saved).await.is_ok() {
+            saved = Arc::clone(&results.borrow().failures);
+            if let Err(error) = save(&run_dir, &saved).await {
+                tracing::warn!(%error, "cannot save this director's health check failures in run_dir; after a restart, it must detect them again");
+            }
+        }
+    };
+    shutdown.run_until_cancelled(follow).await;
+}
+
+async fn save(run_dir: &Path, failures: &LocalFailures) -> io::Result<()> {
+    let stored: Stored = failures
+        .iter()
+        .map(|(pool, failed)| {
+            (pool.clone(), failed.iter().map(|(at, why)| (*at, why.to_string())).collect())
+        })
+        .collect();
+    let temporary = run_dir.join(format!("{FILE}.new"));
+    tokio::fs::write(&temporary, serde_json::to_vec(&stored)?).await?;
+    tokio::fs::rename(temporary, run_dir.join(FILE)).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn saved_failures_are_loaded_and_a_damaged_file_is_ignored() {
+        let directory = tempfile::tempdir().unwrap();
+        let failed = [("[2001:db8::1]:80".parse().unwrap(), "got \"no\"\n".into())];
+        let failures = LocalFailures::from([("web".to_owned(), failed.into())]);
+        save(directory.path(), &failures).await.unwrap();
+        assert_eq!(load(directory.path()), failures);
+        std::fs::write(directory.path().join(FILE), "{\"web").unwrap();
+        assert!(load(directory.path()).is_empty());
+    }
+}
