@@ -62,16 +62,16 @@ fn main() {
     println!("|---|---|---|---|---|---|---|---|---|---|");
     for machines in Arguments::parse().machines {
         let fleet = Fleet::start(machines);
+        fleet.add_empty_service();
         let founded = fleet.metric("lvsmesh_raft_term");
         let (first, _) = fleet.change(machines, 1);
         std::thread::sleep(SETTLE);
-        // Without IPVS, the first service makes the leader ineligible, and it hands over.
         let term = fleet.metric("lvsmesh_raft_term");
         let (before, began) = (fleet.used(), Instant::now());
         std::thread::sleep(REST);
         let (after, seconds) = (fleet.used(), began.elapsed().as_secs_f64());
         let percent = |time: Duration| time.as_secs_f64() / seconds * 100.0;
-        let mut changes = [2, 3, 4].map(|revision| fleet.change(machines, revision));
+        let mut changes = [2, 3, 4].map(|vips| fleet.change(machines, vips));
         changes.sort();
         let (took, entries) = changes[1];
         let last = fleet.agents.last().map_or(0, |agent| agent.process().resident_kib());
@@ -162,14 +162,22 @@ impl Fleet {
         used
     }
 
-    /// Applies that revision, which has one VIP more than the last. Returns how long the rollout took, and in how many log entries.
-    fn change(&self, machines: u8, revision: u8) -> (Duration, u64) {
+    /// On a kernel without IPVS, the first service makes the directors ineligible, which causes an election. This keeps that fault out of the
+    /// measurements. The service has no real servers, so none of them has anything to configure yet.
+    fn add_empty_service(&self) {
+        let _applied = self.ctl.apply(&document(0, 1), &["--yes"]).succeeded();
+        std::thread::sleep(SETTLE);
+        self.until(|status| status.quorum && status.nodes.iter().all(|node| node.revision == 1));
+    }
+
+    /// Applies a document with that many VIPs. Returns how long the rollout took, and in how many log entries.
+    fn change(&self, machines: u8, vips: u8) -> (Duration, u64) {
         let before = self.metric("lvsmesh_raft_commit");
         let began = Instant::now();
-        let _applied = self.ctl.apply(&document(machines, revision), &["--yes"]).succeeded();
+        let _applied = self.ctl.apply(&document(machines, vips), &["--yes"]).succeeded();
         self.until(|status| {
             ready(status, machines)
-                && status.nodes.iter().all(|node| node.revision == u64::from(revision))
+                && status.nodes.iter().all(|node| node.revision == u64::from(vips) + 1)
         });
         (began.elapsed(), self.metric("lvsmesh_raft_commit") - before)
     }
@@ -210,7 +218,7 @@ fn document(machines: u8, addresses: u8) -> String {
     let vips: Vec<String> =
         (0..addresses).map(|number| Ipv4Addr::new(192, 168, 3, 254 - number).to_string()).collect();
     let real_servers: String = (3..=machines)
-        .map(|number| format!("      - {{ address: {}, port: 80 }}\n", address(number)))
+        .map(|number| format!("{{ address: {}, port: 80 }}, ", address(number)))
         .collect();
     format!(
         "fleet: {{ name: {FLEET} }}
@@ -218,8 +226,8 @@ vips:
   - {{ name: web, addresses: [{}], interface: eth0, attach: address, vrrp: {{ vrid: 51 }} }}
 pools:
   - name: web
-    real_servers:
-{real_servers}services:
+    real_servers: [{real_servers}]
+services:
   - {{ name: web, vip: web, port: 80, protocol: tcp, forwarding: dr, pool: web }}
 ",
         vips.join(", ")
