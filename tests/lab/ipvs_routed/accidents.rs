@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lvsmesh_tests::disk::Small;
 use lvsmesh_tests::routed::{CLIENT, RoutedFleet, VIP, director, document, real_server};
 use lvsmesh_tests::{eventually, pace};
 use nix::sys::signal::Signal;
@@ -238,4 +239,60 @@ fn a_drain_times_out_while_packets_arrive_or_cannot_be_counted() {
     times_out("`run_estimation` is 0");
     estimation(1);
     lvsctl(&fleet, "drain --director lvs-2 --wait --deadline 1m");
+}
+
+#[test]
+fn the_route_stays_when_a_track_script_fails_everywhere_or_all_ready_agents_are_killed() {
+    let script = r#"commands.well = ["/usr/bin/test", "!", "-e", "NAME/../broken"]"#;
+    let mut fleet = start(2, &format!("[track]\nuser = \"root\"\n{script}\n"));
+    fleet.apply(&document("", "", CHECK, equal(2)));
+    fleet.all_ready();
+    let (mut connections, servers) = open(&fleet, 60);
+    let marker = fleet.network.lab.root().join("broken");
+    std::fs::write(&marker, "").unwrap();
+    serves_until_all_are_spare(&fleet);
+    std::fs::remove_file(&marker).unwrap();
+    fleet.all_ready();
+
+    for number in 1..=3 {
+        fleet.agent(number).end(Signal::SIGKILL);
+    }
+    serves_until_all_are_spare(&fleet);
+    assert_eq!(connections.survivors(&servers), 60);
+}
+
+#[test]
+fn directors_with_full_disks_avoid_a_dead_real_server_and_recover() {
+    let mut fleet = start(2, "");
+    let disks = [1, 2, 3].map(|number| {
+        let agent = fleet.agent(number);
+        agent.end(Signal::SIGTERM);
+        // Too small for the space that the log preallocates.
+        let log = std::fs::metadata(agent.data().join("raft.redb")).unwrap().len();
+        let disk = Small::replace(&agent.data(), log / 1024 + 1024);
+        agent.start();
+        disk
+    });
+    let plain = document("", "", CHECK, equal(2));
+    fleet.apply(&plain);
+    fleet.all_ready();
+    disks.iter().for_each(Small::fill);
+    // An unused pool makes the logs outgrow the space that their files have.
+    let is_refused = |weight: u32| {
+        let server =
+            |port: u16| format!("{{ address: 192.0.2.1, port: {port}, weight: {weight} }}");
+        let servers = (1..=500).map(server).collect::<Vec<_>>().join(", ");
+        let pools = format!("pools:\n- {{ name: unused, real_servers: [{servers}] }}\n");
+        fleet.ctl.apply(&plain.replace("pools:\n", &pools), &["--yes"]).code != 0
+    };
+    assert!((1..=100).any(is_refused));
+    serves_until_all_are_spare(&fleet);
+
+    fleet.network.lab.cut("rs-2");
+    weighs(&fleet, &ALL, 2, 0);
+    open(&fleet, 60);
+    fleet.network.lab.restore("rs-2");
+    disks.iter().for_each(|disk| disk.resize(64 << 10));
+    fleet.all_ready();
+    weighs(&fleet, &ALL, 2, 1);
 }
