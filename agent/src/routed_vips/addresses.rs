@@ -146,6 +146,7 @@ impl RouteController<'_> {
                 warm_up: vip.routed.warm_up(state.document().fleet.ipvs.sync.is_some()),
                 doubt: doubt.as_deref(),
                 cut_off,
+                pool_failed: self.shared.task.probed.borrow().with_failed_pool.contains(&vip.name),
                 pending: pending.or(unprobed),
                 in_order: self.shared.unordered.borrow().get(&vip.name) == Some(&true),
                 drain: state.routes().drains.get(&own.name),

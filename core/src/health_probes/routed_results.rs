@@ -1,6 +1,6 @@
 //! What a director's own probes mean for the routed VIP groups that it forwards.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -16,6 +16,8 @@ pub struct RoutedResults {
     pub failures: Arc<LocalFailures>,
     /// By group. One that is missing has not been looked at yet.
     pub groups: BTreeMap<String, Reach>,
+    /// Groups with a pool whose real servers all fail this director's checks, whatever the fleet knows about them.
+    pub with_failed_pool: BTreeSet<String>,
 }
 
 /// Whether a director reaches the real servers of a group. The worst of its pools counts.
@@ -52,6 +54,7 @@ impl HealthViewTracker {
         let mut groups: BTreeMap<_, _> = vips.map(|vip| (vip.name.clone(), Reach::Good)).collect();
         let (mut tallies, mut failures) =
             (BTreeMap::<&str, Tally<'_>>::new(), LocalFailures::new());
+        let mut usable_pools = BTreeSet::<&str>::new();
         for ((pool, at), asked) in &rounds.asked {
             if !rounds.routed.contains_key(&**pool) {
                 continue;
@@ -64,6 +67,8 @@ impl HealthViewTracker {
             if let Some(fault) = fault {
                 let of_pool = failures.entry(pool.to_string()).or_default();
                 of_pool.insert(*at, Unhealthy::Failed(fault.to_owned()));
+            } else {
+                usable_pools.insert(pool);
             }
             if asked.known.is_some() {
                 continue;
@@ -91,6 +96,12 @@ impl HealthViewTracker {
                 groups.entry(group.clone()).and_modify(|it| *it = reach.clone().max(it.clone()));
             }
         }
-        RoutedResults { failures: Arc::new(failures), groups }
+        let with_failed_pool = failures
+            .keys()
+            .filter(|pool| !usable_pools.contains(pool.as_str()))
+            .filter_map(|pool| rounds.routed.get(pool.as_str()))
+            .flat_map(|pool| pool.groups.iter().cloned())
+            .collect();
+        RoutedResults { failures: Arc::new(failures), groups, with_failed_pool }
     }
 }

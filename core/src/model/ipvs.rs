@@ -184,7 +184,7 @@ pub const SETTINGS: [Setting; 28] = [
     setting("sync_refresh_period",       INT,            0,    None,    "Seconds after which an unchanged connection is synchronized again; 0 uses only packet counts"),
     setting("sync_retries",              MODE,           0,    None,    "Extra sync messages for a new connection"),
     setting("sync_sock_size",            INT,            0,    None,    "Socket buffer of the sync daemon in bytes; 0 is the system default"),
-    setting("sync_threshold",            INT,            3,    None,    "Packet count at which a connection is first synchronized; must be below sync_period. `connections: keep` without `sync` sets it to 2, because only established TCP connections are synchronized"),
+    setting("sync_threshold",            INT,            3,    None,    "Packet count at which a connection is first synchronized; must be below sync_period. `connections: keep` with `sync` sets it to 2, because only established TCP connections are synchronized"),
     setting("sync_version",              SWITCH,         1,    None,    "Sync protocol version; 0 only for kernels before 2.6.39"),
 ];
 

@@ -25,6 +25,8 @@ pub struct Inputs<'a> {
     pub doubt: Option<&'a str>,
     /// Why it fails to reach real servers that other directors reach.
     pub cut_off: Option<&'a str>,
+    /// All real servers of one of the group's pools fail its own checks.
+    pub pool_failed: bool,
     /// What is not known yet since the agent started. It delays becoming ready, and does not end it.
     pub pending: Option<&'a str>,
     /// Its real servers were just found in the same order as the other directors'.
@@ -53,7 +55,7 @@ pub struct Decision {
 pub struct Announcer {
     rank: OrderRank,
     warm: bool,
-    /// It was cut off from real servers while another director was ready, and has not recovered. This outlasts a lost quorum, in which all
+    /// It was cut off from a pool while another director was ready, and no check has passed since. This outlasts a lost quorum, in which all
     /// spare routes get traffic.
     isolated: bool,
     forwarding_since: Option<Mono>,
@@ -80,7 +82,7 @@ impl Announcer {
             self.warm |= now.since(*self.forwarding_since.get_or_insert(now)) >= inputs.warm_up;
         }
         self.isolated |= inputs.cut_off.is_some() && inputs.relieved;
-        self.isolated &= inputs.doubt.or(inputs.cut_off).or(inputs.pending).is_some();
+        self.isolated &= inputs.pool_failed;
         let decision = self.decide(inputs);
         self.rank = match decision.announcement {
             Announcement::Ready => OrderRank::Ready,

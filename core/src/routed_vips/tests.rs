@@ -32,6 +32,7 @@ const fn sound(table: &GroupTable) -> Inputs<'_> {
         warm_up: Duration::ZERO,
         doubt: None,
         cut_off: None,
+        pool_failed: false,
         pending: None,
         in_order: true,
         drain: None,
@@ -99,14 +100,16 @@ fn doubt_makes_a_route_worse_and_never_withdraws_it() {
 fn a_director_that_alone_reaches_no_real_server_stays_withdrawn_without_a_quorum() {
     use Announcement::{Ready, Spare, Withdrawn};
     let (unserved, table) = (GroupTable { served: BTreeSet::new(), ..table() }, table());
-    let cut_off = Inputs { cut_off: Some("no route"), ..sound(&unserved) };
-    let no_quorum = Inputs { doubt: Some("no leader"), relieved: false, ..sound(&unserved) };
+    let failed = Inputs { pool_failed: true, ..sound(&unserved) };
+    let cut_off = Inputs { cut_off: Some("no route"), ..failed };
+    let no_quorum = Inputs { doubt: Some("no leader"), relieved: false, ..failed };
     let mut announcer = Announcer::resumed();
     for (inputs, wanted) in [
         (Inputs { relieved: false, ..cut_off }, Spare),
         (cut_off, Withdrawn),
         (no_quorum, Withdrawn),
-        (Inputs { table: &table, ..no_quorum }, Spare),
+        (failed, Withdrawn),
+        (Inputs { pool_failed: false, ..no_quorum }, Spare),
         (sound(&table), Ready),
         (no_quorum, Spare),
     ] {

@@ -83,6 +83,16 @@ fn a_director_that_misses_half_of_a_pool_is_cut_off_from_that_pools_groups_only(
 }
 
 #[test]
+fn a_pool_has_failed_until_one_of_this_directors_own_checks_passes() {
+    let (mut site, mut standby) = site(vec![settings(1)]);
+    let lost = |port: u16| (port <= 81).then_some("no route");
+    standby.follow(&mut site, 20, lost, lost);
+    assert_eq!(Vec::from_iter(results(&standby, &site).with_failed_pool), ["a"]);
+    standby.follow(&mut site, 20, lost, |port| (port == 80).then_some("no route"));
+    assert!(results(&standby, &site).with_failed_pool.is_empty());
+}
+
+#[test]
 fn a_failure_from_before_a_restart_lasts_until_the_check_passes() {
     let (mut site, mut standby) = site(vec![settings(1)]);
     let earlier = LocalFailures::from([("edge".into(), [(at(80), "no route".into())].into())]);
