@@ -9,7 +9,7 @@ use lvsmesh_core::command::{Announcement, Route};
 use lvsmesh_core::kernel_planner::listened;
 use lvsmesh_core::model::Protocol;
 use lvsmesh_core::plan::ServiceKey;
-use lvsmesh_core::routed_vips::{Director, directors};
+use lvsmesh_core::routed_vips::directors;
 use lvsmesh_kernel::KernelError;
 use lvsmesh_kernel::ipvs::Ipvs;
 use lvsmesh_proto::v1;
@@ -51,31 +51,26 @@ impl Usage for FleetHandle {
     }
 }
 
-/// Real servers that other directors have connections to for routed groups. One that the log knows to be unreachable has no traffic
+/// Real servers that other directors have connections to for routed groups. One that is drained or unreachable has no traffic
 /// while another is ready.
 async fn on_other_directors(fleet: &FleetHandle) -> Option<Vec<SocketAddr>> {
     const UDP: u32 = 17;
     let state = fleet.applied();
     let document = state.document();
-    for vip in document.routed() {
-        let routes: Vec<Option<Route>> = directors(&state, vip).map(|it| it.route).collect();
-        if routes.contains(&None) && !routes.into_iter().flatten().any(Route::is_dependable) {
-            return None;
-        }
-    }
     let routed =
         document.services.iter().filter_map(|it| Some(listened(it, document.routed_group(it)?)));
     let keys: BTreeSet<ServiceKey> = routed.flatten().collect();
-    let carries = |it: &Director<'_>| {
-        it.member.id != fleet.identity.id
-            && it.route.is_some_and(|route| route.announcement != Announcement::Withdrawn)
-    };
-    let others: BTreeMap<_, _> = document
-        .routed()
-        .flat_map(|vip| directors(&state, vip))
-        .filter(carries)
-        .map(|it| (it.member.id, it.member))
-        .collect();
+    let mut others = BTreeMap::new();
+    for vip in document.routed() {
+        let has_ready = directors(&state, vip)
+            .any(|it| !it.drained && it.route.is_some_and(Route::is_dependable));
+        for it in directors(&state, vip).filter(|it| it.member.id != fleet.identity.id) {
+            let replaced = has_ready && (it.drained || it.route.is_none());
+            if !replaced && it.route?.announcement != Announcement::Withdrawn {
+                others.insert(it.member.id, it.member);
+            }
+        }
+    }
     let context = CallContext::own(&fleet.identity.name);
     let tables = others.values().map(async |member| {
         let (mut control, request) = (

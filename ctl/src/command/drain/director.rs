@@ -37,7 +37,7 @@ pub(super) async fn drain(
             .map_err(|failure| Failure { details: warnings.clone(), ..failure })?;
     }
     let text = present(options.format(), &Json { director: &name, vips: &vips }, || {
-        let verb = if wait.is_some() { "gets no more packets for" } else { "is withdrawing" };
+        let verb = if wait.is_some() { "gets no more packets for" } else { "is being drained of" };
         format!(
             "{name} {verb} VIP group {}; undo with `lvsctl undrain --director {name}`\n",
             vips.join(", ")

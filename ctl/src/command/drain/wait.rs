@@ -22,17 +22,19 @@ const ROUTE_EXPIRY: Duration = Duration::from_secs(7);
 struct UnknownDirectors(BTreeMap<String, Instant>);
 
 impl UnknownDirectors {
-    /// Takes a new status. Returns whether one of them may still carry traffic: its kernel forwards without its agent.
-    fn may_carry_traffic(&mut self, groups: &[&v1::RoutedStatus], now: Instant) -> bool {
-        let (before, mut carries) = (std::mem::take(&mut self.0), false);
+    /// Takes a new status. Returns those that may still carry traffic: a kernel forwards without its agent.
+    fn update(&mut self, groups: &[&v1::RoutedStatus], now: Instant) -> BTreeSet<String> {
+        let (before, mut carrying) = (std::mem::take(&mut self.0), BTreeSet::new());
         for group in groups {
             for it in group.directors.iter().filter(|it| it.route().is_none()) {
                 let since = before.get(&it.director).copied().unwrap_or(now);
                 self.0.insert(it.director.clone(), since);
-                carries |= now - since < ROUTE_EXPIRY || !group.has_ready_director();
+                if now - since < ROUTE_EXPIRY || !group.has_ready_director() {
+                    carrying.insert(it.director.clone());
+                }
             }
         }
-        carries
+        carrying
     }
 }
 
@@ -45,6 +47,8 @@ pub(in crate::command) struct OpenConnections {
     templates: u64,
     /// They include those of routed groups without a sync daemon.
     unsynchronized: bool,
+    /// Unreachable directors that may have more.
+    uncounted: BTreeSet<String>,
 }
 
 /// Waits until no director with traffic has a connection to these real servers, for these services or all if there are none; returns what it has at the end, if anything.
@@ -124,13 +128,14 @@ async fn count(
         });
         Some(left(&table, drained, services))
     };
-    if unknown_directors.may_carry_traffic(&groups, Instant::now())
-        || status.vips.is_empty()
-        || status.vips.iter().any(|vip| vip.holder.is_empty())
-    {
+    let uncounted = unknown_directors.update(&groups, Instant::now());
+    if status.vips.is_empty() || status.vips.iter().any(|vip| vip.holder.is_empty()) {
         return None;
     }
-    let routes = groups.iter().flat_map(|it| &it.directors);
+    // A drained director may keep a spare route, but its entries are stale.
+    let routes = groups.iter().flat_map(|group| {
+        group.directors.iter().filter(|it| !(it.drained && group.has_ready_director()))
+    });
     let announcing = routes
         .filter(|it| it.route().is_some_and(|route| route.announcement != Announcement::Withdrawn));
     let mut parts = Vec::new();
@@ -154,6 +159,7 @@ async fn count(
         connections: parts.iter().map(|it| it.connections).sum(),
         templates: parts.iter().map(|it| it.templates).sum(),
         unsynchronized,
+        uncounted,
     })
 }
 
@@ -167,12 +173,18 @@ pub(in crate::command) fn counted(left: &OpenConnections) -> String {
     let parts =
         [plural(left.connections, "connection"), plural(left.templates, "persistence template")];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
-    format!("{} on {}", parts.join(" and "), left.director)
+    let known =
+        (!parts.is_empty()).then(|| format!("{} on {}", parts.join(" and "), left.director));
+    let unknown = left
+        .uncounted
+        .iter()
+        .map(|name| format!("an unknown number on {name}, whose agent is unreachable"));
+    known.into_iter().chain(unknown).collect::<Vec<_>>().join("; ")
 }
 
 impl OpenConnections {
     fn is_some(&self) -> bool {
-        self.connections > 0 || self.templates > 0
+        self.connections > 0 || self.templates > 0 || !self.uncounted.is_empty()
     }
 }
 
@@ -227,7 +239,7 @@ mod tests {
             });
             let group = v1::RoutedStatus { directors: directors.collect(), ..Default::default() };
             let now = start + Duration::from_secs(second);
-            assert_eq!(unknown.may_carry_traffic(&[&group], now), carries, "at {second} s");
+            assert_eq!(unknown.update(&[&group], now).contains("lvs-1"), carries, "at {second} s");
         }
     }
 
