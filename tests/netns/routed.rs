@@ -200,6 +200,10 @@ fn neither_a_typo_nor_a_removal_withdraws_the_last_route() {
     let only = |name: &str| document("", &format!(", routed: {{ directors: [{name}] }}"), "", []);
     let typo = fleet.ctl.apply(&only("lvs3"), &["--yes"]);
     assert!(typo.code != 0 && typo.err.contains("vips[0].routed.directors"), "{typo:?}");
+    let held =
+        document("", "", "", []).replace("attach: routed", "interface: eth0, vrrp: { vrid: 7 }");
+    let preview = fleet.ctl.apply(&held, &["--dry-run"]);
+    assert!(preview.err.contains("is no longer announced by BGP"), "{preview:?}");
     fleet.apply(&only("lvs-3"));
     let removal = fleet.ctl.run(&["node", "remove", "lvs-3", "--yes"]);
     assert!(removal.code != 0 && removal.err.contains("lvs-3 is the last director"), "{removal:?}");

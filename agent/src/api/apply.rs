@@ -273,6 +273,7 @@ async fn propose(
 pub(super) async fn remarks(fleet: &FleetHandle, document: &Document) -> Vec<String> {
     let mut warnings = vip_interface_check::missing(fleet, document).await;
     warnings.extend(document::advice(document));
+    warnings.extend(document::attach_changes(document, fleet.applied().document()));
     warnings.extend(still_announced(&fleet.applied(), document));
     let before = implied_sysctls(fleet.applied().document());
     for (name, why) in implied_sysctls(document).into_iter().filter(|it| !before.contains(it)) {

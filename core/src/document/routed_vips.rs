@@ -190,6 +190,30 @@ pub fn abandoned_groups<'a>(
     found.0.into_iter().map(|finding| finding.fault).collect()
 }
 
+/// A warning for each group of `document` with an address that changes between routed and non-routed.
+#[must_use]
+pub fn attach_changes(document: &Document, current: &Document) -> Vec<String> {
+    let was_routed: BTreeMap<&IpAddr, bool> = current
+        .vips
+        .iter()
+        .flat_map(|vip| vip.addresses.iter().map(|address| (address, vip.is_routed())))
+        .collect();
+    let warning = |(index, vip): (usize, &Vip)| {
+        let address =
+            vip.addresses.iter().find(|it| was_routed.get(it) == Some(&!vip.is_routed()))?;
+        let effect = match vip.is_routed() {
+            true => "announced only by BGP, so clients on its own subnet need a route to it",
+            false => {
+                "no longer announced by BGP, so it must be on the directors' subnet or have a static route"
+            }
+        };
+        Some(format!(
+            "vips[{index}].attach: with this change, {address} is {effect}; open connections may be reset"
+        ))
+    };
+    document.vips.iter().enumerate().filter_map(warning).collect()
+}
+
 /// Why a director of a routed group cannot be one of its real servers.
 pub(crate) fn routing_loop(director: &Member, vip: &Vip) -> String {
     format!(
