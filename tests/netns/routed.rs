@@ -203,7 +203,7 @@ fn neither_a_typo_nor_a_removal_withdraws_the_last_route() {
     let held =
         document("", "", "", []).replace("attach: routed", "interface: eth0, vrrp: { vrid: 7 }");
     let preview = fleet.ctl.apply(&held, &["--dry-run"]);
-    assert!(preview.err.contains("is no longer announced by BGP"), "{preview:?}");
+    assert!(preview.out.contains("is no longer announced by BGP"), "{preview:?}");
     fleet.apply(&only("lvs-3"));
     let removal = fleet.ctl.run(&["node", "remove", "lvs-3", "--yes"]);
     assert!(removal.code != 0 && removal.err.contains("lvs-3 is the last director"), "{removal:?}");
