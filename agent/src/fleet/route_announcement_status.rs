@@ -62,8 +62,8 @@ impl OwnRoutes {
                 sessions: sessions.collect(),
                 sessions_unknown,
                 packets_per_second: rate.per_second,
- packets_unknown,
- idle: rate.idle && report.route.announcement != Announcement::Ready,
+                packets_unknown,
+                idle: rate.idle && report.route.announcement != Announcement::Ready,
                 ..v1::DirectorRoute::default()
             };
             (group.clone(), route)
