@@ -71,8 +71,10 @@ fn a_drain_does_not_finish_because_an_agent_restarts() {
     let mut drain = fleet.ctl.start(&["drain", &real_server(2).1.to_string(), "--wait"]);
     eventually("it counts", SOON, || drain.output().contains(" on lvs-3").then_some(()));
     fleet.agent(3).end(Signal::SIGKILL);
-    // Longer than the drain's polling interval.
-    std::thread::sleep(Duration::from_millis(1500));
+    // Its route expires meanwhile, but the connections are idle, so no other director learns of them.
+    pace::throughout("the drain waits", Duration::from_secs(12), || {
+        drain.ended().map(|_| drain.output())
+    });
     fleet.agent(3).start();
     fleet.all_ready();
     assert!(drain.ended().is_none(), "{}", drain.output());

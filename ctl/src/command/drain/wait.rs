@@ -17,24 +17,40 @@ const LOOK: Duration = Duration::from_secs(1);
 /// By this time, the ready route of a director whose agent is down has expired, and the router has moved its traffic.
 const ROUTE_EXPIRY: Duration = Duration::from_secs(7);
 
-/// Directors of routed groups whose route is unknown, and since when.
+/// Directors of routed groups whose route is unknown.
 #[derive(Debug, Default)]
-struct UnknownDirectors(BTreeMap<String, Instant>);
+struct UnknownDirectors {
+    since: BTreeMap<String, Instant>,
+    /// Directors that had unsynchronized connections when they were last counted. No other director sees those while they are idle.
+    with_connections: BTreeSet<String>,
+}
 
 impl UnknownDirectors {
-    /// Takes a new status. Returns those that may still carry traffic: a kernel forwards without its agent.
+    /// Takes a new status. Returns those that may still have connections: a kernel forwards without its agent.
     fn update(&mut self, groups: &[&v1::RoutedStatus], now: Instant) -> BTreeSet<String> {
-        let (before, mut carrying) = (std::mem::take(&mut self.0), BTreeSet::new());
+        let (before, mut carrying) = (std::mem::take(&mut self.since), BTreeSet::new());
         for group in groups {
             for it in group.directors.iter().filter(|it| it.route().is_none()) {
                 let since = before.get(&it.director).copied().unwrap_or(now);
-                self.0.insert(it.director.clone(), since);
-                if now - since < ROUTE_EXPIRY || !group.has_ready_director() {
+                self.since.insert(it.director.clone(), since);
+                if now - since < ROUTE_EXPIRY
+                    || !group.has_ready_director()
+                    || self.with_connections.contains(&it.director)
+                {
                     carrying.insert(it.director.clone());
                 }
             }
         }
         carrying
+    }
+
+    /// Records whether a director has connections that no other has a copy of.
+    fn record(&mut self, director: &str, has_connections: bool) {
+        if has_connections {
+            self.with_connections.insert(director.to_owned());
+        } else {
+            self.with_connections.remove(director);
+        }
     }
 }
 
@@ -138,11 +154,13 @@ async fn count(
     });
     let announcing = routes
         .filter(|it| it.route().is_some_and(|route| route.announcement != Announcement::Withdrawn));
+    let sync = groups.iter().any(|it| it.sync);
     let mut parts = Vec::new();
     for director in announcing.map(|it| it.director.as_str()).collect::<BTreeSet<_>>() {
-        parts.push(of(director, true).await?);
+        let part = of(director, true).await?;
+        unknown_directors.record(director, !sync && part.is_some());
+        parts.push(part);
     }
-    let sync = groups.iter().any(|it| it.sync);
     if sync {
         // Each has a copy of all connections.
         parts =
@@ -221,6 +239,16 @@ fn left(
 mod tests {
     use super::*;
 
+    fn group(states: [&str; 2]) -> v1::RoutedStatus {
+        let directors = states.iter().enumerate().map(|(index, state)| v1::DirectorRoute {
+            director: format!("lvs-{index}"),
+            state: (*state).to_owned(),
+            exported: "yes".to_owned(),
+            ..Default::default()
+        });
+        v1::RoutedStatus { directors: directors.collect(), ..Default::default() }
+    }
+
     #[test]
     fn an_unknown_director_counts_until_its_route_expires_and_another_is_ready() {
         let (mut unknown, start) = (UnknownDirectors::default(), Instant::now());
@@ -231,15 +259,21 @@ mod tests {
             (9, ["spare", "spare"], false),
             (10, ["ready", "unknown"], true),
         ] {
-            let directors = states.iter().enumerate().map(|(index, state)| v1::DirectorRoute {
-                director: format!("lvs-{index}"),
-                state: (*state).to_owned(),
-                exported: "yes".to_owned(),
-                ..Default::default()
-            });
-            let group = v1::RoutedStatus { directors: directors.collect(), ..Default::default() };
+            let group = group(states);
             let now = start + Duration::from_secs(second);
             assert_eq!(unknown.update(&[&group], now).contains("lvs-1"), carries, "at {second} s");
+        }
+    }
+
+    #[test]
+    fn an_unknown_director_keeps_counting_if_it_last_had_connections() {
+        let (mut unknown, start) = (UnknownDirectors::default(), Instant::now());
+        let group = group(["ready", "unknown"]);
+        unknown.update(&[&group], start);
+        for has_connections in [true, false] {
+            unknown.record("lvs-1", has_connections);
+            let uncounted = unknown.update(&[&group], start + ROUTE_EXPIRY);
+            assert_eq!(uncounted.contains("lvs-1"), has_connections);
         }
     }
 
