@@ -51,13 +51,13 @@ pub struct Decision {
 }
 
 /// What is remembered between decisions.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Announcer {
     rank: OrderRank,
     warm: bool,
-    /// It was cut off from a pool while another director was ready, and no check has passed since. This outlasts a lost quorum, in which all
-    /// spare routes get traffic.
-    isolated: bool,
+    /// Addresses that it could not serve when it was cut off from a pool while another director was ready. They stay withdrawn until its
+    /// table serves them, also after a lost quorum, in which all spare routes get traffic.
+    isolated: BTreeSet<IpAddr>,
     forwarding_since: Option<Mono>,
 }
 
@@ -65,7 +65,12 @@ impl Announcer {
     /// For a group that is still ready from before the agent's restart.
     #[must_use]
     pub const fn resumed() -> Self {
-        Self { rank: OrderRank::Ready, warm: true, isolated: false, forwarding_since: None }
+        Self {
+            rank: OrderRank::Ready,
+            warm: true,
+            isolated: BTreeSet::new(),
+            forwarding_since: None,
+        }
     }
 
     /// The rank after the last decision.
@@ -81,8 +86,12 @@ impl Announcer {
         } else {
             self.warm |= now.since(*self.forwarding_since.get_or_insert(now)) >= inputs.warm_up;
         }
-        self.isolated |= inputs.cut_off.is_some() && inputs.relieved;
-        self.isolated &= inputs.pool_failed;
+        let GroupTable { forwarded, served, unused, .. } = inputs.table;
+        if inputs.pool_failed && inputs.cut_off.is_some() && inputs.relieved {
+            self.isolated.extend(forwarded);
+        }
+        self.isolated
+            .retain(|it| !served.contains(it) && (inputs.pool_failed || !unused.contains(it)));
         let decision = self.decide(inputs);
         self.rank = match decision.announcement {
             Announcement::Ready => OrderRank::Ready,
@@ -96,8 +105,8 @@ impl Announcer {
             |reason: &str| Decision { reason: reason.to_owned(), ..Decision::default() };
         let GroupTable { forwarded, served, fault, .. } = inputs.table;
         let addresses = match inputs.unserved {
-            Unserved::Announce if !self.isolated => forwarded.clone(),
-            Unserved::Announce | Unserved::Withdraw => forwarded & served,
+            Unserved::Announce => forwarded - &self.isolated,
+            Unserved::Withdraw => forwarded & served,
         };
         if !inputs.included {
             return withdrawn("it is not in `routed.directors`");
@@ -105,7 +114,7 @@ impl Announcer {
             return withdrawn(&drain.to_string());
         } else if forwarded.is_empty() {
             return withdrawn(fault.as_deref().unwrap_or("it has no IPVS table for the group"));
-        } else if addresses.is_empty() && self.isolated {
+        } else if addresses.is_empty() && !self.isolated.is_empty() {
             return withdrawn(inputs.cut_off.unwrap_or("no real server passes its health checks"));
         } else if addresses.is_empty() {
             return withdrawn("no real server is available, and `routed.unserved` is `withdraw`");

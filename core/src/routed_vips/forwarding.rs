@@ -14,6 +14,8 @@ pub struct GroupTable {
     pub forwarded: BTreeSet<IpAddr>,
     /// Those with a real server that gets new connections.
     pub served: BTreeSet<IpAddr>,
+    /// Those that no service uses.
+    pub unused: BTreeSet<IpAddr>,
     /// The group's IPVS services.
     pub services: BTreeSet<ServiceKey>,
     /// How the kernel differs from the plan, in one line.
@@ -62,6 +64,7 @@ pub fn inspect(observed: &Observed, plan: &NodePlan, left: &Plan) -> BTreeMap<St
             local: all,
             forwarded: those(&|keys| keys.is_empty() || keys.iter().any(is_installed)),
             served: those(&|keys| keys.iter().any(serves)),
+            unused: those(&BTreeSet::is_empty),
             services,
             fault,
         }

@@ -109,12 +109,24 @@ fn a_director_that_alone_reaches_no_real_server_stays_withdrawn_without_a_quorum
         (cut_off, Withdrawn),
         (no_quorum, Withdrawn),
         (failed, Withdrawn),
-        (Inputs { pool_failed: false, ..no_quorum }, Spare),
+        // A check has passed, but the real server still has weight 0.
+        (Inputs { pool_failed: false, ..no_quorum }, Withdrawn),
+        (Inputs { pool_failed: false, table: &table, ..no_quorum }, Spare),
         (sound(&table), Ready),
         (no_quorum, Spare),
     ] {
         assert_eq!(announcer.step(at(1), &inputs).announcement, wanted, "{inputs:?}");
     }
+}
+
+#[test]
+fn an_isolated_address_without_services_returns_when_a_check_passes() {
+    let unused: BTreeSet<IpAddr> = addresses().into_iter().take(1).collect();
+    let table = GroupTable { served: BTreeSet::new(), unused: unused.clone(), ..table() };
+    let cut_off = Inputs { pool_failed: true, cut_off: Some("no route"), ..sound(&table) };
+    let mut announcer = Announcer::resumed();
+    assert!(announcer.step(at(1), &cut_off).addresses.is_empty());
+    assert_eq!(announcer.step(at(2), &sound(&table)).addresses, unused);
 }
 
 #[test]
