@@ -93,6 +93,14 @@ fn with_sync_they_also_survive_a_pool_change() {
     fleet.apply(&document(settings, "", "", equal(6)));
     fleet.all_ready();
     let (mut connections, servers) = open(&fleet, 300);
+    // The kernel sends a sync message that is not full only after 2 to 3 s.
+    eventually("every director knows every connection", SOON, || {
+        let known = ALL.map(|name| {
+            fleet.network.output(name, "cat /proc/net/ip_vs_conn").matches("ESTABLISHED").count()
+        });
+        println!("connections on each director: {known:?}");
+        (known == [300; 3]).then_some(())
+    });
     let over = AtomicBool::new(false);
     let fewest = std::thread::scope(|scope| {
         let talk = scope.spawn(|| {
