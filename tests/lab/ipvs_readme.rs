@@ -1,4 +1,4 @@
-//! The README's commands on three machines that have only the package give a page. `tests/netns/readme.rs` has more about them.
+//! The README's commands on three machines that have only the package give a page. `tests/netns/releases/readme.rs` has more about them.
 
 use std::path::Path;
 

@@ -252,7 +252,7 @@ fn the_readme_fits_on_two_screens() {
     assert!(text.lines().count() <= 100, "{} lines", text.lines().count());
 }
 
-/// They run for minutes, so each is asked for its usage, which has to name every argument. `tests/netns/readme.rs` runs the other commands.
+/// They run for minutes, so each is asked for its usage, which has to name every argument. `tests/netns/releases/readme.rs` runs the other commands.
 #[test]
 fn scripts_in_the_readme_take_the_arguments_that_it_gives_them() {
     let text = read("README.md");

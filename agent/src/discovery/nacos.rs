@@ -226,7 +226,7 @@ mod tests {
         assert_eq!(with("port", json!(70_000)), (vec![2], 1));
     }
 
-    /// `tests/netns/discovery.rs` has a real server, with the first API.
+    /// `tests/netns/integrations/discovery.rs` has a real server, with the first API.
     #[tokio::test]
     async fn a_server_with_only_the_third_api_answers_after_a_login() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -292,7 +292,7 @@ fn every_command_does_what_its_help_says_and_refuses_bad_input() {
     wrong.extend(untried.map(|command| format!("{command}: nobody has tried it")));
     wrong.extend(all.difference(&bad).map(|command| format!("{command}: no bad input")));
 
-    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("netns/commands/said");
+    let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("netns/clients/commands/said");
     if std::env::var_os("LVSMESH_RECORD").is_some() {
         std::fs::write(&kept, &said).expect("the tree is writable");
     }

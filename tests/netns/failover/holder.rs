@@ -11,16 +11,16 @@ use lvsmesh_tests::{Fleet, eventually, pace, scaled};
 use nix::sys::signal::Signal;
 
 /// A fleet that holds the VIP on the first director, and those who watch it.
-pub(super) struct Watched {
-    pub(super) prober: Prober,
-    pub(super) capture: Capture,
+pub(crate) struct Watched {
+    pub(crate) prober: Prober,
+    pub(crate) capture: Capture,
     _arp: ArpProber,
     _echoes: Vec<Echo>,
-    pub(super) fleet: Fleet,
+    pub(crate) fleet: Fleet,
 }
 
 impl Watched {
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let fleet = Fleet::start();
         fleet.apply(&Document::vip_alone());
         fleet.held_by(LVS_1.0);
@@ -34,7 +34,7 @@ impl Watched {
     }
 
     /// Waits until a node answers both datagrams and ARP, after `since`.
-    pub(super) fn answered_by(&self, name: &str, since: Instant) {
+    pub(crate) fn answered_by(&self, name: &str, since: Instant) {
         eventually(&format!("{name} answers for the VIP"), Duration::from_secs(20), || {
             let last = self.prober.answers().pop()?;
             let arp = self.capture.answering(VIP).pop()?;
@@ -43,7 +43,7 @@ impl Watched {
     }
 
     /// The VIP has moved from the first director to the second after a fault: it was dark for no longer than `most`.
-    pub(super) fn moved(&self, since: Instant, most: Duration) {
+    pub(crate) fn moved(&self, since: Instant, most: Duration) {
         self.answered_by(LVS_2.0, since);
         self.fleet.held_by(LVS_2.0);
         let silence =

@@ -25,7 +25,8 @@ fn awkward_real_servers_are_up_but_for_the_named_cipher_suites() {
     let refused = [8021, 8022].map(|port| {
         format!("real_server 192.168.3.3 {port} {{\n SSL_GET {{\n url {{\n path /\n }}\n }}\n }}\n")
     });
-    let config = include_str!("../data/keepalived-awkward.conf").trim_end().trim_end_matches('}');
+    let config =
+        include_str!("../../data/keepalived-awkward.conf").trim_end().trim_end_matches('}');
     let config = format!("{config}{}}}", refused.concat())
         .replace("PRIORITY", "100")
         .replace("192.168.3.3 ", &format!("{} ", CLIENT.1));

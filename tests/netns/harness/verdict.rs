@@ -12,8 +12,8 @@ use lvsmesh_tests::split_brain::MARKER;
 use lvsmesh_tests::{Lab, eventually, link};
 use nix::sys::signal::{Signal, raise};
 
-const SUBJECT: &str = "verdict::one_machine_answers_for_its_address";
-const LISTED: &str = "# A reason.\nnetns verdict::one_machine\n";
+const SUBJECT: &str = "harness::verdict::one_machine_answers_for_its_address";
+const LISTED: &str = "# A reason.\nnetns harness::verdict::one_machine\n";
 
 /// Names a file with a line for each attempt of the subject that is still to come: the faults to inject in it.
 const FAULTS: &str = "LVSMESH_FAULTS";
@@ -126,8 +126,14 @@ fn an_unlisted_test_is_retried_only_if_the_kernel_hung() {
 #[test]
 fn an_entry_without_a_test_or_a_reason_fails_the_run() {
     for (list, complaint) in [
-        ("# A reason.\nnetns verdict::gone\n", "no test matches netns verdict::gone"),
-        ("# A heading.\n\nnetns verdict::\n", "no reason is given for netns verdict::"),
+        (
+            "# A reason.\nnetns harness::verdict::gone\n",
+            "no test matches netns harness::verdict::gone",
+        ),
+        (
+            "# A heading.\n\nnetns harness::verdict::\n",
+            "no reason is given for netns harness::verdict::",
+        ),
     ] {
         let run = Run::of(list, ["", ""]);
         run.ends_with(0, 1, 1);

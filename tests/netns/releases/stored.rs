@@ -37,7 +37,7 @@ fn the_disk_and_snapshot_of_cc3fc36_open_whole() {
 
 #[test]
 fn the_disk_and_snapshot_of_the_previous_release_open_whole() {
-    opens_whole(&include_str!("../upgrade/previous")[..7], 3);
+    opens_whole(&include_str!("../../upgrade/previous")[..7], 3);
 }
 
 fn parse(text: &str) -> Value {

@@ -1,7 +1,7 @@
 //! What `README.md` and the manual say about installing and running a fleet is done here as it stands there, on three machines that boot with their own
 //! systemd and have only the package. `tests/lab/ipvs_readme.rs` does the same where the kernel can forward.
 
-#[path = "../tidy/manual/markdown.rs"]
+#[path = "../../tidy/manual/markdown.rs"]
 mod markdown;
 
 use std::path::Path;

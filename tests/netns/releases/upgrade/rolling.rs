@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use super::{NODES, URL_FILE, Upgrade, assert_refused, document, json, release, with_url_file};
-use crate::stored::events_are_kept;
+use crate::releases::stored::events_are_kept;
 
 /// What a fleet has stored, as lvsctl prints it.
 #[derive(Debug)]

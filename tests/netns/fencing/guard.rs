@@ -9,7 +9,7 @@ use lvsmesh_tests::{Fleet, eventually, pace};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::holder::Watched;
+use crate::failover::holder::Watched;
 
 /// The guard of a node's agent.
 pub(super) fn guard_of(fleet: &Fleet, name: &str) -> Option<Pid> {

@@ -21,7 +21,8 @@ fn status(fleet: &Fleet, who: &Files, path: &str) -> String {
 
 #[test]
 fn healthy_fleets_raise_no_alert_and_each_fault_raises_its_own() {
-    let cases = Path::new(env!("CARGO_MANIFEST_DIR")).join("netns/watching/alerts.yml");
+    let cases =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("netns/observability/watching/alerts.yml");
     let tested = Command::new("promtool").args(["test", "rules"]).arg(cases).output();
     let tested = tested.expect("prometheus is installed");
     assert!(

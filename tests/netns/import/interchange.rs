@@ -125,7 +125,7 @@ fn block(name: &str, word: &str, index: usize) -> String {
 fn the_words_said_to_be_keepalives_are_keepalives_and_none_is_unknown_to_the_import() {
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("k.conf");
-    let list = include_str!("../data/keepalived-2.2.7-words.txt");
+    let list = include_str!("../../data/keepalived-2.2.7-words.txt");
     for line in list.lines().filter(|line| !line.starts_with('#')) {
         let (name, words) = line.split_once(": ").expect("a block and its words");
         // One nonsense word more shows that keepalived, and the import, would have said so.

@@ -1,0 +1,6 @@
+//! `lvsctl` and other gRPC clients.
+
+mod commands;
+mod grpc;
+mod messages;
+mod shells;

@@ -1,0 +1,12 @@
+//! Which director holds the VIPs after a fault.
+
+mod accidents;
+mod degraded;
+mod failback;
+mod fault_sequences;
+pub(crate) mod holder;
+mod reach;
+mod survival;
+mod timing;
+mod track;
+mod without_quorum;

@@ -1,0 +1,4 @@
+//! The test lab and the test runner.
+
+mod machines;
+mod verdict;

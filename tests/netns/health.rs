@@ -1,0 +1,5 @@
+//! Health checks.
+
+mod checks;
+mod silence;
+mod storm;

@@ -1,0 +1,4 @@
+//! Joining, leaving, and recovering from a lost quorum.
+
+mod disasters;
+mod members;

@@ -1,0 +1,6 @@
+//! Packages, installation, upgrades and stored data.
+
+mod package;
+mod readme;
+mod stored;
+mod upgrade;

@@ -1,0 +1,5 @@
+//! Certificates, authentication and secrets.
+
+mod certificates;
+mod identity;
+mod secrets;
