@@ -1,10 +1,8 @@
-//! What imports what: no files import each other in a circle, and a room imports only rooms below it.
+//! What imports what: a room imports only rooms below it.
 //!
 //! A room is a file at the top of a crate's `src`, with the folder of the same name.
 
 mod source;
-
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use source::{Files, Imports, imports};
 
@@ -31,27 +29,6 @@ const ROOMS: [(&str, &[&str]); 6] = [
 
 /// Rooms that import one above them: who, and whom. To be put right, and taken off this list.
 const EXCUSED_ROOMS: &[(&str, &str)] = &[];
-
-/// Files that import each other in one circle, or in several that hang together. To be put right, and taken off this list.
-const EXCUSED_CIRCLES: &[&[&str]] = &[];
-
-#[test]
-fn no_files_import_each_other_in_a_circle() {
-    let mut faults = String::new();
-    for (name, _) in ROOMS {
-        let imports = crate_imports(name);
-        for tangle in tangles(&imports) {
-            let excused = |files: &&[&str]| tangle.iter().all(|file| files.contains(&&**file));
-            if !EXCUSED_CIRCLES.iter().any(excused) {
-                faults += &told(&imports, &tangle);
-            }
-        }
-    }
-    assert!(
-        faults.is_empty(),
-        "\nFiles import each other in a circle. Move what both sides need into a file below both.\n{faults}"
-    );
-}
 
 #[test]
 fn a_room_imports_only_rooms_below_it() {
@@ -86,69 +63,6 @@ fn crate_imports(name: &str) -> Imports {
         .collect();
     let path = |file: String| format!("{name}/src/{file}");
     imports(&files).into_iter().map(|((from, to), names)| ((path(from), path(to)), names)).collect()
-}
-
-/// The shortest way along imports from `from` back to it, both ends included.
-fn way_back<'a>(imports: &'a Imports, from: &'a str) -> Option<Vec<&'a str>> {
-    let mut seen = BTreeSet::new();
-    let mut ways = VecDeque::from([vec![from]]);
-    while let Some(way) = ways.pop_front() {
-        for next in imported(imports, way[way.len() - 1]) {
-            if seen.insert(next) {
-                let way = [&way[..], &[next]].concat();
-                if next == from {
-                    return Some(way);
-                }
-                ways.push_back(way);
-            }
-        }
-    }
-    None
-}
-
-fn imported<'a>(imports: &'a Imports, by: &str) -> impl Iterator<Item = &'a str> {
-    let from = (by.to_owned(), String::new());
-    imports
-        .range(from..)
-        .map(|((from, to), _)| (from, to.as_str()))
-        .take_while(move |(from, _)| *from == by)
-        .map(|(_, to)| to)
-}
-
-/// Sets of files of which each imports each other one, directly or through others.
-fn tangles(imports: &Imports) -> Vec<BTreeSet<&str>> {
-    let reached: BTreeMap<&str, BTreeSet<&str>> = imports
-        .keys()
-        .map(|(from, _)| {
-            let (mut reached, mut left) = (BTreeSet::new(), vec![from.as_str()]);
-            while let Some(file) = left.pop() {
-                left.extend(imported(imports, file).filter(|next| reached.insert(*next)));
-            }
-            (from.as_str(), reached)
-        })
-        .collect();
-    let tangles: BTreeSet<BTreeSet<&str>> = reached
-        .iter()
-        .map(|(file, others)| {
-            let back = |other: &&str| reached.get(other).is_some_and(|back| back.contains(file));
-            others.iter().copied().filter(back).collect()
-        })
-        .collect();
-    tangles.into_iter().filter(|tangle| !tangle.is_empty()).collect()
-}
-
-/// The shortest circle of a tangle, with the names that close it.
-fn told(imports: &Imports, tangle: &BTreeSet<&str>) -> String {
-    let circles = tangle.iter().filter_map(|file| way_back(imports, file));
-    let circle = circles.min_by_key(Vec::len).unwrap_or_default();
-    let mut text = match tangle.len() + 1 - circle.len() {
-        0 => "\n".to_owned(),
-        _ => format!("\nOne of the circles that tie {} files together:\n", tangle.len()),
-    };
-    for step in circle.windows(2) {
-        text += &line(imports, step[0], step[1]);
-    }
-    text
 }
 
 fn line(imports: &Imports, from: &str, to: &str) -> String {

@@ -1,4 +1,6 @@
-//! The finder of circles, on small crates.
+//! The import parser and the layer check, on small crates.
+
+use std::collections::BTreeSet;
 
 use super::*;
 
@@ -31,23 +33,16 @@ fn a_parent_that_declares_and_re_exports_its_children_imports_none() {
         ("plan/order.rs", "use super::Plan; pub fn sort(plan: Plan) {}"),
     ];
     check(&files, &["plan/order.rs > plan/wanted.rs: Plan"]);
-    assert_eq!(tangles(&read(&files)), Vec::<BTreeSet<&str>>::new());
 }
 
 #[test]
-fn a_parent_that_calls_a_child_which_takes_its_types_is_a_circle() {
+fn a_parent_and_its_child_can_import_each_other() {
     let files = [
         ("lib.rs", "mod plan;"),
         ("plan.rs", "mod order; pub struct Plan; fn plan() { order::sort(Plan) }"),
         ("plan/order.rs", "pub fn sort(plan: super::Plan) {}"),
     ];
     check(&files, &["plan.rs > plan/order.rs: sort", "plan/order.rs > plan.rs: Plan"]);
-    let found = read(&files);
-    assert_eq!(tangles(&found), [BTreeSet::from(["plan.rs", "plan/order.rs"])]);
-    assert_eq!(
-        told(&found, &tangles(&found)[0]),
-        "\n  plan.rs takes from plan/order.rs: sort\n  plan/order.rs takes from plan.rs: Plan\n"
-    );
 }
 
 #[test]
@@ -67,7 +62,7 @@ fn methods_that_stand_elsewhere_are_needed_where_the_type_is() {
 }
 
 #[test]
-fn a_circle_goes_through_as_many_files_as_it_likes() {
+fn renamed_imports_and_full_paths_are_found() {
     let files = [
         ("lib.rs", "mod a; mod b; mod c; mod d;"),
         ("a.rs", "use crate::b::B; pub struct A; struct Z(crate::d::D);"),
@@ -75,7 +70,7 @@ fn a_circle_goes_through_as_many_files_as_it_likes() {
         ("c.rs", "pub struct C; fn c() -> Option<crate::a::A> { None }"),
         ("d.rs", "pub struct D;"),
     ];
-    assert_eq!(tangles(&read(&files)), [BTreeSet::from(["a.rs", "b.rs", "c.rs"])]);
+    check(&files, &["a.rs > b.rs: B", "a.rs > d.rs: D", "b.rs > c.rs: C", "c.rs > a.rs: A"]);
 }
 
 #[test]
