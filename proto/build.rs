@@ -1,7 +1,6 @@
-//! Compiles the `.proto` files, and finds out which commit is being built.
+//! Compiles the `.proto` files.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 
 use protox::prost::Message as _;
 
@@ -39,7 +38,9 @@ const FIELDS: [(&str, &str); 5] = [
 ];
 
 fn main() -> std::io::Result<()> {
-    println!("cargo::rustc-env=LVSMESH_COMMIT={}", commit());
+    // Only for the released constants in `version`.
+    let commit = option_env!("LVSMESH_COMMIT").filter(|commit| !commit.is_empty());
+    println!("cargo::rustc-env=LVSMESH_COMMIT={}", commit.unwrap_or("unknown"));
     println!("cargo::rerun-if-changed=lvsmesh");
     let files = [
         "lvsmesh/v1/desired.proto",
@@ -63,30 +64,4 @@ fn main() -> std::io::Result<()> {
         }
     }
     builder.compile_fds(compiled)
-}
-
-/// `LVSMESH_COMMIT` if it is set, as for a build from a source archive; else that of the checkout; else `unknown`.
-fn commit() -> String {
-    println!("cargo::rerun-if-env-changed=LVSMESH_COMMIT");
-    let given = std::env::var("LVSMESH_COMMIT").ok().filter(|commit| !commit.is_empty());
-    given.or_else(checked_out).unwrap_or_else(|| "unknown".to_owned())
-}
-
-fn checked_out() -> Option<String> {
-    // An archive may have been unpacked inside another repository.
-    if !Path::new("../.git").exists() {
-        return None;
-    }
-    for file in ["HEAD", "logs/HEAD"] {
-        let path = git(&["rev-parse", "--git-path", file])?;
-        if Path::new(&path).exists() {
-            println!("cargo::rerun-if-changed={path}");
-        }
-    }
-    git(&["rev-parse", "--short=7", "HEAD"])
-}
-
-fn git(arguments: &[&str]) -> Option<String> {
-    let output = Command::new("git").args(arguments).output().ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

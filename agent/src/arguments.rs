@@ -11,7 +11,7 @@ use crate::setup::machine_config::MachineOptions;
 
 /// The lvsmesh agent, which runs on every director and real server.
 #[derive(Debug, Parser)]
-#[command(name = "lvs-agent", version = lvsmesh_proto::version::BUILD, arg_required_else_help = true)]
+#[command(name = "lvs-agent", version = lvsmesh_proto::version::build(), arg_required_else_help = true)]
 pub struct Arguments {
     /// Print a commented agent.toml with every key and its default.
     #[arg(long)]

@@ -38,6 +38,7 @@ fn failure<E: Error>(hint: impl FnOnce(&E) -> Option<String>) -> impl FnOnce(E) 
 }
 
 fn main() -> ExitCode {
+    lvsmesh_proto::version::set_commit(lvsmesh_commit::commit!());
     let arguments = Arguments::parse();
     if arguments.print_default_config {
         // Whoever closes the pipe has read enough.

@@ -15,7 +15,7 @@ Exit codes: 0 done or nothing to do, 1 failed, 2 wrong usage, 3 changes pending,
 
 /// Manages a fleet of Linux Virtual Server machines through any of its agents.
 #[derive(Debug, Parser)]
-#[command(name = "lvsctl", version = lvsmesh_proto::version::BUILD, after_help = EXIT_CODES, max_term_width = 100)]
+#[command(name = "lvsctl", version = lvsmesh_proto::version::build(), after_help = EXIT_CODES, max_term_width = 100)]
 pub(crate) struct Args {
     #[command(flatten, next_help_heading = "Global options")]
     pub(crate) options: Options,

@@ -1,5 +1,6 @@
 //! `lvsctl`: what operators use.
 
 fn main() -> std::process::ExitCode {
+    lvsmesh_proto::version::set_commit(lvsmesh_commit::commit!());
     lvsmesh_ctl::main()
 }

@@ -74,8 +74,8 @@ fn crates_depend_on_each_other_in_one_direction() {
         ("proto", set(&["core", "common"])),
         ("kernel", set(&["core"])),
         ("interop", set(&["core", "common", "proto"])),
-        ("agent", set(&["core", "common", "proto", "kernel"])),
-        ("ctl", set(&["core", "common", "proto", "interop"])),
+        ("agent", set(&["commit", "core", "common", "proto", "kernel"])),
+        ("ctl", set(&["commit", "core", "common", "proto", "interop"])),
     ] {
         let excess: Vec<_> = ours(member).difference(&allowed).cloned().collect();
         assert_eq!(excess, Vec::<String>::new(), "{member} must not depend on these");
@@ -202,6 +202,22 @@ fn the_commented_configuration_is_the_one_that_the_agent_prints() {
         .expect("the agent's program can be started");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(String::from_utf8_lossy(&output.stdout), text);
+}
+
+#[test]
+fn both_programs_report_the_same_commit() {
+    let [agent, client] = ["lvs-agent", "lvsctl"].map(|name| {
+        let output = Command::new(program(name)).arg("--version").output().expect("it starts");
+        String::from_utf8_lossy(&output.stdout).replace(name, "")
+    });
+    assert_eq!(agent, client);
+    let head = Command::new("git")
+        .env("GIT_DIR", root().join(".git"))
+        .args(["rev-parse", "HEAD"])
+        .output();
+    if head.is_ok_and(|head| head.status.success()) {
+        assert!(!agent.contains("unknown"), "{agent}");
+    }
 }
 
 #[test]

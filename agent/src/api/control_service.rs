@@ -483,7 +483,7 @@ impl Control for ControlService {
             fleet: self.handles.fleet.identity.fleet.clone(),
             remembers_requests: self.handles.fleet.remembers(),
             level: lvsmesh_core::version::LEVEL,
-            commit: lvsmesh_proto::version::COMMIT.to_owned(),
+            commit: lvsmesh_proto::version::commit().to_owned(),
         }))
     }
 }

@@ -9,7 +9,7 @@ use lvsmesh_core::model::Member;
 use lvsmesh_core::state::State;
 use lvsmesh_proto::convert::hash_state;
 use lvsmesh_proto::internal::v1::{HashStateRequest, HashStateResponse};
-use lvsmesh_proto::version::BUILD;
+use lvsmesh_proto::version;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -29,7 +29,7 @@ async fn compare_with(
     states: &[Arc<State>],
 ) -> Option<Comparison> {
     let indexes = states.iter().map(|state| state.applied()).collect();
-    let request = HashStateRequest { build: BUILD.to_owned(), indexes };
+    let request = HashStateRequest { build: version::build().to_owned(), indexes };
     let mut peer = fleet.channels.peer(member.grpc);
     let answer = timeout(fleet.timeouts.answer, peer.hash_state(request)).await.ok()?.ok()?;
     let HashStateResponse { index, hashes: theirs } = answer.into_inner();
@@ -42,7 +42,8 @@ async fn compare_with(
 /// Answers another node.
 pub(crate) async fn answer(fleet: &FleetHandle, request: HashStateRequest) -> HashStateResponse {
     let common = |state: &Arc<State>| request.indexes.contains(&state.applied());
-    let state = states(fleet).into_iter().rfind(common).filter(|_| request.build == BUILD);
+    let state =
+        states(fleet).into_iter().rfind(common).filter(|_| request.build == version::build());
     let Some(state) = state else { return HashStateResponse::default() };
     hashes(&state).await.map_or_else(HashStateResponse::default, |hashes| HashStateResponse {
         index: state.applied(),

@@ -150,7 +150,7 @@ impl LocalStatus for LocalNode {
             incarnation: self.incarnation,
             failback: self.failback.shown(),
             level: LEVEL,
-            source_commit: lvsmesh_proto::version::COMMIT.to_owned(),
+            source_commit: lvsmesh_proto::version::commit().to_owned(),
             unix_ms: millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()),
             certificate: self.certificate(),
             page: self.ui_origin.clone(),

@@ -1,7 +1,7 @@
 //! `lvsctl version`.
 
 use lvsmesh_proto::v1;
-use lvsmesh_proto::version::{BUILD, COMMIT};
+use lvsmesh_proto::version::{build, commit};
 use serde::Serialize;
 
 use crate::client::Repeat;
@@ -26,7 +26,7 @@ impl Version {
         let json = Json {
             lvsctl: OURS,
             lvs_agent: agent.map(|it| &*it.version),
-            lvsctl_commit: COMMIT,
+            lvsctl_commit: commit(),
             lvs_agent_commit: agent.map(|it| &*it.commit),
             node: agent.map(|it| &*it.node),
             fleet: agent.map(|it| &*it.fleet),
@@ -45,7 +45,7 @@ fn table(agent: Option<&v1::VersionResponse>) -> String {
         let commit = if commit.is_empty() { String::new() } else { format!("{commit}, ") };
         format!("lvs-agent {version} ({commit}node {node} of fleet {fleet})\n")
     });
-    format!("lvsctl {BUILD}\n{}", agent.unwrap_or_default())
+    format!("lvsctl {}\n{}", build(), agent.unwrap_or_default())
 }
 
 /// The result, for `-o json` and `-o yaml`.
@@ -65,6 +65,7 @@ mod tests {
 
     #[test]
     fn its_own_version_comes_first_and_needs_no_agent() {
+        let build = build();
         let agent = v1::VersionResponse {
             version: "0.2.0".into(),
             node: "lvs-1".into(),
@@ -74,8 +75,8 @@ mod tests {
         };
         assert_eq!(
             table(Some(&agent)),
-            format!("lvsctl {BUILD}\nlvs-agent 0.2.0 (1a2b3c4, node lvs-1 of fleet blue)\n")
+            format!("lvsctl {build}\nlvs-agent 0.2.0 (1a2b3c4, node lvs-1 of fleet blue)\n")
         );
-        assert_eq!(table(None), format!("lvsctl {BUILD}\n"));
+        assert_eq!(table(None), format!("lvsctl {build}\n"));
     }
 }

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::path::Path;
-use std::process::Output;
+use std::process::{Command, Output};
+use std::sync::LazyLock;
 
-use lvsmesh_proto::version::COMMIT;
 use lvsmesh_tests::Fleet;
 use lvsmesh_tests::document::{Document, LVS_1, RS_1};
 use lvsmesh_tests::fleet::{Options, machines};
 use lvsmesh_tests::pace::note;
+use lvsmesh_tests::process::program;
 
 /// In this order. `!`: bad input, which changes nothing. `~`: of what it says the first line is enough, because the rest is never twice the same.
 const TRIED: &str = "
@@ -230,8 +231,15 @@ fn still(text: &str) -> String {
         let words: Vec<String> = line.split_whitespace().map(word).collect();
         format!("{}{}\n", " ".repeat(indent.min(8)), words.join(" "))
     };
-    text.replace(&format!("({COMMIT}"), "(COMMIT").lines().map(line).collect()
+    text.replace(&format!("({}", *COMMIT), "(COMMIT").lines().map(line).collect()
 }
+
+/// The commit in `lvsctl --version`.
+static COMMIT: LazyLock<String> = LazyLock::new(|| {
+    let output = Command::new(program("lvsctl")).arg("--version").output().expect("lvsctl starts");
+    let version = String::from_utf8_lossy(&output.stdout);
+    version.split(['(', ')']).nth(1).expect("the version has a commit").to_owned()
+});
 
 #[test]
 fn every_command_does_what_its_help_says_and_refuses_bad_input() {
