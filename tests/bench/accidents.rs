@@ -1,7 +1,7 @@
 //! Downtime of keepalived and lvsmesh in the same accidents, on the same topology, in turns. Needs root.
 //!
 //! ```sh
-//! cargo build --workspace --bins && target/debug/accidents [--rounds N] [PART-OF-A-NAME]...
+//! cargo build --workspace --bins --features bench && target/debug/accidents [--rounds N] [PART-OF-A-NAME]...
 //! ```
 //!
 //! Prints a Markdown table with the median downtime for new clients. Exits with 1 if lvsmesh is down where keepalived serves, except under

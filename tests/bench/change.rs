@@ -1,7 +1,7 @@
 //! What `lvsctl` and a fleet take over a large document and over one weight in it: two directors and a witness in network namespaces.
 //!
 //! ```text
-//! cargo build --workspace --bins && target/debug/change        # root
+//! cargo build --workspace --bins --features bench && target/debug/change        # root
 //! ```
 //!
 //! Each command is timed as a person waits for it, from its start to its end. *Written*: by the first director's agent meanwhile. *Seen*: how often a watcher of the status

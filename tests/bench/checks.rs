@@ -1,7 +1,7 @@
 //! What a TCP check costs: a director's agent and keepalived's checkers take turns with the same real servers.
 //!
 //! ```text
-//! cargo build --release -p lvsmesh-agent -p lvsmesh-ctl -p lvsmesh-tests --bins
+//! cargo build --release -p lvsmesh-agent -p lvsmesh-ctl -p lvsmesh-tests --bins --features bench
 //! tests/vm/boot --limit 1800 target/release/checks             # a kernel with IPVS, root, and Debian's keepalived
 //! target/release/checks --interval 100                         # without IPVS: the agent alone, 10,000 checks a second
 //! ```

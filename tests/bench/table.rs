@@ -2,7 +2,7 @@
 //! reconcile loop fed by an applied state, one after another in every round, each in a network namespace of its own.
 //!
 //! ```text
-//! cargo build --release -p lvsmesh-tests --bin table
+//! cargo build --release -p lvsmesh-tests --bin table --features bench
 //! tests/vm/boot --limit 1500 target/release/table            # a kernel with IPVS, root, and Debian's keepalived and ipvsadm
 //! ```
 //!

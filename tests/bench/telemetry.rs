@@ -1,7 +1,7 @@
 //! What traces, metrics and logs cost a fleet, and what a receiver that is dead or mute does to it.
 //!
 //! ```text
-//! cargo build --workspace --bins
+//! cargo build --workspace --bins --features bench
 //! OTEL_METRIC_EXPORT_INTERVAL=5000 target/debug/telemetry     # root; three rounds, about six minutes
 //! ```
 //!

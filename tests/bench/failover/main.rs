@@ -2,7 +2,7 @@
 //! thousand times a second by datagram and as often by ARP. In network namespaces; no IPVS is needed.
 //!
 //! ```text
-//! cargo build --workspace --bins               # or with --release, and then target/release below
+//! cargo build --workspace --bins --features bench    # or with --release, and then target/release below
 //! target/debug/failover                        # root, Debian's keepalived and nftables; ten rounds, about a quarter of an hour
 //! target/debug/failover --hogs 10              # and ten minutes with 24 processes that want the processor; --rounds 0: nothing else
 //! target/debug/failover --quick-hogs 10        # the same at P = 60 ms, beside keepalived with adverts of 10 ms; --realtime, --nice
