@@ -49,5 +49,6 @@ fi
 /usr/share/bash-completion/completions/*
 /usr/share/fish/vendor_completions.d/*
 /usr/share/zsh/site-functions/*
+%license /usr/share/licenses/lvsmesh
 %doc /usr/share/man/man*/*
 %doc /usr/share/doc/lvsmesh

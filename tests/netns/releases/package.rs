@@ -241,6 +241,31 @@ fn a_fresh_debian_runs_the_programs_and_lintian_has_no_complaint() {
 }
 
 #[test]
+fn the_package_has_the_proto_files_and_the_licence_notices() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let unpacked = Command::new("dpkg").arg("-x").arg(package()).arg(root.path()).status();
+    assert!(unpacked.expect("dpkg starts").success());
+    let read = |directory: &Path, file: &str| {
+        std::fs::read_to_string(directory.join(file))
+            .unwrap_or_else(|error| panic!("{file}: {error}"))
+    };
+    let docs = root.path().join("usr/share/doc/lvsmesh");
+    for file in ["proto/lvsmesh/v1/control.proto", "proto/lvsmesh/v1/desired.proto"] {
+        assert!(read(&docs, file) == read(tree(), file), "{file} differs");
+    }
+    let notices = read(&docs, "THIRD-PARTY-LICENSES");
+    for text in [
+        "\n  raft 0.",
+        "\n  ring 0.",
+        "\n  qrcodegen 1.",
+        "(c) Tokio Contributors",
+        "NOTICE of moka",
+    ] {
+        assert!(notices.contains(text), "{text} is missing");
+    }
+}
+
+#[test]
 fn the_rpm_installs_upgrades_and_is_removed() {
     let site = Site::boot(Path::new("/"));
     let machine = site.machine(LVS_1.0);
@@ -257,6 +282,7 @@ fn the_rpm_installs_upgrades_and_is_removed() {
     machine.succeed(
         "rpm -i --nodeps lvsmesh.rpm; lvs-agent init --fleet web; systemctl enable --now lvs-agent",
     );
+    machine.succeed("rpm -q --licensefiles lvsmesh | grep -q THIRD-PARTY-LICENSES");
     apply(machine, VIP_ALONE);
     until(machine, "it holds", "ip address | grep -q 192.168.3.100");
     let state = "systemctl show --value --property MainPID lvs-agent";
