@@ -65,10 +65,7 @@ use crate::transport::unix_socket::LocalSocket;
 
 // Paths of earlier releases.
 #[doc(hidden)]
-pub use {
-    crate::api::authorization as authority, crate::status, crate::status::ipvs_table as table,
-    crate::ui as page,
-};
+pub use {crate::released_paths::in_api::*, crate::status::ipvs_table as table, crate::ui as page};
 
 /// A request longer than this is refused. A Raft message may carry a snapshot with 200 documents.
 const LONGEST_RAFT_BATCH: usize = MAX_BATCH_BYTES + (1 << 20);

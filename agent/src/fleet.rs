@@ -37,8 +37,8 @@ pub use {
     crate::fleet::clone_detection as roster, crate::fleet::node_status as answers,
     crate::fleet::peer_authentication as judge, crate::fleet::removal_detection as belonging,
     crate::fleet::timeouts as pace, crate::pki::ca_replacement as authorities,
-    crate::status::diagnostics as portrait, crate::transport::rate_limit as tries,
-    crate::ui::sessions as door,
+    crate::released_paths::in_fleet::levels, crate::status::diagnostics as portrait,
+    crate::transport::rate_limit as tries, crate::ui::sessions as door,
 };
 
 #[doc(hidden)]

@@ -46,4 +46,4 @@ pub use thread::spawn;
 
 // Names of earlier releases.
 #[doc(hidden)]
-pub use LeaseStatus as Outlook;
+pub use {crate::transport::lease_hmac::LeaseKey, LeaseStatus as Outlook};

@@ -49,7 +49,6 @@
 pub mod api;
 pub mod app;
 pub mod arguments;
-mod compat_reexports;
 pub mod config;
 pub mod controllers;
 pub mod crash_guard;
@@ -67,6 +66,8 @@ pub mod notify;
 pub mod pki;
 pub mod raft;
 pub mod reconcile;
+#[doc(hidden)]
+mod released_paths;
 mod routed_vips;
 pub mod scripts;
 pub mod service_registration;
@@ -79,4 +80,4 @@ pub mod ui;
 
 // Paths of earlier releases.
 #[doc(hidden)]
-pub use {compat_reexports::duties, compat_reexports::wire, crash_guard as guard};
+pub use {crash_guard as guard, released_paths::*};

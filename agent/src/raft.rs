@@ -36,7 +36,7 @@ pub use status::{Applied, RaftStatus};
 
 // Paths of earlier releases.
 #[doc(hidden)]
-pub use crate::raft::initial_log as start;
+pub use {Directive as Verdict, initial_log as start};
 
 /// What Raft needs to start.
 #[derive(Clone, Debug)]

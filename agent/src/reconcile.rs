@@ -41,7 +41,7 @@ use crate::telemetry::propagate::set_parent;
 
 // Paths of earlier releases.
 #[doc(hidden)]
-pub use crate::raft::applied_index as seen;
+pub use crate::released_paths::seen;
 
 /// Depth of the channel of [`Reconciler::news`].
 pub const NEWS: usize = 256;

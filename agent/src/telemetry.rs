@@ -44,7 +44,7 @@ pub use log_buffer::LogBuffer;
 
 // Paths of earlier releases.
 #[doc(hidden)]
-pub use crate::telemetry::trace_buffer as memory;
+pub use {crate::metrics, crate::metrics::endpoint as page, trace_buffer as memory};
 
 /// A receiver that takes longer over a batch loses it.
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -6,3 +6,11 @@ pub mod expiry;
 pub mod fingerprint;
 pub(crate) mod member_verifier;
 pub mod peer_identity;
+
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use {
+    crate::transport::dial::Connector,
+    credentials::{Credentials, TlsError},
+    peer_identity::{Peer, PeerError, PeerKind, SERVER_NAME},
+};

@@ -58,7 +58,8 @@ pub fn usable(
 ///
 /// An empty answer and a failed one keep the last good set: stale, or lost if there never was one. Real servers that are named twice are
 /// taken once, with the weight named first.
-fn digest(
+#[doc(hidden)]
+pub fn digest(
     pool: &str,
     answer: Result<Vec<RealServer>, String>,
     last: Option<&Discovered>,

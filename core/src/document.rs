@@ -19,6 +19,7 @@ mod ipvs;
 mod notifications;
 mod pool;
 mod real_server;
+mod released_paths;
 mod routed_vips;
 mod routes_and_rules;
 mod service;
@@ -30,7 +31,7 @@ mod vrrp;
 mod warnings;
 
 #[doc(hidden)]
-pub use feature_level as level;
+pub use {faults as check, released_paths::level, released_paths::schema};
 
 pub use discovery::is_url;
 use grammar::{At, Difference, Faults, Findings, Map, object, values};
@@ -53,6 +54,8 @@ pub mod limits {
     pub use super::health_check::{RETRIES, RETRY_DELAY, TIMEOUT};
     pub use super::ipvs::{IPVS_TIMEOUT, SYNC_MAXLEN};
     pub use super::pool::CHECKS;
+    #[doc(hidden)]
+    pub use super::released_paths::limits::*;
     pub use super::vip::{EXCLUDED, GARP_INTERVAL, GARP_REFRESH, GARP_REPEAT, VIP_ADDRESSES};
     pub use super::vrrp::{
         ADVERT_STEP_V2, ADVERT_STEP_V3, ADVERT_V2, ADVERT_V3, PASS, UNICAST_PEERS,

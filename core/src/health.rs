@@ -222,3 +222,7 @@ fn told(failure: &str, probes: u32) -> String {
     let times = if probes == 1 { "1 probe".to_owned() } else { format!("{probes} probes") };
     format!("{failure} ({times} in a row)")
 }
+
+// Paths of earlier releases.
+#[doc(hidden)]
+pub use crate::released_paths::{ITS_AGENT, UNPROBED};

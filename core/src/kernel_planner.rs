@@ -32,7 +32,7 @@ pub use full_plan::{needs_table, place};
 pub use holder_preference::{preferred, standing};
 pub use incremental::{Change, Placer};
 pub use interfaces::Interfaces;
-pub use listen_addresses::{ListenAddress, doors, takes};
+pub use listen_addresses::{ListenAddress, doors, parse_socket, takes};
 pub use weight_explanation::{Chain, Link, PoolChains, chains, listens, named, wanted};
 
 // Names of earlier releases.

@@ -33,6 +33,8 @@ pub mod notify;
 pub mod packet;
 pub mod pki;
 pub mod plan;
+#[doc(hidden)]
+mod released_paths;
 pub mod routed_vips;
 pub mod service_health;
 pub mod service_registration;
@@ -45,9 +47,10 @@ pub mod vrrp;
 #[doc(hidden)]
 pub use {
     crate::auto_rollback as trial, crate::change_preview as foresight,
-    crate::change_trace as trace, crate::health_probes as probing,
-    crate::kernel_planner as placement, crate::notify::hooks as notices,
+    crate::change_trace as trace, crate::notify::hooks as notices,
     crate::notify::mail_text as letter, crate::packet::arp, crate::packet::ndp,
     crate::pki::ca_rotation as authorities, crate::pki::join_tokens as tokens,
-    crate::pki::lease_keys, crate::pki::operators, crate::service_registration as publishing,
+    crate::pki::lease_keys, crate::pki::operators, crate::released_paths::check,
+    crate::released_paths::placement, crate::released_paths::probing,
+    crate::service_registration as publishing,
 };

@@ -8,7 +8,7 @@
 pub mod action;
 mod addresses_and_sysctls;
 mod desired_kernel_state;
-mod diff;
+pub(crate) mod diff;
 pub mod firewall_marks;
 pub mod forwarding;
 pub mod hash_schedulers;
@@ -19,9 +19,6 @@ pub mod restore_ipvs_table;
 
 #[doc(hidden)]
 pub use restore_ipvs_table as restore;
-
-#[doc(hidden)]
-pub use firewall_marks as marks;
 
 pub use action::{Action, GlobalsAction, HostAction, MarksAction, Op, PathAction, TableAction};
 pub(crate) use addresses_and_sysctls::arp_sysctls;
@@ -38,7 +35,4 @@ pub use observed_kernel_state::{Observed, Owned};
 
 // Paths of earlier releases.
 #[doc(hidden)]
-pub use {
-    crate::plan::forwarding as path, crate::plan::hash_schedulers as hashed,
-    crate::plan::ipvs_settings as globals,
-};
+pub use {crate::released_paths::plan::*, hash_schedulers as hashed};

@@ -57,7 +57,6 @@ use crate::command::{
     Amend, Apply, Candidate, Discovered, Enrol, HealthChange, Outcome, Place, Rating, Readiness,
     Rejection, RevisionSummary, SourceStatus,
 };
-use crate::document;
 use crate::events::{Event, Kind};
 use crate::health::{LocalFailures, Unhealthy};
 use crate::model::{Discovery, Document, Member, NodeId, Pool, PoolSource, RealServer, Role};
@@ -297,7 +296,7 @@ impl State {
             from: String::new(),
             unix_ms: apply.unix_ms,
             message: apply.message,
-            changes: document::changes(self.document(), &document),
+            changes: changes(self.document(), &document),
         };
         self.step = Step::between(self.document(), &document);
         let members = self.before(&document.pools);
@@ -694,7 +693,7 @@ const fn source(pool: &Pool) -> Option<&Discovery> {
 
 // Names of earlier releases.
 #[doc(hidden)]
-pub use {AuditLog as Acts, IdempotencyCache as Answered};
+pub use {crate::document::changes, AuditLog as Acts, IdempotencyCache as Answered};
 
 #[cfg(test)]
 mod tests;

@@ -10,7 +10,7 @@ pub mod no_quorum_fallback;
 pub mod packet;
 
 #[doc(hidden)]
-pub use no_quorum_fallback as fallback;
+pub use crate::released_paths::fallback;
 
 #[doc(hidden)]
 pub use foreign_master_coexistence as coexist;

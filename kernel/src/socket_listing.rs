@@ -5,8 +5,10 @@
 mod tcp_diag;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::{fs, io};
+
+use lvsmesh_core::kernel_planner::parse_socket;
 
 /// A program's name, and its process.
 pub type Program = (String, u32);
@@ -96,21 +98,8 @@ fn table(name: &str) -> String {
 
 /// `  1: 00000000:0070 00000000:0000 07 00000000:00000000 00:00000000 00000000     0        0 52341 2 ...`
 fn read(line: &str) -> Option<Socket> {
-    let fields: Vec<&str> = line.split_whitespace().collect();
-    let [_, local, _, state, _, _, _, _, _, inode, ..] = fields.as_slice() else { return None };
-    let (address, port) = local.split_once(':')?;
-    // Each 32 bits are in host byte order.
-    let word =
-        |at: usize| Some(u32::from_str_radix(address.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
-    let address: IpAddr = match address.len() {
-        8 => word(0)?.into(),
-        32 => {
-            <[u8; 16]>::try_from([word(0)?, word(8)?, word(16)?, word(24)?].concat()).ok()?.into()
-        }
-        _ => return None,
-    };
-    let local = SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?);
-    Some(Socket { local, state: u8::from_str_radix(state, 16).ok()?, inode: inode.parse().ok()? })
+    let (local, state) = parse_socket(line)?;
+    Some(Socket { local, state, inode: line.split_whitespace().nth(9)?.parse().ok()? })
 }
 
 fn processes() -> impl Iterator<Item = Program> {
@@ -145,6 +134,7 @@ fn owners(inodes: &BTreeSet<u64>) -> BTreeMap<u64, Program> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::IpAddr;
     use std::net::TcpListener;
 
     use proptest::prelude::*;

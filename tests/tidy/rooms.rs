@@ -55,11 +55,6 @@ fn crate_imports(name: &str) -> Imports {
         .filter_map(|(path, text)| {
             Some((path.strip_prefix(&src).ok()?.display().to_string(), text))
         })
-        .map(
-            |(path, text)| {
-                if path == "released_paths.rs" { (path, String::new()) } else { (path, text) }
-            },
-        )
         .collect();
     let path = |file: String| format!("{name}/src/{file}");
     imports(&files).into_iter().map(|((from, to), names)| ((path(from), path(to)), names)).collect()

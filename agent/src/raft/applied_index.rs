@@ -23,7 +23,7 @@ pub struct AppliedIndex {
     /// The fleet and node that it is about.
     of: String,
     /// Index and term of the newest entry that an earlier run applied.
-    earlier: Option<(u64, u64)>,
+    pub(crate) earlier: Option<(u64, u64)>,
 }
 
 impl AppliedIndex {
@@ -51,7 +51,7 @@ impl AppliedIndex {
     }
 
     /// Overwrites the record in one system call. All its lines have the same length.
-    pub(super) fn record(&self, index: u64, term: u64) {
+    pub(crate) fn record(&self, index: u64, term: u64) {
         if let Err(error) = self.file.write_all_at(line(&self.of, index, term).as_bytes(), 0) {
             tracing::warn!(%error, "cannot write the applied index file; after a crash, the agent may briefly apply an older configuration");
         }

@@ -1,8 +1,8 @@
 //! `discovery` of a pool: the sources that its real servers are found by.
 
-mod common;
+pub(super) mod common;
 mod consul;
-mod dns;
+pub(super) mod dns;
 pub(super) mod etcd;
 mod kubernetes;
 mod nacos;

@@ -33,7 +33,7 @@ pub(crate) const FAILBACK: Words<&'static str> = Words {
 };
 
 /// How long a preferred director must have been fit before `failback: delayed` moves the VIPs there. It is looked at twice a second.
-const FAILBACK_DELAY: RangeInclusive<Duration> =
+pub const FAILBACK_DELAY: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(24 * 3600);
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Fleet {

@@ -73,10 +73,10 @@ pub const IPVS_TIMEOUT: RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(31 * 24 * 3600);
 
 /// Ids of synchronisation daemons.
-const SYNC_ID: RangeInclusive<u64> = 0..=255;
+pub const SYNC_ID: RangeInclusive<u64> = 0..=255;
 
 /// Hops of synchronisation messages.
-const SYNC_TTL: RangeInclusive<u64> = 1..=255;
+pub const SYNC_TTL: RangeInclusive<u64> = 1..=255;
 
 /// Bytes of a synchronisation message: an UDP datagram over IPv4 holds no more.
 pub const SYNC_MAXLEN: RangeInclusive<u64> = 1..=65_507;

@@ -44,7 +44,7 @@ pub(crate) const NEW_SERVERS: Words<NewServers> =
 const SLOW_START: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(3600);
 
 /// Real servers that checks never remove.
-const MIN_HEALTHY: RangeInclusive<u64> = 0..=65_535;
+pub const MIN_HEALTHY: RangeInclusive<u64> = 0..=65_535;
 
 enum_fields!(OnFailure: ON_FAILURE, NewServers: NEW_SERVERS);
 

@@ -25,7 +25,7 @@ pub(crate) const REAL_SERVER: Object = Object { name: "RealServer", planned: &[]
 ] };
 
 /// Connection thresholds of real servers.
-const THRESHOLD: RangeInclusive<u64> = 0..=u32::MAX as u64;
+pub const THRESHOLD: RangeInclusive<u64> = 0..=u32::MAX as u64;
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> RealServer {
     let mut map = Map::open(at, &REAL_SERVER, faults);

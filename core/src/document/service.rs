@@ -1,8 +1,8 @@
 //! One of `services`: what is balanced, and how.
 
 mod addresses;
-mod listen;
-mod persistence;
+pub(super) mod listen;
+pub(super) mod persistence;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -61,7 +61,7 @@ pub const GARP_REFRESH: RangeInclusive<Duration> =
 pub const GARP_INTERVAL: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(1);
 
 /// Machines that vouch for a holder without a quorum.
-const ARBITERS: RangeInclusive<usize> = 0..=8;
+pub const ARBITERS: RangeInclusive<usize> = 0..=8;
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
     let mut map = Map::open(at, &VIP, faults);

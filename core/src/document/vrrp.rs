@@ -46,10 +46,10 @@ pub(crate) const PEERS: Words<&'static str> = Words {
 };
 
 /// Virtual router ids (RFC 9568 §5.2.3).
-const VRID: RangeInclusive<u64> = 1..=255;
+pub const VRID: RangeInclusive<u64> = 1..=255;
 
 /// VRRP versions.
-const VRRP_VERSION: RangeInclusive<u64> = 2..=3;
+pub const VRRP_VERSION: RangeInclusive<u64> = 2..=3;
 
 /// Advert interval of version 2, in steps of [`ADVERT_STEP_V2`] (RFC 3768 §5.3.7).
 pub const ADVERT_V2: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(255);
@@ -65,10 +65,10 @@ pub const ADVERT_V3: RangeInclusive<Duration> =
 pub const ADVERT_STEP_V3: Duration = Duration::from_millis(10);
 
 /// VRRP priorities of a holder: 0 announces the end of one, 255 an owner of the address (RFC 9568 §5.2.4).
-const PRIORITY: RangeInclusive<u64> = 1..=254;
+pub const PRIORITY: RangeInclusive<u64> = 1..=254;
 
 /// VRRP priorities of a fleet in which a node may hold without a quorum: it announces itself below the holder under a lease.
-const PRIORITY_ABOVE_FALLBACK: RangeInclusive<u64> = 2..=254;
+pub const PRIORITY_ABOVE_FALLBACK: RangeInclusive<u64> = 2..=254;
 
 /// Bytes of a VRRP password (RFC 2338 §5.3.10).
 pub const PASS: RangeInclusive<usize> = 1..=8;

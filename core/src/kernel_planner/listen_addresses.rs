@@ -54,3 +54,23 @@ pub fn takes(socket: SocketAddr, door: SocketAddr) -> bool {
     };
     socket.port() == door.port() && (any || bound == door.ip())
 }
+
+/// The local address and the kernel's state number in a line of `/proc/net/tcp`, `udp`, `tcp6` or `udp6`.
+#[must_use]
+pub fn parse_socket(line: &str) -> Option<(SocketAddr, u8)> {
+    let mut fields = line.split_whitespace();
+    let (local, state) = (fields.nth(1)?, fields.nth(1)?);
+    let (address, port) = local.split_once(':')?;
+    // Each 32 bits are in host byte order.
+    let word =
+        |at: usize| Some(u32::from_str_radix(address.get(at..at + 8)?, 16).ok()?.to_ne_bytes());
+    let address: IpAddr = match address.len() {
+        8 => word(0)?.into(),
+        32 => {
+            <[u8; 16]>::try_from([word(0)?, word(8)?, word(16)?, word(24)?].concat()).ok()?.into()
+        }
+        _ => return None,
+    };
+    let local = SocketAddr::new(address, u16::from_str_radix(port, 16).ok()?);
+    Some((local, u8::from_str_radix(state, 16).ok()?))
+}

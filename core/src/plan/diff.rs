@@ -1,15 +1,15 @@
 //! Compares what a kernel has with what it should have: the operations that make the one into the other.
 
-mod addresses_and_sysctls;
-mod firewall_marks;
-mod forwarding;
-mod ipvs_settings;
-mod ipvs_table;
-mod operation_order;
-mod return_routes;
+pub(crate) mod addresses_and_sysctls;
+pub(crate) mod firewall_marks;
+pub(crate) mod forwarding;
+pub(crate) mod ipvs_settings;
+pub(crate) mod ipvs_table;
+pub(crate) mod operation_order;
+pub(crate) mod return_routes;
 #[cfg(test)]
 mod tests;
-mod tunnels;
+pub(crate) mod tunnels;
 
 pub use addresses_and_sysctls::{director_fault, real_server_fault};
 pub use operation_order::{Failed, Plan, batches, blocks};
@@ -63,7 +63,13 @@ pub fn teardown(observed: &Observed, owned: &Owned) -> Plan {
 }
 
 /// Lists what puts the paths in place and takes away those of ours that are not wanted any more.
-fn paths(observed: &Observed, wanted: &Paths, ours: &Ours, source: &str) -> forwarding::PathDiff {
+#[doc(hidden)]
+pub fn paths(
+    observed: &Observed,
+    wanted: &Paths,
+    ours: &Ours,
+    source: &str,
+) -> forwarding::PathDiff {
     let mut out = forwarding::PathDiff::default();
     tunnels::ports(&mut out, &observed.paths, wanted, ours, source);
     tunnels::devices(&mut out, observed, wanted, ours, source);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::document::grammar::Findings;
 
 /// Bytes of a path (`PATH_MAX` less the terminator).
-const FILE_PATH: RangeInclusive<usize> = 1..=4095;
+pub const FILE_PATH: RangeInclusive<usize> = 1..=4095;
 
 /// Bytes of a name, a tag or a prefix.
 const ASKED: RangeInclusive<usize> = 1..=255;

@@ -29,13 +29,13 @@ pub(crate) const DNS_RECORD: Words<DnsRecord> =
     Words { noun: "DNS record type", all: &DnsRecord::ALL, name: DnsRecord::name, planned: &[] };
 
 /// Bytes of a DNS name in text, without the trailing dot (RFC 1035 §2.3.4).
-const DNS_NAME: RangeInclusive<usize> = 1..=253;
+pub const DNS_NAME: RangeInclusive<usize> = 1..=253;
 
 /// Bytes of one label of a DNS name (RFC 1035 §2.3.4).
-const DNS_LABEL: RangeInclusive<usize> = 1..=63;
+pub const DNS_LABEL: RangeInclusive<usize> = 1..=63;
 
 /// Weights where a source names one.
-const FOUND_WEIGHT: RangeInclusive<u64> = 0..=65_535;
+pub const FOUND_WEIGHT: RangeInclusive<u64> = 0..=65_535;
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> DnsSource {
     let mut map = Map::open(at, &DNS_SOURCE, faults);

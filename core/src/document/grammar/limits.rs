@@ -7,16 +7,16 @@ use std::time::Duration;
 pub const NAME: RangeInclusive<usize> = 1..=63;
 
 /// Bytes of an interface name (`IFNAMSIZ` less the terminator).
-pub(crate) const INTERFACE: RangeInclusive<usize> = 1..=15;
+pub const INTERFACE: RangeInclusive<usize> = 1..=15;
 
 /// Ports.
-pub(crate) const PORT: RangeInclusive<u64> = 1..=65_535;
+pub const PORT: RangeInclusive<u64> = 1..=65_535;
 
 /// Firewall marks.
-pub(crate) const MARK: RangeInclusive<u64> = 1..=u32::MAX as u64;
+pub const MARK: RangeInclusive<u64> = 1..=u32::MAX as u64;
 
 /// Ports of services and real servers where every port is possible: 0 stands for all of them.
-pub(crate) const PORT_OR_ALL: RangeInclusive<u64> = 0..=65_535;
+pub const PORT_OR_ALL: RangeInclusive<u64> = 0..=65_535;
 
 /// Weights of real servers: the kernel keeps them as a signed number (`struct ip_vs_dest`, `ip_vs.h`).
 pub const WEIGHT: RangeInclusive<u64> = 0..=i32::MAX as u64;

@@ -12,7 +12,7 @@ pub(crate) const PROTOCOL: Words<Protocol> =
     Words { noun: "protocol", all: &Protocol::ALL, name: Protocol::name, planned: &[] };
 
 /// Port ranges that one service marks.
-const MARKED_PORTS: RangeInclusive<usize> = 1..=64;
+pub const MARKED_PORTS: RangeInclusive<usize> = 1..=64;
 
 pub(super) fn read(map: &mut Map<'_, '_>) -> Listen {
     let port = map.optional("port", number(&PORT_OR_ALL));

@@ -13,11 +13,11 @@ pub(crate) const ENGINE: Words<Engine> =
     Words { noun: "persistence engine", all: &Engine::ALL, name: Engine::name, planned: &[] };
 
 /// Persistence, in whole seconds; ipvsadm's limit (`MAX_TIMEOUT`, 31 days).
-pub(crate) const PERSISTENCE: RangeInclusive<Duration> =
+pub const PERSISTENCE: RangeInclusive<Duration> =
     Duration::ZERO..=Duration::from_secs(31 * 24 * 3600);
 
 /// IPv6 prefix lengths of persistence (`ip_vs_ctl.c`, `ip_vs_add_service`).
-pub(crate) const PERSISTENCE_PREFIX: RangeInclusive<u64> = 1..=128;
+pub const PERSISTENCE_PREFIX: RangeInclusive<u64> = 1..=128;
 
 pub(super) fn read(map: &mut Map<'_, '_>) -> Persistence {
     let default = Persistence::default();

@@ -12,30 +12,32 @@ use crate::plan::observed_kernel_state::{Observed, Owned};
 
 /// What has to be done to addresses and sysctls.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct HostDiff {
-    pub(super) raises: Vec<Op>,
+#[doc(hidden)]
+pub struct HostDiff {
+    pub raises: Vec<Op>,
     /// Addresses added; only once every raise has succeeded, or the machine answers ARP for a VIP that it does not hold.
-    pub(super) additions: Vec<Op>,
-    pub(super) removals: Vec<Op>,
+    pub additions: Vec<Op>,
+    pub removals: Vec<Op>,
     /// Sysctls given back; only once every removal has succeeded, for the same reason.
-    pub(super) restores: Vec<Op>,
+    pub restores: Vec<Op>,
     /// Addresses that are ours before the first operation.
-    pub(super) record_addresses: BTreeSet<(String, IpAddr)>,
+    pub record_addresses: BTreeSet<(String, IpAddr)>,
     /// Addresses that are ours after the last one.
-    pub(super) settled_addresses: BTreeSet<(String, IpAddr)>,
+    pub settled_addresses: BTreeSet<(String, IpAddr)>,
     /// Sysctls that are ours before the first operation.
-    pub(super) record_sysctls: BTreeMap<Sysctl, Raised>,
+    pub record_sysctls: BTreeMap<Sysctl, Raised>,
     /// Sysctls that are ours after the last one.
-    pub(super) settled_sysctls: BTreeMap<Sysctl, Raised>,
+    pub settled_sysctls: BTreeMap<Sysctl, Raised>,
     /// What is wanted and must wait, each with the reason.
-    pub(super) withheld: Vec<String>,
+    pub withheld: Vec<String>,
 }
 
 /// Lists what puts the realserver side and the director's in place and takes away what they no longer need.
 ///
 /// Addresses on interfaces other than `lo` are the lease's business: they stay, and stay in the record.
 #[must_use]
-pub(super) fn diff(
+#[doc(hidden)]
+pub fn diff(
     observed: &Observed,
     side: &RealServerSide,
     director: &DirectorSide,
@@ -77,7 +79,8 @@ pub(super) fn diff(
 
 /// Lists what undoes everything of ours.
 #[must_use]
-pub(super) fn teardown(observed: &Observed, owned: &Owned, source: &str) -> HostDiff {
+#[doc(hidden)]
+pub fn teardown(observed: &Observed, owned: &Owned, source: &str) -> HostDiff {
     let mut out = HostDiff::default();
     sysctls(&mut out, observed, &BTreeMap::new(), owned, source);
     for address in observed.addresses.iter().filter(|address| is_ours(address, owned)) {

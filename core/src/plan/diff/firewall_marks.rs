@@ -5,20 +5,22 @@ use crate::plan::firewall_marks::{Marks, Seen, TABLE};
 
 /// What has to be done.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct MarksDiff {
+#[doc(hidden)]
+pub struct MarksDiff {
     /// At most one.
-    pub(super) ops: Vec<Op>,
+    pub ops: Vec<Op>,
     /// Whether the table is ours before the operation.
-    pub(super) record: bool,
+    pub record: bool,
     /// Whether it is after it.
-    pub(super) settled: bool,
+    pub settled: bool,
     /// What is wanted and cannot be, each with the reason.
-    pub(super) withheld: Vec<String>,
+    pub withheld: Vec<String>,
 }
 
 /// Lists what makes the table as wanted.
 #[must_use]
-pub(super) fn diff(seen: &Seen, wanted: &Marks, ours: bool, source: &str) -> MarksDiff {
+#[doc(hidden)]
+pub fn diff(seen: &Seen, wanted: &Marks, ours: bool, source: &str) -> MarksDiff {
     let kept = MarksDiff { record: ours, settled: ours, ..MarksDiff::default() };
     let set = |reason: String| MarksDiff {
         ops: vec![Op { action: MarksAction::Set(wanted.clone()).into(), reason }],

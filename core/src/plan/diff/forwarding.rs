@@ -5,17 +5,18 @@ use crate::plan::forwarding::Ours;
 
 /// What has to be done.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct PathDiff {
+#[doc(hidden)]
+pub struct PathDiff {
     /// What brings packets in and answers back, in order; before any VIP is added.
-    pub(super) prepare: Vec<Op>,
+    pub prepare: Vec<Op>,
     /// What is taken away, in order; after VIPs were removed.
-    pub(super) clear: Vec<Op>,
+    pub clear: Vec<Op>,
     /// Ours before the first operation.
-    pub(super) record: Ours,
+    pub record: Ours,
     /// Ours after the last one.
-    pub(super) settled: Ours,
+    pub settled: Ours,
     /// What is wanted and cannot be, each with the reason.
-    pub(super) withheld: Vec<String>,
+    pub withheld: Vec<String>,
 }
 
 pub(super) fn because(recorded: bool, source: &str) -> String {

@@ -9,22 +9,23 @@ use crate::plan::observed_kernel_state::Owned;
 
 /// What has to be done about IPVS as a whole.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct GlobalsDiff {
+#[doc(hidden)]
+pub struct GlobalsDiff {
     /// Timeouts set or given back.
-    pub(super) timeouts: Vec<Op>,
+    pub timeouts: Vec<Op>,
     /// Daemons stopped; only then others are started.
-    pub(super) stops: Vec<Op>,
-    pub(super) starts: Vec<Op>,
+    pub stops: Vec<Op>,
+    pub starts: Vec<Op>,
     /// Timeouts that are ours before the first operation.
-    pub(super) record_timeouts: BTreeMap<Timeout, Raised>,
+    pub record_timeouts: BTreeMap<Timeout, Raised>,
     /// Timeouts that are ours after the last one.
-    pub(super) settled_timeouts: BTreeMap<Timeout, Raised>,
+    pub settled_timeouts: BTreeMap<Timeout, Raised>,
     /// Daemons that are ours before the first operation.
-    pub(super) record_daemons: BTreeSet<SyncDaemon>,
+    pub record_daemons: BTreeSet<SyncDaemon>,
     /// Daemons that are ours after the last one.
-    pub(super) settled_daemons: BTreeSet<SyncDaemon>,
+    pub settled_daemons: BTreeSet<SyncDaemon>,
     /// What is wanted and cannot be done, each with the reason.
-    pub(super) withheld: Vec<String>,
+    pub withheld: Vec<String>,
 }
 
 /// Lists what makes timeouts and daemon as wanted, and gives back what is no longer wanted.
@@ -32,7 +33,8 @@ pub(super) struct GlobalsDiff {
 /// A daemon that somebody else started is never stopped: it may be keepalived's. Without an observation nothing is done, and what is recorded
 /// stays so.
 #[must_use]
-pub(super) fn diff(
+#[doc(hidden)]
+pub fn diff(
     observed: Option<&Globals>,
     wanted: &WantedGlobals,
     owned: &Owned,

@@ -10,20 +10,21 @@ use crate::plan::ipvs_table::{
 
 /// What has to be done to the table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct TableDiff {
+#[doc(hidden)]
+pub struct TableDiff {
     /// Services added and changed.
-    pub(super) services: Vec<Op>,
+    pub services: Vec<Op>,
     /// Real servers added, and changed to what gets new connections.
-    pub(super) additions: Vec<Op>,
+    pub additions: Vec<Op>,
     /// Real servers changed to weight 0, and removed.
-    pub(super) reductions: Vec<Op>,
-    pub(super) removals: Vec<Op>,
+    pub reductions: Vec<Op>,
+    pub removals: Vec<Op>,
     /// Services that are ours before the first operation.
-    pub(super) record: BTreeSet<ServiceKey>,
+    pub record: BTreeSet<ServiceKey>,
     /// Services that are ours after the last one.
-    pub(super) settled: BTreeSet<ServiceKey>,
+    pub settled: BTreeSet<ServiceKey>,
     /// Services that are neither planned nor ours.
-    pub(super) foreign: BTreeSet<ServiceKey>,
+    pub foreign: BTreeSet<ServiceKey>,
 }
 
 /// Lists the operations that make the services of `wanted` stand as wanted and take away those of ours that it does not name.
@@ -33,7 +34,8 @@ pub(super) struct TableDiff {
 ///
 /// Services outside `extent` are left out: those that are recorded stay so, and nothing is said of what is foreign.
 #[must_use]
-pub(super) fn diff(
+#[doc(hidden)]
+pub fn diff(
     extent: &Extent,
     observed: Option<&Table>,
     wanted: &Table,

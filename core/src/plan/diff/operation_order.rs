@@ -40,7 +40,8 @@ pub struct Plan {
 
 /// Puts the operations of all parts into one order.
 #[must_use]
-pub(super) fn assemble(
+#[doc(hidden)]
+pub fn assemble(
     table: TableDiff,
     host: HostDiff,
     globals: GlobalsDiff,

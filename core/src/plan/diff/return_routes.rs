@@ -77,7 +77,7 @@ pub(super) fn diff(
 }
 
 /// Why answers would not go back through the director, in one line.
-pub(super) fn fault(observed: &Observed, wanted: &Paths) -> Option<String> {
+pub(crate) fn fault(observed: &Observed, wanted: &Paths) -> Option<String> {
     let applies = |ipv6, table| applies(observed, wanted, ipv6, table);
     for route in &wanted.routes {
         if applies(route.gateway.is_ipv6(), route.table)

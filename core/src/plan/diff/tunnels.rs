@@ -116,7 +116,7 @@ pub(super) fn devices(
 }
 
 /// Why packets would not come out of the tunnels, in one line.
-pub(super) fn fault(observed: &Observed, wanted: &Paths) -> Option<String> {
+pub(crate) fn fault(observed: &Observed, wanted: &Paths) -> Option<String> {
     for (name, tunnel) in &wanted.tunnels {
         let Some(device) = observed.paths.tunnels.get(name) else {
             return Some(format!("tunnel {tunnel} is missing"));
