@@ -104,12 +104,17 @@ pub fn encode(header: SnapshotHeader, state: &State) -> Vec<u8> {
 pub fn encode_for(client: u32, header: SnapshotHeader, state: &State) -> Vec<u8> {
     let reads = if client > UNDECLARED { client } else { OLDEST };
     let whole = convert::encode_snapshot(state);
-    let (embedded, body) = match state.cluster_version() > reads {
-        true => (whole, convert::encode_excerpt(state)),
-        false => (Vec::new(), whole),
+    let (embedded, newer_state, body) = if state.cluster_version() <= reads {
+        (Vec::new(), Vec::new(), whole)
+    } else if client > UNDECLARED {
+        // Such a client decodes `SnapshotHeader::state`, and would reject the file.
+        (Vec::new(), whole, convert::encode_snapshot_at(client, state))
+    } else {
+        (whole, Vec::new(), convert::encode_excerpt(state))
     };
     let header = SnapshotHeader {
         state: embedded,
+        newer_state,
         fleet: state.fleet().to_owned(),
         index: state.applied(),
         revision: state.revision(),
@@ -161,7 +166,13 @@ pub fn decode(file: &[u8]) -> Result<Backup, BackupError> {
     let (header, state) = covered[FIXED..].split_at(header_length as usize);
     let mut header = SnapshotHeader::decode(header).map_err(DecodeError::from)?;
     let embedded = std::mem::take(&mut header.state);
-    let state = convert::decode_snapshot(if embedded.is_empty() { state } else { &embedded })?;
+    let newer = Some(std::mem::take(&mut header.newer_state)).filter(|bytes| !bytes.is_empty());
+    let state = match newer.as_deref().map(convert::decode_snapshot) {
+        None | Some(Err(DecodeError::TooNew { .. })) => {
+            convert::decode_snapshot(if embedded.is_empty() { state } else { &embedded })?
+        }
+        Some(decoded) => decoded?,
+    };
     let pairs = [
         ("fleet", header.fleet.clone(), state.fleet().to_owned()),
         ("revision", header.revision.to_string(), state.revision().to_string()),
@@ -188,6 +199,7 @@ mod tests {
     use lvsmesh_core::model::{Document, Fleet, Role};
 
     use super::*;
+    use crate::internal::v1::Snapshot;
 
     fn state() -> State {
         let first = Candidate {
@@ -231,6 +243,29 @@ mod tests {
         assert_eq!(backup.state, state());
         let SnapshotHeader { fleet, epoch, index, term, revision, .. } = backup.header;
         assert_eq!((fleet.as_str(), epoch, index, term, revision), ("web", 1, 7, 3, 1));
+    }
+
+    #[test]
+    fn a_file_for_an_older_client_is_readable_by_it_and_has_the_whole_state() {
+        for client in UNDECLARED + 1..LEVEL {
+            let file = encode_for(client, SnapshotHeader::default(), &state());
+            assert_eq!(decode(&file).unwrap().state, state());
+
+            let (_, header_length, _) = lengths(file.first_chunk().unwrap());
+            let (header, body) =
+                file[FIXED..file.len() - CHECKSUM].split_at(header_length as usize);
+            assert!(SnapshotHeader::decode(header).unwrap().state.is_empty());
+            assert_eq!(Snapshot::decode(body).unwrap().level, client);
+            assert_eq!(convert::decode_snapshot(body).unwrap().history(), state().history());
+        }
+    }
+
+    #[test]
+    fn a_file_that_a_newer_fleet_saved_for_this_client_is_readable() {
+        let mut newer = state().parts();
+        newer.version = LEVEL + 1;
+        let file = encode(SnapshotHeader::default(), &State::from_parts(newer).unwrap());
+        assert_eq!(decode(&file).unwrap().state, state());
     }
 
     #[test]

@@ -12,11 +12,11 @@ mod status;
 
 pub use document::Refused;
 pub use ipvs::Impossible;
-pub(crate) use raft_log::encode_excerpt;
 pub use raft_log::{
     DecodeError, Entry, decode_entry, decode_snapshot, encode_entry, encode_entry_at,
     encode_snapshot, hash_state, is_amended,
 };
+pub(crate) use raft_log::{encode_excerpt, encode_snapshot_at};
 
 #[cfg(test)]
 #[path = "../../core/src/document/arbitrary.rs"]

@@ -24,7 +24,10 @@ pub(crate) fn table(status: &GetUpgradeResponse) -> String {
     if cluster_version >= latest {
         return format!("cluster version {cluster_version}, finalized\n\n{rows}");
     }
-    let pending: String = pending.iter().map(|line| format!("  {line}\n")).collect();
+    let pending = match pending.as_slice() {
+        [] => String::new(),
+        lines => format!("available after finalizing to {latest}:\n  {}\n\n", lines.join("\n  ")),
+    };
     let next = match blockers(status).as_slice() {
         [] => "run `lvsctl upgrade finalize`; nodes cannot be downgraded afterwards".to_owned(),
         nodes => {
@@ -33,7 +36,7 @@ pub(crate) fn table(status: &GetUpgradeResponse) -> String {
     };
     format!(
         "cluster version {cluster_version}, not finalized: nodes can be downgraded to a release of feature level {cluster_version}\n\n{rows}\n\
-         available after finalizing to {latest}:\n{pending}\nnext: {next}\n"
+         {pending}next: {next}\n"
     )
 }
 

@@ -292,8 +292,11 @@ impl Control for Agent {
 
     async fn drain_director(
         &self,
-        _: Request<v1::DrainDirectorRequest>,
+        request: Request<v1::DrainDirectorRequest>,
     ) -> Result<Response<v1::DrainDirectorResponse>, Status> {
+        if self.is_full() {
+            return self.take(request, v1::DrainDirectorResponse::default()).await;
+        }
         Err(Status::unimplemented(""))
     }
 
@@ -562,22 +565,33 @@ impl Control for Agent {
 
     async fn get_upgrade(
         &self,
-        _: Request<v1::GetUpgradeRequest>,
+        request: Request<v1::GetUpgradeRequest>,
     ) -> Result<Response<v1::GetUpgradeResponse>, Status> {
+        if self.is_full() {
+            return self
+                .take(request, v1::GetUpgradeResponse { nodes: self.some(), ..Default::default() })
+                .await;
+        }
         Err(Status::unimplemented("it has feature level 3"))
     }
 
     async fn force_remove_node(
         &self,
-        _: Request<v1::RemoveNodeRequest>,
+        request: Request<v1::RemoveNodeRequest>,
     ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
+        if self.is_full() {
+            return self.take(request, v1::RemoveNodeResponse::default()).await;
+        }
         Err(Status::unimplemented("it has feature level 3"))
     }
 
     async fn finalize_upgrade(
         &self,
-        _: Request<v1::FinalizeUpgradeRequest>,
+        request: Request<v1::FinalizeUpgradeRequest>,
     ) -> Result<Response<v1::FinalizeUpgradeResponse>, Status> {
+        if self.is_full() {
+            return self.take(request, v1::FinalizeUpgradeResponse::default()).await;
+        }
         Err(Status::unimplemented("it has feature level 3"))
     }
 }

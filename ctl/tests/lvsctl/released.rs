@@ -1,6 +1,7 @@
 //! What was written against the released `lvsctl` goes on working: its commands, options and JSON.
 //!
-//! With `LVSMESH_RECORD=1`, a JSON command without fields in `tests/upgrade/commands` gets those that the `lvsctl` in `target/previous` prints.
+//! With `LVSMESH_RECORD=1`, each JSON command in `tests/upgrade/commands` gains the fields that
+//! `target/previous/lvsctl` prints and that are not yet recorded for that command.
 
 use std::path::Path;
 
@@ -12,12 +13,15 @@ use crate::{DOCUMENT, finish, run};
 
 /// A status in which nothing is empty.
 pub(crate) fn status() -> v1::StatusResponse {
+    let route = v1::DirectorRoute { sessions: vec![Default::default()], ..Default::default() };
     let vip = v1::VipStatus {
+        routed: Some(v1::RoutedStatus { directors: vec![route], ..Default::default() }),
         name: "web".into(),
         failback: Some(v1::FailbackStatus::default()),
         ..Default::default()
     };
     let service = v1::ServiceStatus {
+        reasons: vec![v1::Reason::default()],
         real_servers: vec![v1::RealServerStatus::default()],
         ..Default::default()
     };
@@ -25,6 +29,7 @@ pub(crate) fn status() -> v1::StatusResponse {
         name: "lvs-1".into(),
         roles: vec!["director".into()],
         reachable: true,
+        stop_outage: Some(String::new()),
         ..Default::default()
     };
     v1::StatusResponse {
@@ -98,9 +103,18 @@ async fn record(list: &Path, line: &str, arguments: &[&str]) {
     let mut command = tokio::process::Command::new(program);
     command.args(arguments).env_clear();
     let Ok(json) = serde_json::from_str(&finish(command).await.out) else { return };
-    let fields: String =
-        paths(&json, "").chunks(6).map(|some| format!("  {}\n", some.join(" "))).collect();
-    let (text, line) = (std::fs::read_to_string(list).unwrap(), format!("\n{line}\n"));
+    let text = std::fs::read_to_string(list).unwrap();
+    let command = |line: &str| line.split(" -").next().map(str::to_owned);
+    let (mut new, mut same_command) = (paths(&json, ""), false);
+    for recorded in text.lines() {
+        if !recorded.starts_with(' ') {
+            same_command = command(recorded) == command(line);
+        } else if same_command {
+            new.retain(|path| recorded.split(' ').all(|known| known != path));
+        }
+    }
+    let fields: String = new.chunks(3).map(|some| format!("  {}\n", some.join(" "))).collect();
+    let line = format!("\n{line}\n");
     std::fs::write(list, text.replacen(&line, &format!("{line}{fields}"), 1)).unwrap();
 }
 
@@ -140,9 +154,7 @@ async fn every_released_command_is_taken_and_its_json_has_what_it_had() {
         let line = files.fold(line.to_owned(), |line, (name, _)| line.replace(name, &place(name)));
         let connection = ["--insecure", "--endpoint", &agent, "--timeout", "5s"];
         let arguments: Vec<&str> = connection.into_iter().chain(line.split(' ')).collect();
-        let bare =
-            line.ends_with(" json") && lines.peek().is_none_or(|next| !next.starts_with(' '));
-        if bare && std::env::var_os("LVSMESH_RECORD").is_some() {
+        if line.ends_with(" json") && std::env::var_os("LVSMESH_RECORD").is_some() {
             record(&file, listed, &arguments).await;
         }
         let told = run(&arguments).await;

@@ -19,6 +19,7 @@ mod tokens;
 pub use entry::{Entry, decode_entry, encode_entry, encode_entry_at};
 pub use error::DecodeError;
 pub(crate) use legacy_snapshot::encode_excerpt;
+pub(crate) use snapshot::encode_snapshot_at;
 pub use snapshot::{decode_snapshot, encode_snapshot, is_amended};
 pub use state_hash::hash_state;
 

@@ -36,8 +36,13 @@ fn the_disk_and_snapshot_of_cc3fc36_open_whole() {
 }
 
 #[test]
+fn the_disk_and_snapshot_of_501dff6_open_whole() {
+    opens_whole("501dff6", 3);
+}
+
+#[test]
 fn the_disk_and_snapshot_of_the_previous_release_open_whole() {
-    opens_whole(&include_str!("../../upgrade/previous")[..7], 3);
+    opens_whole(&include_str!("../../upgrade/previous")[..7], 4);
 }
 
 fn parse(text: &str) -> Value {

@@ -26,13 +26,18 @@ pub(super) const HISTORY_BYTES: usize = 32 << 20;
 /// Writes the whole state, but for revisions that do not fit into 32 MiB together with all newer ones. The last one is always there.
 #[must_use]
 pub fn encode_snapshot(state: &State) -> Vec<u8> {
-    let parts = state.parts();
+    encode_snapshot_at(state.cluster_version(), state)
+}
+
+/// Writes the state as a fleet of that cluster version would.
+pub(crate) fn encode_snapshot_at(version: u32, state: &State) -> Vec<u8> {
+    let parts = Parts { version, ..state.parts() };
     let (history, newest) = if parts.version >= Feature::Deltas.level() {
         remembered(changes(&parts.history), HISTORY_BYTES)
     } else {
         remembered(documents(&parts.history), HISTORY_BYTES)
     };
-    let level = said(state.cluster_version().max(newest));
+    let level = said(version.max(newest));
     internal::Snapshot { level, history, ..without_history(parts) }.encode_to_vec()
 }
 

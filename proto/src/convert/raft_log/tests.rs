@@ -416,6 +416,8 @@ proptest! {
 
     #[test]
     fn a_state_survives_a_snapshot(state in state()) {
+        // `snapshot save` of 0.2.0 rejects anything newer.
+        prop_assert_eq!(internal::Snapshot::decode(&*encode_snapshot_at(4, &state)).unwrap().level, 4);
         prop_assert_eq!(decode_snapshot(&encode_snapshot(&state)), Ok(state));
     }
 

@@ -1,5 +1,6 @@
 //! Released clients against a new fleet.
 
+use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::backup;
 use lvsmesh_tests::Fleet;
 use lvsmesh_tests::ctl::Lvsctl;
@@ -15,9 +16,9 @@ fn released(fleet: &Fleet, name: &str) -> Lvsctl {
 }
 
 #[test]
-fn a_new_key_survives_get_and_apply_by_the_previous_client() {
+fn a_new_key_survives_get_and_apply_by_a_client_of_level_3() {
     let fleet = Fleet::start_on(machines(), &Options::default());
-    let old = released(&fleet, "previous");
+    let old = released(&fleet, "level3");
     fleet.apply(&with_url_file(""));
     let webhooks = || json(&fleet.ctl, &["get"])["fleet"]["notifications"]["webhooks"].clone();
     let before = webhooks();
@@ -45,7 +46,7 @@ fn a_new_key_survives_get_and_apply_by_the_previous_client() {
 }
 
 #[test]
-fn both_released_clients_save_snapshots_that_are_restored_whole() {
+fn released_clients_save_snapshots_that_are_restored_whole() {
     let fleet = Fleet::start_on(machines(), &Options::default());
     let file = fleet.ctl.directory.join("saved");
     let path = file.to_string_lossy();
@@ -72,18 +73,20 @@ fn both_released_clients_save_snapshots_that_are_restored_whole() {
         let _applied = fleet.ctl.apply(&yaml, &[]).succeeded();
         let _saved = fleet.ctl.run(&["snapshot", "save", &path]).succeeded();
         let whole = saved().state;
-        for name in ["oldest", "previous"] {
+        for name in ["oldest", "level3", "previous"] {
             let answer = json(&released(&fleet, name), &["snapshot", "save", &path]);
             assert_eq!(answer["revision"], whole.revision(), "{name}");
             let state = saved().state;
             assert_eq!(state.history(), whole.history(), "{name}");
-            assert!(state.members().eq(whole.members()) && state.cluster_version() == 4, "{name}");
+            assert!(
+                state.members().eq(whole.members()) && state.cluster_version() == LEVEL,
+                "{name}"
+            );
+            if name != "oldest" {
+                let restored = json(&released(&fleet, name), &["snapshot", "restore", &path]);
+                assert_eq!(restored["unchanged"], true, "{name} restores all it knows: {yaml}");
+            }
         }
-        let restored = json(&released(&fleet, "previous"), &["snapshot", "restore", &path]);
-        assert_eq!(
-            restored["unchanged"], true,
-            "the previous client restores all it knows: {yaml}"
-        );
     }
 
     let expected = json(&fleet.ctl, &["get"]);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lvsmesh_core::version::LEVEL;
 use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
 use lvsmesh_tests::{eventually, pace};
@@ -52,7 +53,16 @@ fn assert_replicas_agree(upgrade: &Upgrade) {
 
 #[test]
 fn a_fleet_is_upgraded_downgraded_upgraded_and_finalized_under_traffic() {
-    let previous = release("previous");
+    upgrade_downgrade_and_finalize("previous", LEVEL - 1);
+}
+
+#[test]
+fn an_upgrade_can_skip_a_release() {
+    upgrade_downgrade_and_finalize("level3", 3);
+}
+
+fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
+    let previous = release(name);
     let mut upgrade = Upgrade::start(&previous);
     let ctl = upgrade.fleet.ctl.clone();
     let run = |command: &[&str]| ctl.run(command).succeeded();
@@ -62,7 +72,10 @@ fn a_fleet_is_upgraded_downgraded_upgraded_and_finalized_under_traffic() {
 
     let stored = Stored::of(&ctl);
     upgrade.install(RS_1.0, None);
-    assert_refused(&upgrade.ctl(RS_1.0).run(&["upgrade", "finalize"]), &["`lvs-1`", "level 4"]);
+    assert_refused(
+        &upgrade.ctl(RS_1.0).run(&["upgrade", "finalize"]),
+        &["`lvs-1`", &format!("level {LEVEL}")],
+    );
     let status = json(&upgrade.ctl(RS_1.0), &["upgrade", "status"]);
     assert_eq!(status["blocked_by"], serde_json::json!([LVS_1.0, LVS_2.0]), "{status}");
     upgrade.install(LVS_1.0, None);
@@ -83,7 +96,7 @@ fn a_fleet_is_upgraded_downgraded_upgraded_and_finalized_under_traffic() {
         std::thread::sleep(Duration::from_secs(60));
     });
     assert_eq!(lost, 0);
-    assert_eq!(upgrade.version_at(LVS_1.0), 3);
+    assert_eq!(upgrade.version_at(LVS_1.0), level);
     assert_replicas_agree(&upgrade);
 
     let stored = Stored::of(&ctl);
@@ -94,10 +107,13 @@ fn a_fleet_is_upgraded_downgraded_upgraded_and_finalized_under_traffic() {
 
     let lost = upgrade.lost_during(|upgrade| {
         let finalized = json(&upgrade.ctl(RS_1.0), &["upgrade", "finalize"]);
-        assert_eq!(finalized, serde_json::json!({ "from": 3, "to": 4 }));
-        assert_eq!(json(&ctl, &["upgrade", "finalize"]), serde_json::json!({ "from": 4, "to": 4 }));
+        assert_eq!(finalized, serde_json::json!({ "from": level, "to": LEVEL }));
+        assert_eq!(
+            json(&ctl, &["upgrade", "finalize"]),
+            serde_json::json!({ "from": LEVEL, "to": LEVEL })
+        );
         eventually("every node has the new cluster version", Duration::from_secs(20), || {
-            NODES.iter().all(|name| upgrade.version_at(name) == 4).then_some(())
+            NODES.iter().all(|name| upgrade.version_at(name) == LEVEL).then_some(())
         });
     });
     assert_eq!(lost, 0);
@@ -112,14 +128,17 @@ fn a_fleet_is_upgraded_downgraded_upgraded_and_finalized_under_traffic() {
         let message = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && message.contains(expected), "{message}");
     };
-    fails_with(agent.once(&["run"]), "needs feature level 4");
+    fails_with(agent.once(&["run"]), &format!("needs feature level {LEVEL}"));
     agent.lose_disk();
-    fails_with(agent.once(&["join", &format!("{}:7400", LVS_1.1)]), "level 4 is required");
+    fails_with(
+        agent.once(&["join", &format!("{}:7400", LVS_1.1)]),
+        &format!("level {LEVEL} is required"),
+    );
 }
 
 #[test]
 fn a_new_key_is_refused_by_name_until_every_node_knows_it_and_then_raises_the_version() {
-    let mut upgrade = Upgrade::start(&release("previous"));
+    let mut upgrade = Upgrade::start(&release("level3"));
     let newer = with_url_file("").yaml();
     let file = upgrade.fleet.ctl.directory.join("document.yaml");
     let refused = |upgrade: &Upgrade, asked: &str, old: &str| {
@@ -181,7 +200,7 @@ fn a_fleet_of_the_oldest_release_stays_at_its_level_until_a_change_needs_more() 
 
     // Level 3 is reached beside the release of that level.
     assert_refused(&upgrade.ctl(LVS_2.0).run(&["drain", RS_1.0]), &["`drain`", "level 3"]);
-    upgrade.install(RS_1.0, Some(&release("previous")));
+    upgrade.install(RS_1.0, Some(&release("level3")));
     upgrade.install(LVS_1.0, None);
     let drained = ctl.run(&["drain", RS_1.0]);
     assert!(drained.code == 0 && drained.err.contains("raised from 2 to 3"), "{drained:?}");
