@@ -73,6 +73,11 @@ fn seeds() -> (Range<u64>, bool) {
     }
 }
 
+/// The seeds in which to look for an injected fault, starting with the one that is known to show it.
+fn search_from(likely_seed: u64) -> impl Iterator<Item = u64> {
+    (likely_seed..1000).chain(0..likely_seed)
+}
+
 /// What seeds came to.
 #[derive(Default)]
 struct Results {
@@ -195,17 +200,19 @@ fn under_lasting_accidents_the_best_director_serves_and_the_vips_come_to_rest() 
 fn each_rule_of_availability_is_missed_when_it_is_broken() {
     let (served, dark) = ("would serve better", "could be served");
     let rules = [
-        (Broken::Serving, "ignores its health check"),
-        (Broken::Comparison, served),
-        (Broken::Containment, served),
-        (Broken::Recovery, served),
-        (Broken::Electability, dark),
+        (Broken::Serving, "ignores its health check", 2),
+        (Broken::Comparison, served, 3),
+        (Broken::Containment, served, 7),
+        (Broken::Recovery, served, 100),
+        (Broken::Electability, dark, 16),
     ];
-    for (rule, symptom) in rules {
+    for (rule, symptom, likely_seed) in rules {
         let shows = |seed: &u64| {
             liveness::run(plan(*seed), Some(rule)).is_err_and(|it| it.to_string().contains(symptom))
         };
-        let seed = (0..1000).find(shows).unwrap_or_else(|| panic!("{rule:?}: no seed noticed"));
+        let seed = search_from(likely_seed)
+            .find(shows)
+            .unwrap_or_else(|| panic!("{rule:?}: no seed noticed"));
         println!("{rule:?}: seed {seed}");
         assert!(liveness::run(plan(seed), None).is_ok(), "seed {seed} fails with all rules too");
     }
@@ -222,7 +229,7 @@ fn a_seed_is_one_history() {
 /// notice; what takes a rarer coincidence is left out in `lease_exhaustive`, which looks at every one.
 #[track_caller]
 fn caught(name: &str, left_out: Plan) -> String {
-    let found = (0..1000).find_map(|seed| {
+    let found = search_from(left_out.seed).find_map(|seed| {
         let plan = Plan { seed, ..left_out };
         match std::panic::catch_unwind(|| run(plan)) {
             Ok(Ok(_)) => None,
@@ -280,7 +287,7 @@ fn a_damaged_log_that_is_opened_all_the_same_is_caught() {
 
 #[test]
 fn a_leader_that_answers_reads_without_a_lease_is_caught() {
-    let violation = caught("read unvouched", Plan { unvouched: true, ..plan(0) });
+    let violation = caught("read unvouched", Plan { unvouched: true, ..plan(134) });
     assert!(violation.contains("answered a read"), "{violation}");
 }
 
