@@ -1,4 +1,5 @@
 //! The test lab and the test runner.
 
+mod install;
 mod machines;
 mod verdict;

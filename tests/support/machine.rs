@@ -186,7 +186,8 @@ fn remove_group(group: &Path) -> std::io::Result<()> {
 #[must_use]
 pub fn package() -> PathBuf {
     let agent = program("lvs-agent");
-    let folder = agent.ancestors().nth(2).unwrap_or(Path::new("/")).join("debian");
+    let test_program = std::env::current_exe().expect("a running program has a file");
+    let folder = test_program.ancestors().nth(3).unwrap_or(Path::new("/")).join("debian");
     let changed = |file: &Path| fs::metadata(file).and_then(|file| file.modified()).ok();
     let files = fs::read_dir(&folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let packages = files.filter(|file| file.extension().is_some_and(|kind| kind == "deb"));

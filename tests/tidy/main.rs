@@ -2,6 +2,7 @@
 
 mod manual;
 mod rooms;
+mod runner;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -225,7 +226,10 @@ fn scripts_can_be_run_and_stop_at_their_first_fault() {
     for script in [
         ".ci/run",
         "tests/run",
+        "tests/checks",
         "tests/install",
+        "tests/plan",
+        "tests/provide",
         "tests/select",
         "tests/turn",
         "tests/verdict",
