@@ -164,6 +164,8 @@ impl Consul {
             &address,
         ]);
         command.arg("-config-file").arg(self.directory.join("consul.json"));
+        // In development mode it looks for its state in the working directory.
+        command.current_dir(&self.directory);
         let log = self.directory.join("consul.log");
         self.process = Some(start(&self.node, "consul", &mut command, log));
         pace::eventually("Consul has a leader", Duration::from_secs(30), || {

@@ -1,5 +1,5 @@
 # For `promtool test rules`. Fleets `a` and `b` are healthy; each other fleet has the one fault that it is named after.
-rule_files: [../../../deploy/prometheus/alerts.yml]
+rule_files: [../../../../deploy/prometheus/alerts.yml]
 evaluation_interval: 1m
 tests:
   - interval: 1m
