@@ -55,7 +55,7 @@ pub fn fleet_status(
         (facts(state, answers, quorum.is_some()), Risks::of(state, &raft.voters, answers));
     let mut needed = indispensable(state, &services);
     let service = |view| v1::ServiceStatus {
-        pending_checks: pending_checks(view, state, answers),
+        pending_checks: pending_checks(view, state, raft, answers),
         ..service(view, &facts)
     };
     let node = |member: &Member| v1::NodeStatus {

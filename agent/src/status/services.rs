@@ -8,6 +8,7 @@ use lvsmesh_proto::v1;
 use super::warnings::{Warnings, Weight};
 use crate::fleet::fleet_service_health::checker;
 use crate::fleet::node_status::{Answers, listing};
+use crate::raft::RaftStatus;
 
 pub(super) fn service(view: &ServiceView, facts: &Facts) -> v1::ServiceStatus {
     let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
@@ -35,15 +36,21 @@ pub(super) fn service(view: &ServiceView, facts: &Facts) -> v1::ServiceStatus {
 }
 
 /// How many of the service's real servers wait for a result: all, unless the checks are this revision's and the state has their results.
-pub(super) fn pending_checks(view: &ServiceView, state: &State, answers: &Answers) -> u32 {
+pub(super) fn pending_checks(
+    view: &ServiceView,
+    state: &State,
+    raft: &RaftStatus,
+    answers: &Answers,
+) -> u32 {
     let checker = checker(answers);
     let checked = state.document().pool(&view.pool).is_some_and(|pool| !pool.checks.is_empty());
     // An agent before 0.2.0 does not say.
     if !checked || checker.is_some_and(|it| it.level < 4) {
         return 0;
     }
-    let progress =
-        checker.filter(|it| it.applied <= state.applied()).and_then(|it| it.checks.as_ref());
+    // Raft's index also counts membership changes and empty entries, which do not advance the state's.
+    let applied = raft.applied.max(state.applied());
+    let progress = checker.filter(|it| it.applied <= applied).and_then(|it| it.checks.as_ref());
     let count = match progress.filter(|it| it.revision == state.revision()) {
         Some(progress) => progress.undecided.get(&view.pool).map_or(Ok(0), |it| u32::try_from(*it)),
         None => u32::try_from(view.real_servers.len()),

@@ -332,3 +332,22 @@ fn a_lease_key_that_the_cluster_version_keeps_in_force_is_named_with_who_took_it
     fleet.run(Command::Finalize { level: 4 });
     assert_eq!(lines(&fleet, &answers), [""; 0], "it is replaced in a moment");
 }
+
+#[test]
+fn health_check_results_count_when_the_newest_log_entry_is_a_membership_change() {
+    let mut checked = document();
+    checked.pools[0].checks = vec![Check::new(CheckKind::Tcp)];
+    let fleet = TestFleet::unready(checked);
+    let (mut answers, newest) = (all_well(&fleet), fleet.state.applied() + 1);
+    change(&mut answers, LVS_1, |holder| {
+        (holder.level, holder.applied) = (lvsmesh_core::version::LEVEL, newest);
+        holder.checks.get_or_insert_default().revision = fleet.state.revision();
+    });
+    let pending = |applied: u64| {
+        let status =
+            fleet_status(&fleet.state, &RaftStatus { applied, ..raft() }, &answers, "lvs-2");
+        status.services[0].pending_checks
+    };
+    assert_eq!(pending(newest), 0);
+    assert_ne!(pending(newest - 1), 0, "this node may lack the holder's results");
+}
