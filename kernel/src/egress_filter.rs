@@ -179,8 +179,11 @@ impl Gate {
             .into_iter()
             .map(bpf_program::Instruction::bytes)
             .collect();
-        let program =
-            bpf_program(&code, "lvsmesh_gate").map_err(refused("the eBPF filter's program"))?;
+        let program = bpf_program(&code, "lvsmesh_gate").map_err(|(errno, message)| {
+            let verifier =
+                if message.is_empty() { message } else { format!(" (verifier: {message})") };
+            KernelError::refused("load", format!("the eBPF filter's program{verifier}"), errno)
+        })?;
         let words = SLOT_LEN / 8 * usize::try_from(SLOTS).unwrap_or(0);
         let words =
             share_map(slots.as_fd(), words).map_err(refused("the eBPF filter's deadlines"))?;

@@ -149,7 +149,7 @@ unsafe fn bpf(command: i32, attributes: &[u64; 16]) -> Result<i32, Errno> {
     i32::try_from(Errno::result(outcome)?).map_err(|_| Errno::EOVERFLOW)
 }
 
-/// A command of `bpf(2)` that opens a descriptor and reads `code` and `license` alone.
+/// A command of `bpf(2)` that opens a descriptor. It reads `code` and `license`, and may write a log.
 fn bpf_open(command: i32, attributes: &[u64; 16], pointed_to: &[&[u8]]) -> Result<OwnedFd, Errno> {
     let own = |at: &u64| pointed_to.iter().any(|bytes| bytes.as_ptr() as u64 == *at);
     debug_assert_eq!(attributes.iter().filter(|at| own(at)).count(), pointed_to.len());
@@ -157,6 +157,16 @@ fn bpf_open(command: i32, attributes: &[u64; 16], pointed_to: &[&[u8]]) -> Resul
     let fd = unsafe { bpf(command, attributes) }?;
     // SAFETY: the kernel has just opened this descriptor for us, with close-on-exec, and nobody else knows of it.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
+}
+
+/// Repeats a `BPF_PROG_LOAD` that failed, and returns the verifier's log. The arguments are as for [`bpf_open`].
+fn bpf_verifier_log(command: i32, mut attributes: [u64; 16], pointed_to: &[&[u8]]) -> String {
+    const LENGTH: u32 = 1 << 20;
+    let mut log = vec![0_u8; LENGTH as usize];
+    // `log_level` and `log_size`, then `log_buf`, which the kernel writes and which lives across the call.
+    (attributes[3], attributes[4]) = (bpf::pair(1, LENGTH), log.as_mut_ptr() as u64);
+    drop(bpf_open(command, &attributes, pointed_to));
+    String::from_utf8_lossy(log.split(|byte| *byte == 0).next().unwrap_or_default()).into_owned()
 }
 
 /// `BPF_MAP_UPDATE_ELEM`, or `BPF_MAP_DELETE_ELEM` without a value, on a map of the kind [`MapKind::Guarded`].

@@ -332,3 +332,36 @@ fn linux_there_are_256_deadlines_and_each_starts_closed() {
     assert!(gate.take().is_some());
     assert!(gate.take().is_none());
 }
+
+/// Without `CAP_PERFMON` the verifier is stricter. Runs `test` again with only the packaged unit's capabilities.
+fn load_with_the_units_capabilities(test: &str) {
+    const RESTRICTED: &str = "LVSMESH_TEST_RESTRICTED";
+    if std::env::var_os(RESTRICTED).is_some() {
+        return drop(Gate::load().unwrap());
+    }
+    let unit = include_str!("../../deploy/systemd/lvs-agent.service");
+    let set = unit.lines().find_map(|line| line.strip_prefix("CapabilityBoundingSet=")).unwrap();
+    let set = format!(
+        "--bounding-set=-all,{}",
+        set.to_lowercase().replace("cap_", "+").replace(' ', ",")
+    );
+    let mut command = std::process::Command::new("setpriv");
+    command
+        .args([&set, "--inh-caps=-all"])
+        .arg(std::env::current_exe().unwrap())
+        .arg(test)
+        .env(RESTRICTED, "1");
+    let output = command.output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+}
+
+#[test]
+fn linux_loads_the_filter_with_the_units_capabilities() {
+    load_with_the_units_capabilities("gate::linux_loads_the_filter");
+}
+
+/// The same on the virtual machine's kernel.
+#[test]
+fn ipvs_kernel_loads_the_filter_with_the_units_capabilities() {
+    load_with_the_units_capabilities("gate::ipvs_kernel_loads_the_filter");
+}

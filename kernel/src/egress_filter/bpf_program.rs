@@ -92,7 +92,9 @@ const DROP: i32 = 2;
 // a number being stored, by whatever function: each eight bytes are written once and whole, or in parts of which the one at their beginning comes last.
 const KEY: i16 = -24;
 const KEY_BODY: i16 = KEY + 8;
-const READ: i16 = -32;
+/// The only four bytes that a kernel function writes to. Without CAP_PERFMON, Linux 7.3 needs them initialised first.
+/// They are not aligned to eight, so the verifier does not track that store as a number.
+const READ: i16 = -28;
 const _: () = assert!(KEY_LEN == 24, "the stack is laid out for it");
 
 /// Where a jump goes.
@@ -107,7 +109,8 @@ enum Label {
     Neighbour,
     Target,
     Source,
-    Link,
+    Address,
+    FirstWord,
     VrrpV6,
     Vrrp,
     Look,
@@ -139,21 +142,28 @@ impl Assembler {
         self.labels.insert(label, self.code.len());
     }
 
-    /// Reads `length` bytes from [`BASE`] on to the stack, at the offset in register 2. What is too short passes: it says nothing.
-    fn read_at(&mut self, stack: i16, length: i32) {
+    /// Reads `length` bytes from [`BASE`] on to [`READ`], at the offset in register 2. What is too short passes: it
+    /// says nothing.
+    fn read_at(&mut self, length: i32) {
         self.push(COPY, 1, PACKET, 0, 0);
         self.push(ADD_REGISTER, 2, BASE, 0, 0);
         self.push(COPY, 3, STACK, 0, 0);
-        self.push(ADD, 3, 0, 0, stack.into());
+        self.push(ADD, 3, 0, 0, READ.into());
         self.set(4, length);
         self.push(COPY, 5, START, 0, 0);
         self.push(CALL, 0, 0, 0, LOAD_BYTES_RELATIVE);
         self.jump(IF_OTHER, (0, 0), 0, Label::Pass);
     }
 
-    fn read(&mut self, offset: i32, stack: i16, length: i32) {
+    fn read(&mut self, offset: i32, length: i32) {
         self.set(2, offset);
-        self.read_at(stack, length);
+        self.read_at(length);
+    }
+
+    /// Copies what was read to that offset of the key's body.
+    fn store_in_key(&mut self, offset: i16) {
+        self.push(LOAD_WORD, 1, STACK, READ, 0);
+        self.push(STORE_WORD, STACK, 1, KEY_BODY + offset, 0);
     }
 
     fn kind(&mut self, kind: Kind) {
@@ -202,8 +212,9 @@ pub(super) fn program(guarded: BorrowedFd<'_>, slots: BorrowedFd<'_>) -> Vec<Ins
     // In a frame from a packet socket the kernel takes the network header to begin after `hard_header_len` (`packet_snd`), which is 18 on a VLAN interface whose
     // card does not tag by itself (`vlan_dev_init`), while the frame has 14 and gets its tag below. So Ethernet headers are read here.
     to.set(BASE, 0);
+    to.push(SET_WORD, STACK, 0, READ, -1);
     to.set(START, FROM_LINK_HEADER);
-    to.read(12, READ, 2);
+    to.read(12, 2);
     to.push(LOAD_HALF, 1, STACK, READ, 0);
     to.jump(IF_DIFFERENT, (1, KEPT), 0, Label::Bare);
     to.set(BASE, 14);
@@ -212,7 +223,7 @@ pub(super) fn program(guarded: BorrowedFd<'_>, slots: BorrowedFd<'_>) -> Vec<Ins
     to.jump(IF_EQUAL, (KEPT, 0), protocol(0x88a8), Label::Tagged);
     to.jump(JUMP, (0, 0), 0, Label::Network);
     to.here(Label::Tagged);
-    to.read(2, READ, 2);
+    to.read(2, 2);
     to.push(LOAD_HALF, KEPT, STACK, READ, 0);
     to.set(BASE, 18);
     to.jump(JUMP, (0, 0), 0, Label::Network);
@@ -231,11 +242,11 @@ pub(super) fn program(guarded: BorrowedFd<'_>, slots: BorrowedFd<'_>) -> Vec<Ins
     to.kind(Kind::Ipv4);
     to.push(SET_DOUBLE, STACK, 0, KEY_BODY + 8, 0);
     to.push(SET_WORD, STACK, 0, KEY_BODY + 4, 0);
-    to.read(14, KEY_BODY, 4);
-    to.jump(JUMP, (0, 0), 0, Label::Look);
+    to.read(14, 4);
+    to.jump(JUMP, (0, 0), 0, Label::FirstWord);
 
     to.here(Label::Ipv6);
-    to.read(6, READ, 1);
+    to.read(6, 1);
     to.push(LOAD_BYTE, 1, STACK, READ, 0);
     to.jump(IF_EQUAL, (1, 0), 58, Label::Neighbour);
     to.jump(IF_EQUAL, (1, 0), 112, Label::VrrpV6);
@@ -244,43 +255,50 @@ pub(super) fn program(guarded: BorrowedFd<'_>, slots: BorrowedFd<'_>) -> Vec<Ins
     // Linux puts no extension header before ICMPv6 of neighbour discovery, and the agent none at all.
     to.here(Label::Neighbour);
     to.kind(Kind::Ipv6);
-    to.read(40, READ, 1);
+    to.read(40, 1);
     to.push(LOAD_BYTE, 1, STACK, READ, 0);
     to.jump(IF_EQUAL, (1, 0), 136, Label::Target);
     to.jump(IF_EQUAL, (1, 0), 135, Label::Source);
     to.jump(JUMP, (0, 0), 0, Label::Pass);
     to.here(Label::Target);
-    to.read(48, KEY_BODY, 16);
-    to.jump(JUMP, (0, 0), 0, Label::Link);
+    to.set(KEPT, 48);
+    to.jump(JUMP, (0, 0), 0, Label::Address);
     to.here(Label::Source);
-    to.read(8, KEY_BODY, 16);
-
+    to.set(KEPT, 8);
+    to.here(Label::Address);
+    to.push(ADD_REGISTER, BASE, KEPT, 0, 0);
+    for offset in [12, 8, 4] {
+        to.read(offset.into(), 4);
+        to.store_in_key(offset);
+    }
+    to.read(0, 4);
     // An address of fe80::/10 is one of this link alone: the key has the link in it.
-    to.here(Label::Link);
-    to.push(LOAD_BYTE, 1, STACK, KEY_BODY, 0);
-    to.jump(IF_OTHER, (1, 0), 0xfe, Label::Look);
-    to.push(LOAD_BYTE, 1, STACK, KEY_BODY + 1, 0);
+    to.push(LOAD_BYTE, 1, STACK, READ, 0);
+    to.jump(IF_OTHER, (1, 0), 0xfe, Label::FirstWord);
+    to.push(LOAD_BYTE, 1, STACK, READ + 1, 0);
     to.push(AND, 1, 0, 0, 0xc0);
-    to.jump(IF_OTHER, (1, 0), 0x80, Label::Look);
+    to.jump(IF_OTHER, (1, 0), 0x80, Label::FirstWord);
     to.push(LOAD_WORD, 1, PACKET, SKB_IFINDEX, 0);
     to.push(STORE_WORD, STACK, 1, KEY_BODY + 4, 0);
+    to.here(Label::FirstWord);
+    to.store_in_key(0);
     to.jump(JUMP, (0, 0), 0, Label::Look);
 
     to.here(Label::Ipv4);
-    to.read(9, READ, 1);
+    to.read(9, 1);
     to.push(LOAD_BYTE, 1, STACK, READ, 0);
     to.jump(IF_OTHER, (1, 0), 112, Label::Pass);
     to.kind(Kind::Router);
-    to.read(0, READ, 1);
+    to.read(0, 1);
     to.push(LOAD_BYTE, 2, STACK, READ, 0);
     to.push(AND, 2, 0, 0, 0x0f);
     to.push(SHIFT_LEFT, 2, 0, 0, 2);
-    to.read_at(READ, 4);
+    to.read_at(4);
     to.jump(JUMP, (0, 0), 0, Label::Vrrp);
 
     to.here(Label::VrrpV6);
     to.kind(Kind::RouterV6);
-    to.read(40, READ, 4);
+    to.read(40, 4);
 
     // Version and type, number, priority, count.
     to.here(Label::Vrrp);

@@ -5,7 +5,7 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 
 use nix::errno::Errno;
 
-use super::{bpf_element, bpf_open};
+use super::{bpf_element, bpf_open, bpf_verifier_log};
 
 // `enum bpf_cmd`, `bpf_map_type`, `bpf_prog_type` and flags, <linux/bpf.h>.
 const MAP_CREATE: i32 = 0;
@@ -36,7 +36,7 @@ pub(crate) enum MapKind {
 }
 
 /// Two numbers of 32 bits, as they lie beside each other in memory.
-fn pair(first: u32, second: u32) -> u64 {
+pub(super) fn pair(first: u32, second: u32) -> u64 {
     let ([a, b, c, d], [e, f, g, h]) = (first.to_ne_bytes(), second.to_ne_bytes());
     u64::from_ne_bytes([a, b, c, d, e, f, g, h])
 }
@@ -97,10 +97,11 @@ pub(crate) fn bpf_map_delete(map: BorrowedFd<'_>, key: &[u8; KEY_LEN]) -> Result
 }
 
 /// Has the kernel verify and keep a program for packets (`BPF_PROG_TYPE_SCHED_CLS`).
-pub(crate) fn bpf_program(code: &[[u8; 8]], name: &str) -> Result<OwnedFd, Errno> {
+/// An error has the verifier's last lines, if it ran.
+pub(crate) fn bpf_program(code: &[[u8; 8]], name: &str) -> Result<OwnedFd, (Errno, String)> {
     // It calls no function that wants the GPL.
     const LICENSE: &[u8] = b"Apache-2.0\0";
-    let count = u32::try_from(code.len()).map_err(|_| Errno::E2BIG)?;
+    let count = u32::try_from(code.len()).map_err(|_| (Errno::E2BIG, String::new()))?;
     let code = code.as_flattened();
     let mut bytes = [0; 128];
     let numbers = [pair(PROG_TYPE_SCHED_CLS, count), code.as_ptr() as u64, LICENSE.as_ptr() as u64];
@@ -108,5 +109,23 @@ pub(crate) fn bpf_program(code: &[[u8; 8]], name: &str) -> Result<OwnedFd, Errno
         bytes[index * 8..index * 8 + 8].copy_from_slice(&number.to_ne_bytes());
     }
     bytes[48..48 + NAME_LEN].copy_from_slice(&named(name));
-    bpf_open(PROG_LOAD, &attributes(&bytes), &[code, LICENSE])
+    bpf_open(PROG_LOAD, &attributes(&bytes), &[code, LICENSE]).map_err(|errno| {
+        let log = bpf_verifier_log(PROG_LOAD, attributes(&bytes), &[code, LICENSE]);
+        // The instruction and the reason come before the statistics.
+        let lines: Vec<&str> = log
+            .lines()
+            .filter(|line| !line.is_empty() && !line.starts_with("processed "))
+            .collect();
+        (errno, lines[lines.len().saturating_sub(2)..].join(": "))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_rejected_program_has_the_verifiers_message() {
+        let exit_without_result = [0x95, 0, 0, 0, 0, 0, 0, 0];
+        let (_, message) = super::bpf_program(&[exit_without_result], "test").unwrap_err();
+        assert!(message.contains("R0"), "{message}");
+    }
 }
