@@ -10,6 +10,7 @@
 //! 3. `applied`, the configuration and the entries that led to it move together, so a node never replays a configuration change.
 //! 4. A store that cannot be read as a whole is not opened. A voter that has lost a part of it could vote twice in one term.
 
+mod grow_only_file;
 mod log_index;
 mod memory;
 mod preallocation;

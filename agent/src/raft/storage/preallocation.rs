@@ -5,6 +5,8 @@
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::fcntl::{FallocateFlags, fallocate};
@@ -23,14 +25,16 @@ const RETRY: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct Reserve {
     file: File,
-    /// The file's length at the last allocation.
+    /// How much of the file the database uses.
+    used: Arc<AtomicU64>,
+    /// `used` at the last allocation.
     length: Option<u64>,
     failed: Option<Instant>,
 }
 
 impl Reserve {
-    pub(super) fn of(file: File) -> Self {
-        let mut reserve = Self { file, length: None, failed: None };
+    pub(super) fn of(file: File, used: Arc<AtomicU64>) -> Self {
+        let mut reserve = Self { file, used, length: None, failed: None };
         reserve.top_up();
         reserve
     }
@@ -40,16 +44,17 @@ impl Reserve {
         let (Ok(file), Ok(disk)) = (self.file.metadata(), fstatvfs(&self.file)) else {
             return true;
         };
-        let preallocated = (file.blocks() * 512).saturating_sub(file.len());
+        let preallocated = (file.blocks() * 512).saturating_sub(self.used.load(Ordering::SeqCst));
         let free = disk.blocks_available().saturating_mul(disk.fragment_size());
         disk.blocks() == 0 || preallocated.max(free) >= ELECTION_BYTES
     }
 
-    /// Allocates what is missing. Shrinking a file frees the space behind its end.
+    /// Allocates what is missing.
     pub(super) fn top_up(&mut self) {
         let Ok(metadata) = self.file.metadata() else { return };
-        let (length, wanted) = (metadata.len(), metadata.len() + BYTES);
-        let allocated = self.length == Some(length) && metadata.blocks() * 512 >= wanted;
+        let length = self.used.load(Ordering::SeqCst);
+        let wanted = length + BYTES;
+        let allocated = self.length >= Some(length) && metadata.blocks() * 512 >= wanted;
         if allocated || self.failed.is_some_and(|at| at.elapsed() < RETRY) {
             return;
         }
@@ -57,13 +62,5 @@ impl Reserve {
         let result = fallocate(&self.file, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, wanted);
         self.length = result.is_ok().then_some(length);
         self.failed = result.is_err().then(Instant::now);
-    }
-}
-
-impl Drop for Reserve {
-    /// The database trims its file when it is closed, and the next start needs the space.
-    fn drop(&mut self) {
-        self.failed = None;
-        self.top_up();
     }
 }

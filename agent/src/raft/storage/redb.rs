@@ -19,6 +19,7 @@ use redb::{
     TableDefinition, WriteTransaction,
 };
 
+use super::grow_only_file::GrowOnlyFile;
 use super::preallocation::Reserve;
 use super::{Batch, LogStore, Outline, StoreError};
 
@@ -58,7 +59,6 @@ fn position(outline: &Outline) -> Position {
 pub struct RedbStore {
     /// `None` after a failed [`LogStore::reopen`].
     db: Option<Database>,
-    /// Dropped after the database.
     reserve: Option<Reserve>,
     path: PathBuf,
     outline: Outline,
@@ -87,8 +87,11 @@ impl RedbStore {
             .open(path)
             .map_err(|error| io("open", path, error))?;
         let backend = FileBackend::new(file).map_err(|error| opening(path, error))?;
+        let backend = GrowOnlyFile::new(backend).map_err(|error| io("open", path, error))?;
+        let used = backend.length.clone();
         let mut store = Self::on(backend, path)?;
-        store.reserve = File::options().write(true).open(path).ok().map(Reserve::of);
+        store.reserve =
+            File::options().write(true).open(path).ok().map(|file| Reserve::of(file, used));
         Ok(store)
     }
 

@@ -63,3 +63,22 @@ fn a_snapshot_is_found_in_either_place() {
         assert_eq!(store.stored_snapshot().unwrap(), Some(next), "{index}");
     }
 }
+
+#[test]
+fn restarts_neither_truncate_the_log_nor_make_it_grow() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("raft.redb");
+    let length = || path.metadata().unwrap().len();
+    let mut lengths = Vec::new();
+    RedbStore::open(&path).unwrap().install(NodeId(1), Some(&large(1, true))).unwrap();
+    for index in 2..22 {
+        let mut store = RedbStore::open(&path).unwrap();
+        assert_eq!(store.last_index().unwrap(), index - 1);
+        let entries = vec![entry(index, 2, "next")];
+        store.write(&Batch { entries, hard_state: hard(2, 1, index), ..Batch::default() }).unwrap();
+        lengths.push(length());
+        drop(store);
+        lengths.push(length());
+    }
+    assert!(lengths.is_sorted() && lengths[10] == length(), "{lengths:?}");
+}

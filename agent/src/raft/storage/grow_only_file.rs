@@ -1,0 +1,104 @@
+//! A file that redb cannot shrink. Truncating would free the preallocated space, and whatever fills the disk would
+//! take it. At the next start redb finds a longer file than it left, as after a crash, and uses the rest as free pages.
+
+use std::io;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
+
+use redb::backends::FileBackend;
+use redb::{BackendError, StorageBackend};
+
+#[derive(Debug)]
+pub(super) struct GrowOnlyFile {
+    file: FileBackend,
+    /// The length that redb has set.
+    pub(super) length: Arc<AtomicU64>,
+    /// Everything from this offset on is zero.
+    written: AtomicU64,
+}
+
+impl GrowOnlyFile {
+    pub(super) fn new(file: FileBackend) -> io::Result<Self> {
+        let length = file.len()?;
+        Ok(Self { file, length: Arc::new(length.into()), written: length.into() })
+    }
+}
+
+macro_rules! delegate_locks {
+    ($($name:ident -> $result:ty),*) => {$(
+        fn $name(&self, start: Bound<u64>, end: Bound<u64>) -> Result<$result, BackendError> {
+            self.file.$name(start, end)
+        }
+    )*};
+}
+
+impl StorageBackend for GrowOnlyFile {
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.length.load(SeqCst))
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        if offset.saturating_add(out.len() as u64) > self.len()? {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        self.file.read(offset, out)
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        let (before, written) = (self.len()?, self.written.load(SeqCst));
+        // redb expects new space to be zero.
+        let (zeros, end) = (vec![0; 1 << 16], written.min(length));
+        for offset in (before..end).step_by(zeros.len()) {
+            let count = usize::try_from(end - offset).unwrap_or(usize::MAX).min(zeros.len());
+            self.file.write(offset, &zeros[..count])?;
+        }
+        if length >= written {
+            self.written.fetch_min(before, SeqCst);
+        }
+        if length > self.file.len()? {
+            self.file.set_len(length)?;
+        }
+        self.length.store(length, SeqCst);
+        Ok(())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.file.sync_data()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.written.fetch_max(offset + data.len() as u64, SeqCst);
+        self.file.write(offset, data)
+    }
+
+    fn close(&self) -> io::Result<()> {
+        self.file.close()
+    }
+
+    delegate_locks!(
+        try_lock_range -> bool, try_lock_shared_range -> bool, query_lock_range -> bool,
+        lock_range -> (), lock_shared_range -> (), unlock_range -> ()
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn space_that_is_added_again_reads_as_zero() {
+        let file =
+            GrowOnlyFile::new(FileBackend::new(tempfile::tempfile().unwrap()).unwrap()).unwrap();
+        let mut bytes = [7; 6];
+        file.set_len(6).unwrap();
+        file.write(0, &bytes).unwrap();
+        file.set_len(2).unwrap();
+        assert!(file.read(0, &mut bytes).is_err());
+        file.set_len(4).unwrap();
+        file.set_len(6).unwrap();
+        file.read(0, &mut bytes).unwrap();
+        assert_eq!(bytes, [7, 7, 0, 0, 0, 0]);
+    }
+}
