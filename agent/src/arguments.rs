@@ -58,6 +58,12 @@ pub enum Command {
         #[arg(long, value_name = "FILE", default_value = config::PATH)]
         config: PathBuf,
     },
+    /// List the scripts of agent.toml that the script runner would refuse, and exit with 1 if there are any.
+    CheckScripts {
+        /// The configuration file.
+        #[arg(long, value_name = "FILE", default_value = config::PATH)]
+        config: PathBuf,
+    },
     /// Exit with 1 if this machine has not joined a fleet. Used by the systemd unit.
     #[command(hide = true)]
     InFleet {

@@ -53,6 +53,7 @@ fn main() -> ExitCode {
             crash_guard::main(&run_dir).map_err(failure(|_| None))
         }
         Some(Command::Scripts { config }) => run_scripts(&config),
+        Some(Command::CheckScripts { config }) => check_scripts(&config),
         Some(Command::InFleet { common }) => in_fleet(&common.config),
         Some(Command::Doctor { machine, config }) => examine(&config, &machine),
         Some(command) => in_runtime(command),
@@ -77,6 +78,18 @@ fn run_scripts(config: &Path) -> Result<(), Failure> {
         .build()
         .map_err(failure(|_: &io::Error| None))?;
     runtime.block_on(scripts::serve(config)).map_err(failure(|_| None))
+}
+
+fn check_scripts(config: &Path) -> Result<(), Failure> {
+    let refused = scripts::refused(config);
+    if refused.is_empty() {
+        return Ok(());
+    }
+    let error = format!("the script runner refuses:\n  {}", refused.join("\n  "));
+    Err(Failure {
+        error,
+        hint: Some("a script runs again as soon as its files are repaired".to_owned()),
+    })
 }
 
 /// Only a machine without an identity is in no fleet. About anything else that is wrong `run` has more to say, and fails.
@@ -170,6 +183,7 @@ fn machine(command: &Command, path: &Path) -> Result<Machine, Failure> {
         | Command::Recover(_)
         | Command::InFleet { .. }
         | Command::Doctor { .. }
+        | Command::CheckScripts { .. }
         | Command::Scripts { .. }
         | Command::Guard { .. } => {
             let config = Config::load(path).map_err(failure(config::ConfigError::hint))?;
@@ -251,6 +265,7 @@ async fn execute(
         Command::Guard { .. }
         | Command::InFleet { .. }
         | Command::Doctor { .. }
+        | Command::CheckScripts { .. }
         | Command::Scripts { .. } => {}
     }
     Ok(())

@@ -4,14 +4,16 @@
 //! values for its placeholders.
 
 mod client;
+mod executed_files;
 mod permissions;
 pub(crate) mod program;
 mod protocol;
 mod runner;
 #[cfg(test)]
 mod tests;
+mod writers;
 
 pub use client::Runner;
 pub use program::Ended;
 pub use protocol::Request;
-pub use runner::{RunnerError, serve};
+pub use runner::{RunnerError, refused, serve};

@@ -21,6 +21,8 @@ cp -a %{files_}/. %{buildroot}
 if [ ! -e /etc/lvsmesh/agent.toml ]; then
   install -D -m 644 /usr/share/lvsmesh/agent.toml /etc/lvsmesh/agent.toml
 fi
+# Before the restart: a newer runner may refuse scripts that the old one ran.
+[ "$1" = 1 ] || lvs-agent check-scripts || :
 if [ -d /run/systemd/system ]; then
   systemctl daemon-reload || :
   # An upgrade restarts the agent where it runs: it hands over before it stops.

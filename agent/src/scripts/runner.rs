@@ -3,7 +3,7 @@
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use std::{fs, io};
 
 use lvsmesh_kernel::chain;
@@ -14,7 +14,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::process::Command;
 
 use super::protocol::{self, Request, Response};
-use super::{permissions, program};
+use super::{executed_files, permissions, program, writers};
 use crate::config::{Config, Script, Target};
 
 /// Why the runner does not run.
@@ -45,34 +45,52 @@ pub async fn serve(path: &Path) -> Result<(), RunnerError> {
     let socket = protocol::socket(&config.run_dir);
     let listener = listen(&socket).map_err(|error| RunnerError::Listen(socket, error))?;
     ready();
+    let mut last_error = None;
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
         let present = stamp(path);
-        if std::mem::replace(&mut version, present) != present {
-            match load(path) {
-                Ok(fresh) => config = fresh,
-                Err(error) => tracing::error!(
+        // The repair of a refused file may change only its directory.
+        if std::mem::replace(&mut version, present) != present || last_error.is_some() {
+            let error = load(path).map(|fresh| config = fresh).err();
+            if error.is_some() && error != last_error {
+                tracing::error!(
                     error,
                     "the script runner cannot reload agent.toml; keeping the previous configuration"
-                ),
+                );
             }
+            last_error = error;
         }
         tokio::spawn(answer(stream, Arc::clone(&config)));
     }
 }
 
-fn stamp(path: &Path) -> Option<(SystemTime, u64, u32)> {
+fn stamp(path: &Path) -> Option<(i64, i64, u64, u64)> {
     let status = fs::metadata(path).ok()?;
-    Some((status.modified().ok()?, status.ino(), status.mode()))
+    Some((status.ctime(), status.ctime_nsec(), status.ino(), status.len()))
 }
 
 fn load(path: &Path) -> Result<Arc<Config>, String> {
     let path = std::path::absolute(path).map_err(|error| error.to_string())?;
     permissions::protected(&path, 0)?;
     Config::outline(&path).map(Arc::new).map_err(|error| chain(&error))
+}
+
+/// Why the runner would refuse the configuration at `path`, or scripts in it; one line each.
+#[must_use]
+pub fn refused(path: &Path) -> Vec<String> {
+    if Config::outline(path).is_ok_and(|config| config.scripts().next().is_none()) {
+        return Vec::new();
+    }
+    load(path).map_or_else(|error| vec![error], |config| faults(&config).collect())
+}
+
+fn faults(config: &Config) -> impl Iterator<Item = String> {
+    config
+        .scripts()
+        .filter_map(|(key, script)| command(script, &[]).err().map(|why| format!("{key}: {why}")))
 }
 
 fn listen(socket: &Path) -> io::Result<UnixListener> {
@@ -104,11 +122,7 @@ async fn answer(mut stream: UnixStream, config: Arc<Config>) {
 
 async fn run(config: &Config, request: &Request) -> Response {
     let (section, name, script, values) = match request {
-        Request::Verify => {
-            let fault =
-                |(key, script)| command(script, &[]).err().map(|why| format!("{key}: {why}"));
-            return config.scripts().find_map(fault).map_or(Ok(None), Err);
-        }
+        Request::Verify => return faults(config).next().map_or(Ok(None), Err),
         Request::Check { name, real_server } => {
             let values = vec![
                 ("{address}", real_server.ip().to_string()),
@@ -168,7 +182,11 @@ fn command(script: &Script, values: &[(&str, String)]) -> Result<Command, String
             .fold(word.clone(), |word, (placeholder, value)| word.replace(placeholder, value))
     };
     let arguments: Vec<String> = arguments.iter().map(fill).collect();
-    let mut command = program::prepare(&[path.display().to_string()], &arguments);
+    let program = [path.display().to_string()];
+    for file in executed_files::of(&[&program[..], &arguments].concat()) {
+        writers::check(&file, &permissions::trusted(user.uid.as_raw()))?;
+    }
+    let mut command = program::prepare(&program, &arguments);
     if geteuid().is_root() {
         command.uid(user.uid.as_raw()).gid(group.as_raw());
     }

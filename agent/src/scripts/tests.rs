@@ -1,5 +1,6 @@
 use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::path::Path;
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -110,4 +111,110 @@ fn placeholders_stay_out_of_shell_text() {
     assert!(fault("['nc', '{state}']").unwrap().contains("not available"));
     assert_eq!(fault("['sh', '-c', 'nc $1', 'sh', '{address}']"), None);
     assert_eq!(fault("['ping', '-c', '1', '{address}']"), None);
+}
+
+fn chmod(path: &Path, mode: u32) {
+    fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+}
+
+/// Why a track script with that command is refused; empty if it is not. `DIR` stands for the directory in both.
+fn refusal(directory: &Path, command: &str) -> String {
+    let (config, dir) = (directory.join("other.toml"), directory.to_str().unwrap());
+    fs::write(
+        &config,
+        format!("track.script.a = {{ user = 'root', command = {} }}", command.replace("DIR", dir)),
+    )
+    .unwrap();
+    chmod(&config, 0o644);
+    refused(&config).concat().replace(dir, "DIR")
+}
+
+#[tokio::test]
+async fn files_behind_interpreters_and_wrappers_are_checked_but_data_files_are_not() {
+    let (directory, _runner) = runner(SCRIPTS).await;
+    let dir = directory.path();
+    for (name, text) in [
+        ("python3.11", String::new()),
+        ("perl", String::new()),
+        ("safe", String::new()),
+        ("via", format!("#!{}/say\n", dir.display())),
+    ] {
+        fs::write(dir.join(name), text).unwrap();
+        chmod(&dir.join(name), 0o755);
+    }
+    for (command, executes) in [
+        ("['DIR/python3.11', '-Wonce', 'DIR/say']", true),
+        ("['DIR/perl', '-Mfeature', 'DIR/say']", true),
+        ("['sh', '-e', 'DIR/say']", true),
+        ("['timeout', '5', 'env', 'A=b', 'DIR/say']", true),
+        ("['sh', '-c', 'DIR/say || exit 1']", true),
+        ("['sh', '-ec', 'true;if ! A=b \"DIR/say\">/dev/null; then exit 1; fi']", true),
+        ("['sh', '-c', '. DIR/say']", true),
+        ("['DIR/via']", true),
+        ("['DIR/python3.11', 'DIR/safe', 'DIR/say']", false),
+        ("['DIR/perl', '-ne', 'exit', 'DIR/say']", false),
+        ("['timeout', '5', 'cat', 'DIR/say']", false),
+        ("['sh', '-c', 'kill -0 $(cat DIR/say) >DIR/say; echo \"a; DIR/say\"']", false),
+    ] {
+        chmod(&dir.join("say"), 0o755);
+        assert_eq!(refusal(dir, command), "", "{command}");
+        chmod(&dir.join("say"), 0o757);
+        assert_eq!(
+            refusal(dir, command).contains("other users can write DIR/say"),
+            executes,
+            "{command}"
+        );
+    }
+    chmod(dir, 0o700);
+    assert_eq!(refusal(dir, "['DIR/perl', 'DIR/say']"), "", "nobody else can reach it");
+}
+
+#[tokio::test]
+async fn every_link_and_the_acl_are_checked() {
+    let (directory, _runner) = runner(SCRIPTS).await;
+    let dir = directory.path();
+    fs::create_dir(dir.join("shared")).unwrap();
+    symlink("../say", dir.join("shared/second")).unwrap();
+    symlink(dir.join("shared/second"), dir.join("first")).unwrap();
+    chmod(&dir.join("shared"), 0o777);
+    assert!(refusal(dir, "['DIR/first']").contains("other users can write DIR/shared"));
+    chmod(&dir.join("shared"), 0o755);
+    assert_eq!(refusal(dir, "['DIR/first']"), "");
+
+    for (user, refused) in [(0, false), (54321, true)] {
+        // Owner, one user, group, mask, others.
+        let entries: [(u16, u16, u32); 5] =
+            [(1, 7, 0), (2, 7, user), (4, 5, 0), (0x10, 7, 0), (0x20, 5, 0)];
+        let entries = entries.map(|(tag, mode, id)| {
+            [&tag.to_le_bytes()[..], &mode.to_le_bytes(), &id.to_le_bytes()].concat()
+        });
+        let acl = [vec![2, 0, 0, 0], entries.concat()].concat();
+        rustix::fs::setxattr(
+            dir.join("say"),
+            "system.posix_acl_access",
+            &acl,
+            rustix::fs::XattrFlags::empty(),
+        )
+        .unwrap();
+        assert_eq!(
+            refusal(dir, "['env', 'DIR/say']").contains("other users can write DIR/say"),
+            refused
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_refused_configuration_is_loaded_once_it_is_repaired() {
+    let (directory, runner) = runner(SCRIPTS).await;
+    let config = directory.path().join("agent.toml");
+    fs::write(
+        &config,
+        fs::read_to_string(&config).unwrap() + "\ntrack.script.new.command = ['true']",
+    )
+    .unwrap();
+    let request = Request::Track { name: "new".into() };
+    chmod(directory.path(), 0o757);
+    assert!(runner.run(&request).await.is_err());
+    chmod(directory.path(), 0o755);
+    assert_eq!(runner.run(&request).await.unwrap().code, Some(0));
 }

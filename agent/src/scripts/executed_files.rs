@@ -1,0 +1,127 @@
+//! Finds the files that a command executes, as far as its words show: behind wrappers, interpreters and `sh -c`.
+//! Other arguments are data, such as a PID file, which other users may legitimately write.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use super::permissions::locate;
+
+const SHELLS: [&str; 8] = ["sh", "bash", "dash", "ash", "ksh", "zsh", ".", "source"];
+
+/// Each with the options after which no argument is a script file.
+const INTERPRETERS: [(&str, &str); 8] = [
+    ("python", "cm"),
+    ("perl", "eE"),
+    ("ruby", "e"),
+    ("php", "r"),
+    ("node", "ep"),
+    ("lua", "e"),
+    ("tclsh", ""),
+    ("expect", "c"),
+];
+
+/// Programs that run one of their arguments as the same user.
+const WRAPPERS: [&str; 13] = [
+    "timeout", "env", "nice", "ionice", "chrt", "taskset", "nohup", "setsid", "stdbuf", "flock",
+    "time", "exec", "command",
+];
+
+/// Shell words that a command follows.
+const KEYWORDS: [&str; 9] = ["if", "then", "elif", "else", "while", "until", "do", "!", "{"];
+
+/// Ends the search in a script that names itself as its interpreter.
+const MAX_DEPTH: usize = 8;
+
+/// The existing files that `words` would execute.
+pub(super) fn of(words: &[String]) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    collect(words, MAX_DEPTH, &mut files);
+    files
+}
+
+fn collect(words: &[String], depth: usize, files: &mut Vec<PathBuf>) {
+    let (Some((first, arguments)), Some(depth)) = (words.split_first(), depth.checked_sub(1))
+    else {
+        return;
+    };
+    if let Some(path) = executable(first) {
+        let interpreter = shebang(&path).unwrap_or_default();
+        files.push(path);
+        collect(&interpreter, depth, files);
+    }
+    let name = first.rsplit('/').next().unwrap_or_default();
+    let unversioned = name.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
+    let is_shell = SHELLS.contains(&name);
+    let inline =
+        INTERPRETERS.iter().find(|(it, _)| *it == unversioned).map(|(_, options)| *options);
+    if WRAPPERS.contains(&name) {
+        let start = arguments.iter().position(|word| executable(word).is_some());
+        collect(&arguments[start.unwrap_or(arguments.len())..], depth, files);
+    } else if let Some(inline) = inline.or(is_shell.then_some("c")) {
+        let mut arguments = arguments.iter();
+        while let Some(word) = arguments.next() {
+            if has_option(word, inline) {
+                let text = arguments.find(|word| is_shell && !word.starts_with('-'));
+                for command in commands(text.map_or("", String::as_str)) {
+                    collect(&command, depth, files);
+                }
+                return;
+            }
+            // Scripts start in the root directory.
+            let path = Path::new("/").join(word);
+            if path.is_file() {
+                return files.push(path);
+            }
+        }
+    }
+}
+
+/// Whether `word` is a group of short options with one of these. What follows `-I`, `-M`, `-W` or `-X` is its value.
+fn has_option(word: &str, options: &str) -> bool {
+    let letters = word.strip_prefix('-').unwrap_or_default().chars();
+    letters
+        .take_while(|c| c.is_ascii_alphanumeric() && !"IMWX".contains(*c))
+        .any(|c| options.contains(c))
+}
+
+fn executable(word: &str) -> Option<PathBuf> {
+    let path = Path::new("/").join(locate(word).ok()?);
+    path.metadata().is_ok_and(|file| file.is_file() && file.mode() & 0o111 != 0).then_some(path)
+}
+
+fn shebang(path: &Path) -> Option<Vec<String>> {
+    let mut head = Vec::new();
+    File::open(path).ok()?.take(256).read_to_end(&mut head).ok()?;
+    let text = String::from_utf8_lossy(head.strip_prefix(b"#!")?);
+    Some(text.lines().next()?.split_whitespace().map(str::to_owned).collect())
+}
+
+/// The simple commands of shell text, without expansions.
+fn commands(text: &str) -> Vec<Vec<String>> {
+    let (mut all, mut command, mut word) = (Vec::new(), Vec::new(), String::new());
+    let (mut chars, mut quote) = (text.chars().chain(['\n']), None);
+    while let Some(c) = chars.next() {
+        let ends_command = ";&|()`\n".contains(c);
+        match c {
+            '\\' if quote != Some('\'') => word.extend(chars.next()),
+            c if quote == Some(c) => quote = None,
+            c if quote.is_some() => word.push(c),
+            '\'' | '"' => quote = Some(c),
+            c if ends_command || c.is_whitespace() || "<>".contains(c) => {
+                let done = std::mem::take(&mut word);
+                let is_prefix =
+                    command.is_empty() && (KEYWORDS.contains(&done.as_str()) || done.contains('='));
+                command.extend((!done.is_empty() && !is_prefix).then_some(done));
+                if ends_command {
+                    all.push(std::mem::take(&mut command));
+                } else if !c.is_whitespace() {
+                    command.push(c.to_string());
+                }
+            }
+            c => word.push(c),
+        }
+    }
+    all
+}
