@@ -133,3 +133,10 @@ fn a_fault_in_the_syntax_says_where() {
     let fault = json(&text).unwrap_err();
     assert_eq!(fault.of("f"), "f:2:7: not valid JSON: expected `:`");
 }
+
+#[test]
+fn the_alias_limit_counts_bytes() {
+    let text = format!("a: &a \"{}\"\nb: [{}]\n", "x".repeat(100_000), "*a, ".repeat(2000));
+    let fault = tree(text.into()).map(drop).unwrap_err();
+    assert!(fault.ends_with("aliases (`*name`) expand to more than 128 MiB"), "{fault}");
+}

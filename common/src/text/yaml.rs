@@ -4,12 +4,16 @@ use std::fmt;
 
 use lvsmesh_core::document::Value;
 use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_saphyr::budget::BudgetBreach;
 use serde_saphyr::{DuplicateKeyPolicy, Error};
 
 use super::{NOT_UTF_8, Text};
 
 /// How many values aliases (`*name`) may stand for altogether: beyond, a short text stands for a tree without end.
 const MOST_REPEATED: usize = 4_000_000;
+
+/// The same for the bytes of those values.
+const MOST_REPEATED_BYTES: usize = 128 << 20;
 
 /// Why a text is no tree.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -57,7 +61,7 @@ pub(super) fn repeating(text: &Text, most: usize) -> Result<Value, Syntax> {
             max_aliases: usize::MAX,
             max_anchors: usize::MAX,
             max_merge_keys: usize::MAX,
-            max_total_scalar_bytes: usize::MAX,
+            max_total_scalar_bytes: text.as_str().len() * 2 + MOST_REPEATED_BYTES,
             max_total_comment_bytes: usize::MAX,
             max_recorded_anchor_events: usize::MAX,
             max_recorded_anchor_bytes: usize::MAX,
@@ -120,6 +124,11 @@ fn in_our_words(text: &Text, error: &Error) -> Syntax {
     }
     if let Error::AliasReplayLimitExceeded { max_total_replayed_events: most, .. } = cause {
         let message = format!("aliases (`*name`) expand to more than {most} values");
+        return Syntax::new(at, message);
+    }
+    if let Error::Budget { breach: BudgetBreach::ScalarBytes { .. }, .. } = cause {
+        let message =
+            format!("aliases (`*name`) expand to more than {} MiB", MOST_REPEATED_BYTES >> 20);
         return Syntax::new(at, message);
     }
     let told = cause.to_string();

@@ -131,7 +131,7 @@ fn build(
         }
     }
     let mut made = BuiltDocument::default();
-    let mut vip_names = BTreeSet::new();
+    let mut vip_names = object_names::Taken::new();
     let mut used = Used::default();
     let mut taken: Vec<Group> = groups.clone();
     for group in groups {

@@ -1,6 +1,6 @@
 //! Names that other programs gave become names of ours.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use lvsmesh_core::document::limits;
 
@@ -20,19 +20,24 @@ pub(super) fn of(text: &str) -> String {
     name.trim_end_matches('-').to_owned()
 }
 
+/// Names in use, each with the last suffix that was tried for it.
+pub(super) type Taken = BTreeMap<String, u32>;
+
 /// The same, made different from every name in `taken`, which it then joins.
-pub(super) fn unique(text: &str, fallback: &str, taken: &mut BTreeSet<String>) -> String {
+pub(super) fn unique(text: &str, fallback: &str, taken: &mut Taken) -> String {
     let base = of(text);
     let base = if base.is_empty() { fallback.to_owned() } else { base };
     let mut name = base.clone();
-    let mut count = 1u32;
-    while !taken.insert(name.clone()) {
+    let mut count = taken.get(&base).copied().unwrap_or(1);
+    while taken.contains_key(&name) {
         count += 1;
         let suffix = format!("-{count}");
         let room = limits::NAME.end().saturating_sub(suffix.len());
         let short: String = base.chars().take(room).collect();
         name = format!("{}{suffix}", short.trim_end_matches('-'));
     }
+    taken.insert(name.clone(), 1);
+    taken.insert(base, count);
     name
 }
 
@@ -51,12 +56,23 @@ mod tests {
             assert_eq!(of(text), expected, "{text}");
         }
         let long = "a".repeat(100);
-        let mut taken = BTreeSet::new();
+        let mut taken = Taken::new();
         for text in ["a", "A", "", "", &long, &long] {
             let name = unique(text, "vip", &mut taken);
             assert!(lvsmesh_core::model::text::is_name(&name), "{name}");
         }
-        let shown: Vec<_> = taken.iter().map(|name| name.len()).collect();
+        let shown: Vec<_> = taken.keys().map(String::len).collect();
         assert_eq!(taken.len(), 6, "{shown:?}");
+    }
+
+    #[test]
+    fn the_search_for_a_suffix_continues_where_it_ended() {
+        let mut taken = Taken::new();
+        assert_eq!(
+            ["a", "a-3", "a", "a"].map(|text| unique(text, "", &mut taken)),
+            ["a", "a-3", "a-2", "a-4"]
+        );
+        taken.remove("a-2");
+        assert_eq!(unique("a", "", &mut taken), "a-5");
     }
 }

@@ -5,11 +5,13 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::Arc;
 
+use lvsmesh_common::text::Text;
+
 use crate::health::connect::{ProbeResult, reason};
 use crate::node::sandbox_paths;
 
-/// No number has more bytes.
-const MOST: u64 = 32;
+/// Enough for a number and comments.
+const MOST: u64 = 4096;
 
 pub(super) async fn ask(file: &Arc<Path>) -> ProbeResult {
     match number(file).await {
@@ -35,6 +37,7 @@ pub(in crate::health) async fn number(file: &Arc<Path>) -> Result<i64, String> {
     }
 }
 
+/// The text without `#` comments.
 fn read(path: &Path) -> io::Result<String> {
     // A pipe would wait for its writer.
     if !fs::metadata(path)?.is_file() {
@@ -42,7 +45,13 @@ fn read(path: &Path) -> io::Result<String> {
     }
     let mut text = Vec::new();
     File::open(path)?.take(MOST).read_to_end(&mut text)?;
-    Ok(String::from_utf8_lossy(&text).into_owned())
+    let text = Text::decode(text).map_err(io::Error::other)?;
+    Ok(text
+        .as_str()
+        .lines()
+        .filter_map(|line| line.split('#').next())
+        .collect::<Vec<_>>()
+        .join("\n"))
 }
 
 #[cfg(test)]
@@ -60,6 +69,9 @@ mod tests {
         let cases = [
             ("",        ProbeResult::Well),
             ("0\n",     ProbeResult::Well),
+            ("\u{feff}0\r\n", ProbeResult::Well),
+            ("0 # in service", ProbeResult::Well),
+            ("# web\n2", ProbeResult::Failed(format!("{shown} contains 2"))),
             ("1\n",     ProbeResult::Failed(format!("{shown} contains 1"))),
             ("-253",    ProbeResult::Failed(format!("{shown} contains -253"))),
             ("secret",  ProbeResult::Unasked(format!("{shown} does not contain a number"))),
@@ -69,6 +81,8 @@ mod tests {
             fs::write(&file, text).unwrap();
             assert_eq!(ask(&file).await, expected, "{text:?}");
         }
+        fs::write(&file, b"\xff\xfe3\0\r\0\n\0").unwrap();
+        assert_eq!(number(&file).await, Ok(3), "UTF-16");
         let found = ask(&directory.path().into()).await;
         assert_eq!(
             found,

@@ -29,8 +29,8 @@ pub(super) struct VipOrigin {
 /// What is there already.
 #[derive(Debug, Default)]
 pub(super) struct Used {
-    services: BTreeSet<String>,
-    pools: BTreeSet<String>,
+    services: object_names::Taken,
+    pools: object_names::Taken,
     /// Places of the pools that have these real servers.
     alike: BTreeMap<Vec<RealServer>, Vec<usize>>,
 }

@@ -11,7 +11,7 @@ use crate::import::statement_results::Outcomes;
 
 /// Gives the scripts of all checks their names: a program's own, without its arguments, which may be secrets. Every director gets them all.
 pub(super) fn name_checks(directors: &mut [Director]) -> Entries {
-    let (mut names, mut taken) = (BTreeMap::<Entry, String>::new(), BTreeSet::new());
+    let (mut names, mut taken) = (BTreeMap::<Entry, String>::new(), object_names::Taken::new());
     let reals = directors.iter_mut().flat_map(|it| &mut it.virtuals).flat_map(|it| &mut it.reals);
     for real in reals {
         for check in &mut real.checks {
@@ -70,7 +70,8 @@ pub(super) fn track_own_servers(directors: &mut [Director], outcomes: &mut Outco
             );
             outcomes.differs(server.origin, why);
             director.notifies.retain(|notify| notify.owner != server.origin);
-            let mut names: BTreeSet<String> = director.track.names().cloned().collect();
+            let mut names: object_names::Taken =
+                director.track.names().map(|name| (name.clone(), 1)).collect();
             for check in server.reals.iter().flat_map(|real| &real.checks) {
                 let (settings, name) = (
                     &check.settings,
@@ -132,7 +133,7 @@ pub(super) fn files(
     let ranked = directors
         .iter()
         .any(|it| weighs(&it.track) || it.fifo.is_some() || !it.notifies.is_empty());
-    let mut directories = BTreeSet::new();
+    let mut directories = object_names::Taken::new();
     let file = |(index, director): (usize, &Director)| {
         let file = AgentFile {
             name: director.name.clone(),
@@ -167,7 +168,7 @@ fn notify(director: &Director, document: &Document) -> Section {
         Some(document.vips.iter().find(|vip| vip.addresses.contains(&address))?.name.clone())
     };
     let (mut section, mut names) =
-        (Section { fifo: director.fifo.clone(), ..Section::default() }, BTreeSet::new());
+        (Section { fifo: director.fifo.clone(), ..Section::default() }, object_names::Taken::new());
     for notify in &director.notifies {
         let vip = notify.address.and_then(group);
         if vip.is_some() == notify.address.is_some() {

@@ -147,7 +147,7 @@ pub(super) fn section(
     }
     let first = instances.first().map(|(instance, _)| instance.vrrp.priority);
     let mut section = Section { priority: priority.or(first), ..Section::default() };
-    let mut names = BTreeSet::new();
+    let mut names = object_names::Taken::new();
     for ((kind, called), entry) in all {
         let entries = match kind {
             "track_script" => &mut section.script,
