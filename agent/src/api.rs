@@ -148,12 +148,13 @@ impl Api {
             .max_decoding_message_size(LONGEST_RAFT_BATCH);
         let health = HealthServer::new(HealthService::new(fleet.clone(), shutdown.clone()));
         let (current, older) = (reflection::current(shutdown)?, reflection::older(shutdown)?);
-        let server = |authority| {
+        let server = |authority: Authorization| {
+            let peers = fleet.authenticator();
             Server::builder()
                 .max_concurrent_streams(STREAMS)
                 .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
                 .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
-                .layer(authority)
+                .layer(tower::layer::layer_fn(move |inner| authority.guard(peers.clone(), inner)))
                 .add_routes(Routes::default().into_axum_router().merge(pages.clone()).into())
                 .add_service(control.clone())
                 .add_service(health.clone())

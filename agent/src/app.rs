@@ -72,6 +72,9 @@ use crate::transport::dial::Connector;
 const OLD_GUARD: Duration = Duration::from_secs(5);
 /// A leader that stops has this long to hand over, and one of two voters as long to give up its vote.
 const HANDOVER: Duration = Duration::from_secs(4);
+/// A pair retries both for this long, as slow disks need. With [`STOP`], it fits the unit's `TimeoutStopSec`.
+const HANDOVER_RETRIES: Duration = Duration::from_secs(15);
+
 /// What was asked to stop has this long, before it is left to the end of the process.
 const STOP: Duration = Duration::from_secs(3);
 
@@ -168,7 +171,8 @@ impl Parts {
         let tell_lease = Box::new(move |input| to_lease.send(input));
         let (raft, raft_thread) =
             raft::spawn(&RaftConfig { log, priority: 0 }, applied, tell_lease, outbox)?;
-        let channels = Channels::new(connector);
+        let channels =
+            Channels::new(connector.with_authenticator(raft.authenticator(identity.epoch)));
         let timeouts = Timeouts::from(&config.beat.timing);
         let membership = MembershipState::new(raft.clone());
         // Before the lease thread starts: from then on this node campaigns.
@@ -310,8 +314,21 @@ impl Parts {
     async fn stop(mut self) -> Result<(), AppError> {
         self.stopping.send_replace(true);
         let fleet = &self.handover.fleet;
-        vip_handover::before_stop(&self.handover, Instant::now() + HANDOVER).await;
-        fleet.resign(Instant::now() + HANDOVER).await;
+        fleet.raft.stop_campaigning();
+        let hand_over = async {
+            loop {
+                vip_handover::before_stop(&self.handover, Instant::now() + HANDOVER).await;
+                if !fleet.resign(Instant::now() + HANDOVER).await {
+                    break;
+                }
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        if timeout(HANDOVER_RETRIES, hand_over).await.is_err() {
+            tracing::error!(
+                "timed out giving up this node's vote; the other voter may have no quorum"
+            );
+        }
         fleet.lease.inputs.order(Order::Stop);
         let let_go = join("the lease thread", self.lease).await.is_some();
         self.shutdown.cancel();

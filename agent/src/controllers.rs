@@ -12,6 +12,7 @@
 pub mod auto_rollback;
 pub mod cluster_event_recorder;
 pub mod director_ranking;
+pub(crate) mod divergence;
 pub mod election_priority;
 pub mod failback;
 pub mod failover_readiness;
@@ -21,5 +22,7 @@ pub mod local_journal_commit;
 pub mod membership;
 pub mod override_expiry;
 pub mod real_server_readiness;
+pub(crate) mod routing_rollback;
+pub(crate) mod sole_voter_consent;
 pub mod uplinks;
 pub mod vip_handover;

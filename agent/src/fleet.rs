@@ -14,6 +14,7 @@ pub mod handle;
 pub mod leader_forwarding;
 pub(crate) mod leader_task;
 pub mod local_service_health;
+pub(crate) mod node_faults;
 mod node_request_dispatch;
 pub mod node_status;
 pub mod peer_authentication;

@@ -214,6 +214,8 @@ const MEASURES: &[Measure] = &[
     Measure { unit: "s", ..gauge("lease.lag_max", "Longest scheduling delay of the lease thread in the last one to two minutes", |s| seconds(s.lease.counters.lag.get())) },
     gauge("pool.source_failed", "1 while the pool's discovery source is stale or has never answered", |s| sources(&s.served.borrow().state)),
     gauge("notifications.failing", "Mail and webhook targets that this node cannot deliver to", |s| count(s.undelivered.len())),
+    gauge("raft.diverged_nodes", "On the leader: nodes whose replicated state or log contradicts its own",
+        |s| count(s.observer.faults.borrow().diverged.len())),
     gauge("publishing.failing", "Registries that this node cannot publish to", |s| count(s.unpublished.len())),
     gauge("certificate.expiring", "1 while this node warns that its certificate or CA expires soon, has expired or is not valid yet", |s| s.credentials.iter().flat_map(|files| flag(files.warning(SystemTime::now()).is_some())).collect()),
     gauge("node.ready", "1 if the node has configured itself as a real server without errors", |s| nodes(&s.raft.state.borrow().state)),

@@ -17,6 +17,7 @@ mod handle;
 mod inbox;
 pub mod initial_log;
 pub mod node;
+mod sole_voter_record;
 mod state_machine;
 mod status;
 pub mod storage;

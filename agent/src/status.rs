@@ -10,6 +10,7 @@ pub mod ipvs_table;
 pub(crate) mod local_node;
 pub(crate) mod routed_vips;
 mod services;
+mod sole_voter;
 pub(crate) mod traffic;
 mod warnings;
 pub(crate) mod watch;
@@ -37,6 +38,7 @@ use crate::node::identity::Identity;
 use crate::raft::RaftStatus;
 pub(crate) use historical_status::past_status;
 use services::{of_services, pending_checks, service};
+use sole_voter::{demotion_warning, stop_warning};
 use warnings::{Warnings, Weight};
 
 /// The status of the whole fleet.
@@ -62,6 +64,7 @@ pub fn fleet_status(
         stop_outage: Some(
             risks.outage(member.id, Loss::Stop).or(needed.remove(&member.name)).unwrap_or_default(),
         ),
+        stop_warning: stop_warning(state, raft, member).unwrap_or_default(),
         failure_outage: risks.outage(member.id, Loss::Crash).unwrap_or_default(),
         ..node(member, raft, answers.get(&member.id))
     };
@@ -82,6 +85,9 @@ pub fn fleet_status(
         drains: state.drains().map(drained).collect(),
         revisions: Vec::new(),
     };
+    if quorum.is_none() {
+        sole_voter::report_restored(&mut response.nodes, answers);
+    }
     (response.warnings, response.concerns) =
         all_warnings(state, raft, answers, &services, (&facts, &risks), &response).finish();
     response
@@ -314,12 +320,7 @@ fn all_warnings(
             Some(Ok(_)) => {}
             Some(Err(reason)) => {
                 lines.push(format!("node {name} ({address}) is unreachable: {reason}"));
-                if member.is_director()
-                    && raft.voters.len() == 1
-                    && raft.learners.contains(&member.id)
-                {
-                    lines.push(format!("director {name} gave up its Raft vote when its agent stopped, and regains it on restart; it cannot take over while {} is down", status.leader));
-                }
+                lines.extend(demotion_warning(state, raft, member));
             }
             None => lines.push(format!("node {name} ({address}) was not queried")),
         }

@@ -1,5 +1,6 @@
 //! How agents and operators reach each other, and how each proves who it is.
 
+pub(crate) mod authenticator;
 pub mod channels;
 pub mod dial;
 pub mod incoming_connections;

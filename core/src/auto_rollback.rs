@@ -6,8 +6,12 @@
 //! time. So the next leader goes on where the last one stopped, also one that has just been started. While nobody leads, time goes by all the same on every
 //! node that runs.
 
+mod routing;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
+
+pub use routing::{lockout_warnings, with_reverted_routing};
 
 use crate::command::Fate;
 use crate::kernel_planner::explain;

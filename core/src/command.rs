@@ -4,6 +4,7 @@ mod audit;
 mod change_confirmation;
 mod drain;
 mod dynamic_weight;
+mod merge;
 mod overrides;
 mod route_report;
 mod slow_start;
@@ -15,12 +16,14 @@ pub use audit::Act;
 pub use change_confirmation::Fate;
 pub use drain::{Drain, Place};
 pub use dynamic_weight::Rating;
+pub use merge::{LocalChange, Merge};
 pub use overrides::{Override, Verdict};
 pub use route_report::{Announcement, Export, Route, RouteReport};
 pub use slow_start::{Share, WHOLE};
 
 use crate::document::feature_level::level;
 use crate::events::Fact;
+use crate::fleet_id::FleetId;
 use crate::health::Unhealthy;
 use crate::model::{Amendment, Document, NodeId, NodeName, RealServer, Role};
 use crate::pki::ca_rotation::RotationStep;
@@ -148,6 +151,10 @@ pub enum Command {
         /// A feature level that every member reads.
         level: u32,
     },
+    /// Give the fleet its ID, unless it has one.
+    SetFleetId(FleetId),
+    /// Apply a holder's journal, except for superseded changes.
+    Merge(Merge),
 }
 
 impl Command {
@@ -158,11 +165,6 @@ impl Command {
         match self {
             Self::Discovered(found) if !found.unhealthy.is_empty() => {
                 Feature::UnhealthyInstances.level()
-            }
-            Self::Seen(facts)
-                if facts.iter().any(|fact| matches!(fact, Fact::Fails { .. } | Fact::Works(_))) =>
-            {
-                Feature::FailureEvents.level()
             }
             Self::AddOperator { operator, .. } if operator.ahead_by.is_some() => {
                 Feature::RenewalAtRotation.level()
@@ -190,12 +192,20 @@ impl Command {
             | Self::AddOperator { .. }
             | Self::RevokeOperator { .. }
             | Self::Authority(_) => Feature::OwnCa.level(),
-            Self::Seen(_) => Feature::Events.level(),
+            Self::Seen(facts) => {
+                facts.iter().map(Fact::level).fold(Feature::Events.level(), u32::max)
+            }
             Self::Asked { command, .. } => {
                 command.as_deref().map_or(OLDEST, Self::level).max(Feature::Audit.level())
             }
             Self::Routes { .. } | Self::DrainDirector { .. } => Feature::RoutedVips.level(),
             Self::Finalize { level } => *level,
+            Self::SetFleetId(_) => Feature::FleetId.level(),
+            Self::Merge(merge) => merge
+                .changes
+                .iter()
+                .map(|it| it.command.level())
+                .fold(Feature::JournalMerge.level(), u32::max),
         }
     }
 

@@ -104,11 +104,17 @@ pub enum Kind {
     RouteSpare,
     /// It does not announce them, or no BGP session exports them.
     RouteWithdrawn,
+    /// A node's replicated state or log contradicts the leader's.
+    StateDiverged,
+    /// It no longer does, or the node was removed.
+    StateRepaired,
+    /// A drain or override that was made without a quorum was not committed.
+    LocalChangeDropped,
 }
 
 impl Kind {
     /// All of them.
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 30] = [
         Self::VipsMoved,
         Self::VipsLost,
         Self::RealServerDown,
@@ -136,6 +142,9 @@ impl Kind {
         Self::RouteReady,
         Self::RouteSpare,
         Self::RouteWithdrawn,
+        Self::StateDiverged,
+        Self::StateRepaired,
+        Self::LocalChangeDropped,
     ];
 
     /// The word for it, which stays.
@@ -169,6 +178,9 @@ impl Kind {
             Self::RouteReady => "route-ready",
             Self::RouteSpare => "route-spare",
             Self::RouteWithdrawn => "route-withdrawn",
+            Self::StateDiverged => "state-diverged",
+            Self::StateRepaired => "state-repaired",
+            Self::LocalChangeDropped => "change-dropped",
         }
     }
 
@@ -230,6 +242,11 @@ impl fmt::Display for Event {
             Kind::RouteWithdrawn => {
                 format!("director {node} does not announce VIP group {target}{because}")
             }
+            Kind::StateDiverged => format!("node {node} has diverged from the leader{because}"),
+            Kind::StateRepaired => format!("node {node} no longer diverges from the leader"),
+            Kind::LocalChangeDropped => format!(
+                "an uncommitted change to real server {real_server}{alone} was dropped{because}"
+            ),
             Kind::DirectorsDisagree => format!("director {node} {reason}"),
             Kind::DirectorsAgree => {
                 format!("director {node} reaches the same real servers as the leader again")

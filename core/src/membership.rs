@@ -70,8 +70,8 @@ pub struct Away {
     pub stopping: BTreeSet<NodeId>,
 }
 
-/// Who ought to vote if all members are alive: the directors with the lowest ids, up to [`MOST_DIRECTORS`], and realservers from the lowest id as long as there are
-/// fewer than [`FEWEST_VOTERS`]. Empty only if there are no members.
+/// Who ought to vote if all members are alive: the directors with the lowest ids, up to [`MOST_DIRECTORS`], and
+/// realservers from the lowest id if they complete [`FEWEST_VOTERS`]. Empty only if there are no members.
 #[must_use]
 pub fn voters<'a>(members: impl IntoIterator<Item = &'a Member>) -> BTreeSet<NodeId> {
     wanted(members, &BTreeSet::new(), &BTreeSet::new())
@@ -91,6 +91,10 @@ fn wanted<'a>(
     });
     directors.truncate(MOST_DIRECTORS);
     others.truncate(FEWEST_VOTERS.saturating_sub(directors.len()));
+    // As a second voter, a witness would only be one more machine whose failure ends the quorum.
+    if !directors.is_empty() && directors.len() + others.len() < FEWEST_VOTERS {
+        others.clear();
+    }
     directors.iter().chain(&others).map(|member| member.id).collect()
 }
 
@@ -99,7 +103,8 @@ fn wanted<'a>(
 /// Adds before it takes away, so that the number of failures that the fleet survives is on no step lower than before and after it:
 ///
 /// 1. members that Raft does not know become learners;
-/// 2. learners that ought to vote, have caught up and are heard from become voters; one of two voters that is stopping becomes a learner;
+/// 2. learners that ought to vote, have caught up and are heard from become voters, a witness only if that leads to
+///    three; one of two voters that is stopping becomes a learner;
 /// 3. nodes that are no members are removed, learners first, and of the voters first those that are silent. This does not wait for a learner that
 ///    has not caught up: what was removed may be dead, and then it only makes majorities harder to reach;
 /// 4. voters that ought not to vote become learners, once everyone who ought to vote does.
@@ -114,7 +119,9 @@ pub fn next_change<'a>(
 ) -> Option<Change> {
     let members: Vec<&Member> = members.into_iter().collect();
     let wanted = wanted(members.iter().copied(), &away.silent, now.voters);
-    let directs = members.iter().any(|member| member.id == now.leader && member.is_director());
+    let directors: BTreeSet<NodeId> =
+        members.iter().filter(|it| it.is_director()).map(|it| it.id).collect();
+    let directs = directors.contains(&now.leader);
     let members: BTreeSet<NodeId> = members.iter().map(|member| member.id).collect();
 
     if let Some(unknown) =
@@ -122,9 +129,12 @@ pub fn next_change<'a>(
     {
         return Some(Change::AddLearner(*unknown));
     }
-    let mut staying = wanted.difference(&away.stopping);
-    if let Some(ready) = staying.find(|id| now.learners.contains(id) && now.has_caught_up(**id)) {
-        return Some(Change::Promote(*ready));
+    let staying = wanted.difference(&away.stopping).copied();
+    let ready: Vec<NodeId> =
+        staying.filter(|id| now.learners.contains(id) && now.has_caught_up(*id)).collect();
+    let witnesses_help = now.voters.len() + ready.len() >= FEWEST_VOTERS || !directs;
+    if let Some(id) = ready.iter().find(|id| directors.contains(id) || witnesses_help) {
+        return Some(Change::Promote(*id));
     }
     let stopping = now.voters.intersection(&away.stopping).find(|id| **id != now.leader);
     if let Some(stopping) = stopping.filter(|_| now.voters.len() == 2 && directs) {
@@ -267,7 +277,11 @@ mod tests {
             ("1d 2d",               "1",            "2",        "",     "2",        ""),
             ("1d 2d",               "1",            "2",        "",     "",         "promote 2"),
             ("1d 2d 3r",            "1 2 3",        "",         "",     "2",        ""),
-            ("1r 2d",               "1 2",          "",         "",     "2",        ""),
+            ("1d 2r",               "1",            "2",        "",     "",         ""),
+            ("1d 2r",               "1 2",          "",         "",     "",         "demote 2"),
+            ("1d 2r 3r",            "1",            "2 3",      "3",    "",         ""),
+            ("1d 2r 3r",            "1",            "2 3",      "",     "",         "promote 2"),
+            ("1r 2d",               "1 2",          "",         "",     "",         "hand-over 2"),
         ];
         for (members, voters, learners, silent, stopping, expected) in table {
             let away = Away { silent: ids(silent), stopping: ids(stopping) };
@@ -289,7 +303,7 @@ mod tests {
         let table = [
             ("", ""),
             ("1d", "1"),
-            ("1d 2r", "1 2"),
+            ("1d 2r", "1"),
             ("1d 2dr 3r", "1 2 3"),
             ("1d 2d 3r 4r", "1 2 3"),
             ("1d 4d 3r 2r", "1 2 4"),

@@ -15,8 +15,10 @@ mod historical_state;
 mod history;
 mod idempotency;
 mod initial_health;
+mod journal_merge;
 mod local_health_overlay;
 mod local_journal;
+mod members;
 mod override_map;
 mod pending_change;
 mod pool_quorum_hysteresis;
@@ -43,6 +45,7 @@ pub use historical_state::Past;
 pub use history::{Earlier, HISTORY, History, Revision};
 pub use idempotency::{Answer, IdempotencyCache};
 use initial_health::{Before, waits};
+pub use journal_merge::{ChangeTarget, LastChange, RecentChanges};
 pub use local_journal::{Journal, Pending, is_operators};
 pub use pending_change::Trial;
 use pool_quorum_hysteresis::Short;
@@ -54,14 +57,15 @@ pub use snapshot_contents::Parts;
 pub use snapshot_error::Inconsistent;
 
 use crate::command::{
-    Amend, Apply, Candidate, Discovered, Enrol, HealthChange, Outcome, Place, Rating, Readiness,
+    Amend, Apply, Candidate, Discovered, HealthChange, Outcome, Place, Rating, Readiness,
     Rejection, RevisionSummary, SourceStatus,
 };
 use crate::events::{Event, Kind};
+use crate::fleet_id::FleetId;
 use crate::health::{LocalFailures, Unhealthy};
-use crate::model::{Discovery, Document, Member, NodeId, Pool, PoolSource, RealServer, Role};
+use crate::model::{Discovery, Document, Member, NodeId, Pool, PoolSource, RealServer};
 use crate::pki::ca_rotation::Authorities;
-use crate::pki::join_tokens::{Bearer, JoinTokens};
+use crate::pki::join_tokens::JoinTokens;
 use crate::pki::lease_keys::LeaseKeys;
 use crate::pki::operators::Operators;
 use crate::version::{Feature, LEVEL, OLDEST};
@@ -76,6 +80,7 @@ pub const DEPARTED: usize = 16;
 pub struct State {
     applied: u64,
     fleet: String,
+    fleet_id: Option<FleetId>,
     /// The document in force, and those before it.
     history: History,
     /// The cluster version, as entries have set it.
@@ -98,6 +103,7 @@ pub struct State {
     left: RemovedAddresses,
     /// What operators say of real servers.
     said: DrainsAndOverrides,
+    recent_changes: Arc<RecentChanges>,
     /// Names of pools that were below their quorum when last weighed; only of pools with a hysteresis.
     short: Short,
     /// Who may join, and by which keys members are known.
@@ -132,6 +138,8 @@ impl Default for State {
         Self {
             applied: 0,
             fleet: String::new(),
+            fleet_id: None,
+            recent_changes: Arc::default(),
             history: History::default(),
             version: OLDEST,
             members: Arc::default(),
@@ -174,6 +182,18 @@ impl State {
     #[must_use]
     pub fn with_doors(self, doors: JoinTokens) -> Self {
         Self { doors, ..self }
+    }
+
+    /// The same with that fleet ID.
+    #[must_use]
+    pub fn with_fleet_id(self, fleet_id: Option<FleetId>) -> Self {
+        Self { fleet_id, ..self }
+    }
+
+    /// `None` in a fleet that was created before 0.3.0, until its upgrade is finalized.
+    #[must_use]
+    pub const fn fleet_id(&self) -> Option<FleetId> {
+        self.fleet_id
     }
 
     /// Records that an entry without a command (Raft's own) was applied.
@@ -331,81 +351,6 @@ impl State {
     fn stale(&self, expected: u64) -> Rejection {
         let since = self.history.summaries().filter(|summary| summary.revision > expected);
         Rejection::Stale { expected, actual: self.revision(), since: since.cloned().collect() }
-    }
-
-    /// Whether a machine that joins gets traffic at the moment, as far as agents are concerned.
-    fn is_serving(&self, candidate: &Candidate) -> bool {
-        let pools = self.document().pools.iter();
-        let mut listed = pools.flat_map(|pool| self.real_servers(pool)).map(|real| real.address);
-        let ready =
-            |member: &Member| self.readiness.get(member.id).is_some_and(|it| it.fault.is_none());
-        candidate.roles.contains(&Role::RealServer)
-            && listed
-                .any(|address| candidate.addresses.contains(&address) && !self.has_left(address))
-            && self
-                .member_by_name(&candidate.name)
-                .filter(|old| old.is_real_server())
-                .is_none_or(ready)
-    }
-
-    fn admit(&mut self, candidate: Candidate) -> NodeId {
-        let adopted = self.version >= Feature::ItemReadiness.level() && self.is_serving(&candidate);
-        if let Some(old) = self.member_by_name(&candidate.name).map(|member| member.id) {
-            self.depart(old);
-        }
-        let id = NodeId(self.next_id);
-        self.next_id += 1;
-        let Candidate { name, roles, addresses, grpc, lease } = candidate;
-        Arc::make_mut(&mut self.members)
-            .insert(id, Member { id, name, roles, addresses, grpc, lease });
-        if adopted {
-            self.readiness.insert(Readiness::adopted(id));
-        }
-        self.forget_left();
-        id
-    }
-
-    fn enrol(&mut self, enrol: Enrol) -> Result<Outcome, Rejection> {
-        let Enrol { token, candidate, key, from, unix_ms } = enrol;
-        let replaced = self.member_by_name(&candidate.name).map(|member| member.roles.clone());
-        let bearer = Bearer { name: &candidate.name, roles: &candidate.roles, from };
-        self.doors.enter(&token, bearer, replaced.as_ref(), unix_ms)?;
-        let id = self.admit(candidate);
-        self.doors.keep(id, key);
-        Ok(Outcome::Admitted { id })
-    }
-
-    fn remove(&mut self, name: String, vacates: bool) -> Result<Outcome, Rejection> {
-        let Some(member) = self.member_by_name(&name).cloned() else {
-            return Err(Rejection::UnknownNode { name });
-        };
-        // Either role can vote, so the last member is the last voter.
-        if self.members.len() == 1 {
-            return Err(Rejection::LastVoter { name });
-        }
-        self.depart(member.id);
-        self.routes.drains.remove(&name);
-        if vacates {
-            let places: Vec<_> = member.addresses.iter().copied().map(Place::whole).collect();
-            self.said.forget(&places);
-            self.forget_shares();
-            self.left.note(&member);
-            self.forget_left();
-        }
-        Ok(Outcome::Removed { id: member.id })
-    }
-
-    fn depart(&mut self, id: NodeId) {
-        self.readiness.remove(id);
-        self.doors.forget(id);
-        self.events.forget_node(id);
-        if let Some(member) = Arc::make_mut(&mut self.members).remove(&id) {
-            self.routes.forget(&member.name);
-            if self.departed.len() == DEPARTED {
-                self.departed.pop_front();
-            }
-            self.departed.push_back(member);
-        }
     }
 
     fn note_readiness(&mut self, readiness: Readiness) -> Outcome {

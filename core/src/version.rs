@@ -58,11 +58,19 @@ pub enum Feature {
     RenewalAtRotation,
     /// VIP groups that all directors announce, and drained directors.
     RoutedVips,
+    /// A random ID for the fleet.
+    FleetId,
+    /// A holder's journal is committed in one entry, and loses to newer changes.
+    JournalMerge,
+    /// Events for nodes whose replicated state differs from the leader's.
+    DivergenceEvents,
+    /// Expired and used join tokens make room for new ones.
+    TokenEviction,
 }
 
 impl Feature {
     /// All of them, oldest first.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 21] = [
         Self::Level3Keys,
         Self::Drains,
         Self::Overrides,
@@ -80,6 +88,10 @@ impl Feature {
         Self::LinkProbes,
         Self::RenewalAtRotation,
         Self::RoutedVips,
+        Self::FleetId,
+        Self::JournalMerge,
+        Self::DivergenceEvents,
+        Self::TokenEviction,
     ];
 
     /// The cluster version that it needs.
@@ -103,6 +115,7 @@ impl Feature {
             | Self::LinkProbes
             | Self::RenewalAtRotation
             | Self::RoutedVips => 4,
+            Self::FleetId | Self::JournalMerge | Self::DivergenceEvents | Self::TokenEviction => 5,
         }
     }
 
@@ -121,6 +134,10 @@ impl Feature {
             Self::Deltas => "smaller log entries and snapshots",
             Self::Vacating => "lvsctl node remove stops traffic to the node",
             Self::OwnCa => return None,
+            Self::FleetId => "a fleet ID that distinguishes fleets of the same name",
+            Self::JournalMerge => "drains and overrides made without a quorum lose to newer ones",
+            Self::DivergenceEvents => "events for nodes whose replicated state differs",
+            Self::TokenEviction => "expired and used join tokens do not count towards the limit",
             Self::LeaseKeyRotation => "rotation of the lease key when a node is removed",
             Self::Level4Keys => {
                 "url_file and format of webhooks; ca_file, cert_file and key_file for HTTPS; routes, rules, prefix lengths and virtual MACs of VIP groups; health checks for individual real servers"

@@ -112,6 +112,13 @@ groups:
         annotations:
           summary: "The discovery source of pool {{ $labels.pool }} is failing"
           description: "The pool keeps its last real servers. `lvsctl status` shows the error."
+      - alert: LvsmeshDiverged
+        expr: max by (fleet) (lvsmesh_raft_diverged_nodes) > 0
+        for: 10s
+        labels: { severity: critical }
+        annotations:
+          summary: A node's replicated state differs from the leader's
+          description: "`lvsctl status` names the node. For the repair, see docs/recovery.md."
       - alert: LvsmeshNotificationsFail
         expr: max by (fleet) (lvsmesh_notifications_failing) > 0
         for: 5m

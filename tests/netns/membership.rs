@@ -2,3 +2,4 @@
 
 mod disasters;
 mod members;
+mod sole_voter;

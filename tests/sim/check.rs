@@ -39,6 +39,16 @@ impl Check {
         self.reached[node] = 0;
     }
 
+    /// A disk was destroyed: forgets what no other disk has. That ends at `last`, and in `term`.
+    pub(crate) fn forget_after(&mut self, last: u64, term: u64) {
+        self.log.retain(|index, _| *index <= last);
+        self.states.retain(|index, _| *index <= last);
+        self.acknowledged.retain(|_, index| *index <= last);
+        self.leaders.retain(|led, _| *led <= term);
+        self.begun.clear();
+        self.seen = self.seen.min(last);
+    }
+
     pub(crate) fn terms(&self) -> u64 {
         self.leaders.len() as u64
     }

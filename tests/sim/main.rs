@@ -7,6 +7,7 @@
 //! end everybody has the newest revision and one director holds.
 //!
 //! Other runs check liveness: accidents to machines, disks and two client networks stay, under each `no_quorum` policy. See [`liveness`].
+//! Pairs with clean stops and restored disks are in [`restores`].
 //!
 //! ```text
 //! LVSMESH_SEED=7 cargo test -p lvsmesh-tests --test sim -- --nocapture     one seed, with what happens in it
@@ -41,7 +42,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use lvsmesh_core::lease::Faults;
 use lvsmesh_tests::split_brain::MARKER;
 use node::Forgets;
-use world::{Broken, MS, Plan, Summary, Violation, liveness, run};
+use world::{Broken, MS, Plan, Summary, Violation, liveness, restores, run};
 
 /// What a test run goes through.
 const SEEDS: Range<u64> = 0..5000;
@@ -295,4 +296,27 @@ fn a_leader_that_answers_reads_without_a_lease_is_caught() {
 fn a_change_that_is_made_twice_because_its_answer_was_lost_is_caught() {
     let violation = caught("renamed", Plan { renames: true, ..plan(0) });
     assert!(violation.contains("change-"), "{violation}");
+}
+
+/// A seed in which a restored sole voter would hold beside the other director.
+const RESTORE_SPLITS: u64 = 215;
+
+#[test]
+fn a_pair_with_a_restored_disk_has_one_holder_and_one_history() {
+    let ((seeds, trace), mut reported) = (seeds(), 0);
+    for seed in seeds.clone().chain((!trace).then_some(RESTORE_SPLITS)) {
+        let ending = restores::run(Plan { trace, ..plan(seed) }, false);
+        let ending = ending.unwrap_or_else(|violation| panic!("LVSMESH_SEED={seed}: {violation}"));
+        reported += usize::from(ending == restores::Ending::Reported);
+    }
+    println!("seeds {seeds:?}: {reported} ended with a reported fault, the others serving");
+}
+
+#[test]
+fn a_sole_voter_that_trusts_its_disk_is_found() {
+    let violation = |seed: u64| {
+        restores::run(plan(seed), true).err().map(|it| it.to_string()).unwrap_or_default()
+    };
+    let found = search_from(RESTORE_SPLITS).find(|seed| violation(*seed).contains(MARKER));
+    println!("seed {} has two holders", found.expect("no seed shows two holders"));
 }

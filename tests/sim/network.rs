@@ -28,6 +28,12 @@ impl Network {
         *count = if on { *count + 1 } else { *count - 1 };
     }
 
+    /// Whether two nodes can call each other.
+    pub(crate) const fn connects(&self, one: usize, other: usize) -> bool {
+        let cuts = &self.cuts[Plane::Raft as usize];
+        cuts[one][other] == 0 && cuts[other][one] == 0
+    }
+
     /// When a message that is sent now arrives: never, once, or twice.
     pub(crate) fn send(
         &self,

@@ -202,9 +202,9 @@ impl Machine {
 impl Agent {
     /// Queues what the lease machine has not been told of Raft yet.
     pub(crate) fn tell_lease(&mut self, status: &RaftStatus) {
-        if self.told.voters != status.voters {
-            self.told.voters.clone_from(&status.voters);
-            self.lease_inbox.push_back(Input::Voters(status.voters.clone()));
+        if self.told.voters != status.lease_voters() {
+            self.told.voters = status.lease_voters();
+            self.lease_inbox.push_back(Input::Voters(status.lease_voters()));
         }
         let view = RaftView { term: status.term, leader: status.leader, settled: status.settled };
         if self.told.view != view {

@@ -5,6 +5,7 @@ mod duties;
 pub(crate) mod liveness;
 mod mishaps;
 mod moves;
+pub(crate) mod restores;
 mod threads;
 
 use std::cmp::Reverse;
@@ -203,6 +204,8 @@ pub(crate) struct World {
     journey: Journey,
     /// Only in runs with lasting accidents.
     duties: Option<Duties>,
+    /// Only in runs with clean stops and restored disks.
+    pair: Option<restores::Pair>,
     unvouched: bool,
     trace: bool,
     summary: Summary,
@@ -272,6 +275,7 @@ impl World {
             rng,
             journey: Journey::default(),
             duties: None,
+            pair: None,
             unvouched: plan.unvouched,
             trace: plan.trace,
             summary: Summary::default(),
@@ -474,6 +478,7 @@ impl World {
         self.check.restarted(node);
         self.start_duties(node);
         self.carry_out(node, effects)?;
+        self.start_in_pair(node)?;
         let machine = &mut self.machines[node];
         let status = machine.agent.as_ref().expect("just started").raft.view().clone();
         let agent = machine.agent.as_mut().expect("just started");

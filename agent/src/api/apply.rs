@@ -43,7 +43,7 @@ pub(super) async fn apply(
             || apply_here(changes, document.clone(), &message, &context, None),
             async |channels, address| {
                 channels
-                    .control(address)
+                    .control_client(address)
                     .apply(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)
@@ -152,6 +152,7 @@ pub(super) async fn apply_here(
     loop {
         let (state, mut document) = (changes.fleet.applied(), document.clone());
         let kept = complete(&mut document, &state, context)?;
+        refuse_partial_rollback(&document, &state, &request.message, context.level)?;
         // What an older client cannot see is taken from one revision, so its change is valid for that revision alone.
         let pinned = request.expected_revision.is_none() && context.level < state.cluster_version();
         let apply = Apply {
@@ -167,6 +168,28 @@ pub(super) async fn apply_here(
             answer => return answer,
         }
     }
+}
+
+/// The `lvsctl` of level 3 rolls back by applying what it can read of a revision, and shows no warnings if that changes
+/// nothing. Only its default message tells a rollback from an edit.
+fn refuse_partial_rollback(
+    document: &Document,
+    state: &State,
+    message: &str,
+    level: u32,
+) -> Result<(), CallError> {
+    let number = message.strip_prefix("back to revision ").filter(|_| level <= UNDECLARED);
+    let Some(wanted) = number.and_then(|number| state.at(number.parse().ok()?)) else {
+        return Ok(());
+    };
+    let visible = |document: &Document| document::feature_level::for_client(document, level);
+    if *wanted.document != *document && visible(&wanted.document) == visible(document) {
+        let reason =
+            "the revision has keys that this client is too old to roll back; upgrade lvsctl"
+                .to_owned();
+        return Err(CallError::Field { field: "document", reason });
+    }
+    Ok(())
 }
 
 async fn commit(
@@ -273,6 +296,7 @@ async fn propose(
 pub(super) async fn remarks(fleet: &FleetHandle, document: &Document) -> Vec<String> {
     let mut warnings = vip_interface_check::missing(fleet, document).await;
     warnings.extend(document::advice(document));
+    warnings.extend(lvsmesh_core::auto_rollback::lockout_warnings(&fleet.applied(), document));
     warnings.extend(document::attach_changes(document, fleet.applied().document()));
     warnings.extend(still_announced(&fleet.applied(), document));
     let before = implied_sysctls(fleet.applied().document());

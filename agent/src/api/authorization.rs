@@ -6,12 +6,15 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
-use http::{Request, Response, StatusCode};
+use http::{HeaderMap, Request, Response, StatusCode};
 use lvsmesh_core::model::{self, NodeId};
+use lvsmesh_core::peer_identity::{Claim, FleetView, Identified, Mismatch};
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_core::state::State;
+use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tokio::sync::watch;
 use tonic::Status;
@@ -20,7 +23,9 @@ use tonic::transport::server::{TcpConnectInfo, TlsConnectInfo};
 use tower::{Layer, Service};
 use tracing::{Instrument, Span, field, info_span};
 
-use Access::{Anybody, Node, Role, RoleOrOwn};
+use Access::{
+    Anybody, Director, DirectorOrLeader, IdentifiedByMessage, Member, Node, Role, RoleOrOwn,
+};
 use OperatorRole::{Admin, Editor, Operator, Viewer};
 
 use crate::fleet::call_error::CallError;
@@ -29,7 +34,10 @@ use crate::fleet::removal_detection::NonMember;
 use crate::raft::Applied;
 use crate::telemetry::propagate;
 use crate::tls::fingerprint::fingerprint_of;
-use crate::tls::peer_identity::{Caller, Grant, Peer, PeerKind, role_uri};
+use crate::tls::peer_identity::{
+    Caller, Grant, Peer, PeerKind, has_expired, node_certificate, role_uri,
+};
+use crate::transport::authenticator::{Authenticator, read_callee, read_claim, write_identity};
 
 /// Who may call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,7 +48,13 @@ pub enum Access {
     RoleOrOwn(OperatorRole),
     /// Members of the fleet.
     Member,
-    /// Nodes, also those that are no members, or not yet: they are told that they were removed, or join.
+    /// Directors.
+    Director,
+    /// Directors, and a witness while it leads.
+    DirectorOrLeader,
+    /// Nodes that the handler identifies by each message, because earlier releases send their ID only there.
+    IdentifiedByMessage,
+    /// Any node certificate, to join.
     Node,
     /// Machines that are to become nodes, or whose certificates have ended: they need not show one. The call itself asks for another proof.
     Anybody,
@@ -59,7 +73,7 @@ pub struct Rpc {
 
 /// Every RPC there is, with the least role that may call it. One that is not here is refused.
 #[rustfmt::skip]
-pub const RPCS: [Rpc; 70] = [
+pub const RPCS: [Rpc; 72] = [
     Rpc { path: "/lvsmesh.v1.Control/Apply",                   access: Role(Editor),        span: Some("api.apply") },
     Rpc { path: "/lvsmesh.v1.Control/ApplyOnTrial",            access: Role(Editor),        span: Some("api.apply_on_trial") },
     Rpc { path: "/lvsmesh.v1.Control/Plan",                    access: Role(Viewer),        span: Some("api.plan") },
@@ -101,29 +115,31 @@ pub const RPCS: [Rpc; 70] = [
     Rpc { path: "/lvsmesh.v1.Control/CreateOperator",          access: Role(Admin),         span: Some("api.create_operator") },
     Rpc { path: "/lvsmesh.v1.Control/ListOperators",           access: Role(Admin),         span: Some("api.list_operators") },
     Rpc { path: "/lvsmesh.v1.Control/RevokeOperator",          access: Role(Admin),         span: Some("api.revoke_operator") },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/Raft",              access: Node,                span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/Raft",              access: IdentifiedByMessage, span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Join",              access: Node,                span: Some("api.join") },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/Report",            access: Access::Member,              span: Some("api.report") },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/Self",              access: Node,                span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/WatchSelf",         access: Access::Member,      span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/StatusReports",     access: Access::Member,      span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/Greet",             access: Node,                span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/Announce",          access: Access::Member,              span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/Compare",           access: Access::Member,              span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/Order",             access: Access::Member,              span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/Probe",             access: Access::Member,              span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/SecondOpinion",     access: Access::Member,              span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/Foresee",           access: Access::Member,              span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/Recall",            access: Access::Member,              span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/Merge",             access: Access::Member,              span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/Resign",            access: Access::Member,              span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/ReportRoutes",      access: Access::Member,              span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/SyncLog",           access: Access::Member,              span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/Ping",              access: Access::Member,              span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/Rejoin",            access: Access::Member,              span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/HashState",         access: Access::Member,              span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/Entrust",           access: Access::Member,              span: None },
-    Rpc { path: "/lvsmesh.internal.v1.Peer/FetchLeaseKey",     access: Access::Member,      span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/Report",            access: Member,              span: Some("api.report") },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/Self",              access: Member,              span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/WatchSelf",         access: DirectorOrLeader,    span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/StatusReports",     access: Member,              span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/Greet",             access: IdentifiedByMessage, span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/Announce",          access: DirectorOrLeader,    span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/Compare",           access: Director,            span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/Order",             access: Director,            span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/Probe",             access: DirectorOrLeader,    span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/SecondOpinion",     access: DirectorOrLeader,    span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/Foresee",           access: Member,              span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/Recall",            access: Member,              span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/Merge",             access: Director,            span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/Resign",            access: Member,              span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/Consent",           access: Director,            span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/ReportRevert",      access: Director,            span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/ReportRoutes",      access: Director,            span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/SyncLog",           access: DirectorOrLeader,    span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/Ping",              access: Member,              span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/Rejoin",            access: Member,              span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/HashState",         access: Member,              span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/Entrust",           access: Director,            span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/FetchLeaseKey",     access: Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Enrol",             access: Anybody,             span: Some("api.enrol") },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Renew",             access: Anybody,             span: None },
     Rpc { path: "/grpc.health.v1.Health/Check",                access: Role(Viewer),        span: None },
@@ -159,23 +175,67 @@ pub enum Authorization {
     Anybody,
 }
 
+/// What a request presents.
+struct Call<'a> {
+    path: &'a str,
+    certificate: Option<&'a [u8]>,
+    /// For whom the caller says that it asks.
+    behalf: Option<ForwardedCaller>,
+    claim: Claim,
+    callee: Option<NodeId>,
+    /// Set once the caller is identified as a member.
+    sender: Option<Identified>,
+}
+
+impl Call<'_> {
+    /// Identifies the caller if it acts as an agent, and checks its role.
+    fn identify_agent(&mut self, rpc: Rpc, view: &FleetView) -> Result<(), CallError> {
+        if let Some(expected) = self.callee.filter(|callee| *callee != view.own) {
+            return Err(Mismatch::OtherNode { expected, found: view.own }.into());
+        }
+        match rpc.access {
+            IdentifiedByMessage => return Ok(()),
+            Role(_) | RoleOrOwn(_) | Node | Anybody if self.behalf.is_none() => return Ok(()),
+            Role(_) | RoleOrOwn(_) | Node | Anybody | Member | Director | DirectorOrLeader => {}
+        }
+        let sender = view.identify(&self.claim)?;
+        if !sender.is_member() {
+            return Err(Mismatch::Unassigned.into());
+        }
+        let for_directors = rpc.access == Director
+            || (rpc.access == DirectorOrLeader && sender.node != view.leader);
+        if for_directors && !sender.is_director() {
+            return Err(CallError::NotDirector { action: format!("call {}", rpc.path) });
+        }
+        self.sender = Some(sender);
+        Ok(())
+    }
+}
+
 impl Authorization {
-    /// `behalf`: for whom the caller says that it asks.
-    fn decide(
+    /// Puts a service behind the table.
+    pub(super) fn guard<S>(&self, peers: Authenticator, inner: S) -> Guarded<S> {
+        Guarded { authority: self.clone(), peers, logged: Arc::default(), inner }
+    }
+
+    fn authorize(
         &self,
-        path: &str,
-        certificate: Option<&[u8]>,
-        behalf: Option<ForwardedCaller>,
+        call: &mut Call<'_>,
+        view: &FleetView,
     ) -> Result<(Caller, Grant, Rpc), CallError> {
+        let (path, certificate) = (call.path, call.certificate);
         let rpc = RPCS
             .into_iter()
             .chain(PAGES)
             .find(|rpc| rpc.path == path)
             .ok_or_else(|| CallError::NoSuchCall { path: path.to_owned() })?;
         let looks = Grant { role: Viewer, only: None };
-        let (fleet, state) = match self {
-            Self::Certificates { fleet, state } => (fleet, state),
-            Self::Anybody => return Ok((Caller::Unverified, Grant { role: Admin, ..looks }, rpc)),
+        let fleet = match self {
+            Self::Certificates { fleet, .. } => fleet,
+            Self::Anybody => {
+                call.identify_agent(rpc, view)?;
+                return Ok((Caller::Unverified, Grant { role: Admin, ..looks }, rpc));
+            }
             Self::Local { id, name, state } => {
                 return local(rpc, *id, name, &state.borrow().state)
                     .map(|grant| (Caller::Local(name.clone()), grant, rpc));
@@ -190,10 +250,12 @@ impl Authorization {
         if peer.fleet != *fleet {
             return Err(CallError::OtherFleet { fleet: fleet.clone(), peer });
         }
-        let state = Arc::clone(&state.borrow().state);
         let grant = match peer.kind {
-            PeerKind::Operator(role) => operator(rpc, role, &peer, certificate, &state),
-            PeerKind::Node => node(rpc, behalf, &peer, certificate, &state),
+            PeerKind::Operator(role) => operator(rpc, role, &peer, certificate, &view.state),
+            PeerKind::Node => {
+                call.claim.certificate = Some(node_certificate(&peer, certificate));
+                node(rpc, call, &peer, view)
+            }
         };
         grant.map(|grant| (Caller::Certified(peer), grant, rpc))
     }
@@ -226,6 +288,10 @@ fn operator(
     certificate: &[u8],
     state: &State,
 ) -> Result<Grant, CallError> {
+    // Connections and resumed TLS sessions outlive the handshake's check.
+    if has_expired(certificate, unix_ms()) {
+        return Err(CallError::Expired { peer: peer.clone() });
+    }
     // A fleet that made the certificate has its key on record until it is withdrawn.
     let known = || state.operators().of_key(&fingerprint_of(certificate)?);
     if !state.doors().are_unused() && known().is_none() {
@@ -240,23 +306,19 @@ fn operator(
 }
 
 /// A node's agent, perhaps for somebody who has asked it.
-fn node(
-    rpc: Rpc,
-    behalf: Option<ForwardedCaller>,
-    peer: &Peer,
-    certificate: &[u8],
-    state: &State,
-) -> Result<Grant, CallError> {
-    let member = state.member_by_name(&peer.name).filter(|member| {
-        // Where keys are on record, the name alone does not do: it may be another machine's by now.
-        let key = state.doors().key(member.id);
-        key.is_none_or(|key| fingerprint_of(certificate) == Some(*key))
-    });
-    if member.is_none() && !matches!(rpc.access, Node | Anybody) {
+fn node(rpc: Rpc, call: &mut Call<'_>, peer: &Peer, view: &FleetView) -> Result<Grant, CallError> {
+    call.identify_agent(rpc, view)?;
+    let (state, behalf) = (&view.state, call.behalf.take());
+    // Clients such as Prometheus may use a node's certificate, and know no fleet ID.
+    let client = || {
+        view.identify_node(None, call.claim.certificate.as_ref()).ok().filter(|it| it.is_member())
+    };
+    let member = call.sender.or_else(client);
+    if member.is_none() && matches!(rpc.access, Role(_) | RoleOrOwn(_)) {
         return Err(CallError::Stranger { peer: peer.clone() });
     }
     // In a fleet that makes its own certificates operators ask directors. What else comes from a real server, nobody has asked it for.
-    let believed = state.doors().are_unused() || member.is_some_and(model::Member::is_director);
+    let believed = state.doors().are_unused() || member.is_some_and(Identified::is_director);
     let role = behalf.as_ref().map_or(Viewer, |behalf| behalf.role);
     let (role, own) = match role {
         Viewer => (Viewer, member.map(|_| peer.name.as_str())),
@@ -296,7 +358,9 @@ impl Rpc {
             }
             (RoleOrOwn(_), Some(node)) => Ok(Some(Grant { role, only: Some(node.to_owned()) })),
             (Role(needed) | RoleOrOwn(needed), _) => Err(needed),
-            (Access::Member | Node | Anybody, _) => Ok(None),
+            (Member | Director | DirectorOrLeader | IdentifiedByMessage | Node | Anybody, _) => {
+                Ok(None)
+            }
         }
     }
 }
@@ -321,7 +385,15 @@ impl<S> Layer<S> for Authorization {
     type Service = Guarded<S>;
 
     fn layer(&self, inner: S) -> Guarded<S> {
-        Guarded { authority: self.clone(), inner }
+        let applied = match self {
+            Self::Certificates { state, .. } | Self::Local { state, .. } => state.clone(),
+            Self::Anybody => watch::channel(Applied::default()).1,
+        };
+        let view = move || FleetView {
+            state: Arc::clone(&applied.borrow().state),
+            ..FleetView::default()
+        };
+        self.guard(Authenticator::new(view), inner)
     }
 }
 
@@ -329,6 +401,9 @@ impl<S> Layer<S> for Authorization {
 #[derive(Clone, Debug)]
 pub struct Guarded<S> {
     authority: Authorization,
+    peers: Authenticator,
+    /// The minute in which a rejected agent was last logged. Agents retry several times a second.
+    logged: Arc<AtomicU64>,
     inner: S,
 }
 
@@ -348,19 +423,34 @@ where
     }
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
-        let decision = {
+        let view = self.peers.view();
+        let (decision, claim, sender) = {
             let certificates = request
                 .extensions()
                 .get::<TlsConnectInfo<TcpConnectInfo>>()
                 .and_then(TlsConnectInfo::peer_certs);
             let leaf = certificates.as_ref().and_then(|chain| chain.first());
-            let behalf = ForwardedCaller::of(request.headers());
-            self.authority.decide(request.uri().path(), leaf.map(CertificateDer::as_ref), behalf)
+            let headers = request.headers();
+            let mut call = Call {
+                path: request.uri().path(),
+                certificate: leaf.map(CertificateDer::as_ref),
+                behalf: ForwardedCaller::of(headers),
+                claim: read_claim(headers),
+                callee: read_callee(headers),
+                sender: None,
+            };
+            (self.authority.authorize(&mut call, &view), call.claim, call.sender)
         };
         let (caller, grant, rpc) = match decision {
             Ok(decision) => decision,
             Err(refusal) => {
-                tracing::warn!(path = request.uri().path(), %refusal, "request denied");
+                let minute = unix_ms() / 60_000;
+                if !matches!(refusal, CallError::Unidentified(_))
+                    || self.logged.swap(minute, Ordering::Relaxed) != minute
+                {
+                    let node = claim.certificate.map(|certificate| certificate.name);
+                    tracing::warn!(path = request.uri().path(), node, %refusal, "request denied");
+                }
                 let mut response = Status::from(refusal).into_http();
                 // gRPC refuses with 200, which Prometheus would take for an empty page.
                 if PAGES.iter().any(|page| page.path == request.uri().path()) {
@@ -371,11 +461,18 @@ where
         };
         request.extensions_mut().insert(caller);
         request.extensions_mut().insert(grant);
+        request.extensions_mut().insert(claim);
+        if let Some(sender) = sender {
+            request.extensions_mut().insert(sender);
+        }
+        let mut identity = HeaderMap::new();
+        write_identity(&view, &mut identity);
         let span = rpc.span.map_or_else(Span::none, |name| server_span(name, &request));
         let call = self.inner.call(request);
         Box::pin(
             async {
-                let response = call.await?;
+                let mut response = call.await?;
+                response.headers_mut().extend(identity);
                 note_outcome(&response);
                 Ok(response)
             }
@@ -415,229 +512,4 @@ fn note_outcome<R>(response: &Response<R>) {
 pub use Authorization as Authority;
 
 #[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use lvsmesh_core::pki::join_tokens::JoinTokens;
-    use prost::Message;
-    use x509_parser::pem::Pem;
-
-    use super::*;
-    use crate::fixtures::{LVS_1, TestFleet, WEB_1};
-    use crate::tls::credentials::tests::Authority as Issuer;
-
-    /// The path of every RPC in the protos, ours and gRPC's own.
-    fn declared() -> BTreeSet<String> {
-        let protos = [
-            lvsmesh_proto::DESCRIPTORS,
-            tonic_health::pb::FILE_DESCRIPTOR_SET,
-            tonic_reflection::pb::v1::FILE_DESCRIPTOR_SET,
-            tonic_reflection::pb::v1alpha::FILE_DESCRIPTOR_SET,
-        ];
-        let files: Vec<_> = protos
-            .iter()
-            .flat_map(|set| prost_types::FileDescriptorSet::decode(*set).unwrap().file)
-            .collect();
-        let services = files
-            .iter()
-            .flat_map(|file| file.service.iter().map(move |service| (file.package(), service)));
-        let paths = services.flat_map(|(package, service)| {
-            let path = move |method: &str| format!("/{package}.{}/{method}", service.name());
-            service.method.iter().map(move |method| path(method.name()))
-        });
-        paths.collect()
-    }
-
-    fn der(issuer: &Issuer, uris: &[&str]) -> Vec<u8> {
-        let files = issuer.issue("caller", uris, &[]);
-        let pem = std::fs::read(files.cert).unwrap();
-        Pem::iter_from_buffer(&pem).next().unwrap().unwrap().contents
-    }
-
-    fn passed_on(role: OperatorRole) -> Option<ForwardedCaller> {
-        Some(ForwardedCaller { author: "operator/ada".into(), role })
-    }
-
-    #[test]
-    fn every_rpc_of_the_protocol_has_a_role_and_no_other_does() {
-        let listed = RPCS.iter().map(|rpc| rpc.path.to_owned()).collect::<BTreeSet<_>>();
-        assert!(listed.len() >= 14, "{listed:?}");
-        assert_eq!(declared(), listed);
-    }
-
-    #[test]
-    fn each_role_calls_what_it_says_and_nothing_else() {
-        /// The least role for each call that operators have. A new call needs a line here, and thought.
-        const LEAST: &str = "
-            viewer:   Get Plan Status WatchTraffic Explain History ListEvents WatchEvents Watch Version ListIpvs ListIpvsConnections GetIpvsConfig Examine Describe ListCertificates WhoAmI OpenPage Trace GetUpgrade
-            operator: Drain DrainDirector SetOverride Failover ZeroIpvs
-            editor:   Apply ApplyOnTrial Confirm RestoreIpvs SyncPool
-            admin:    RemoveNode ForceRemoveNode SaveSnapshot CreateToken ListTokens RevokeToken RotateAuthority CreateOperator ListOperators RevokeOperator FinalizeUpgrade
-        ";
-        let least = |path: &str| {
-            if path.starts_with("/grpc.") {
-                return Some(Viewer);
-            }
-            let call = path.strip_prefix("/lvsmesh.v1.Control/")?;
-            let line = LEAST.lines().find(|line| line.split(' ').any(|word| word == call));
-            let line = line.unwrap_or_else(|| panic!("nobody has said who may call {call}"));
-            OperatorRole::named(line.trim().split(':').next().unwrap())
-        };
-        let (fleet, issuer) = (TestFleet::new(), Issuer::new());
-        let (_state, state) = watch::channel(fleet.applied());
-        let authority = Authorization::Certificates { fleet: "blue".into(), state };
-        let ada = "spiffe://blue/operator/ada";
-        let node = der(&issuer, &["spiffe://blue/node/lvs-1"]);
-        let whole = der(&issuer, &[ada]);
-        for role in OperatorRole::ALL {
-            let own = der(&issuer, &[ada, &role_uri(role)]);
-            for path in declared() {
-                let allowed = least(&path).is_some_and(|least| role >= least);
-                let doors = path.ends_with("/Enrol") || path.ends_with("/Renew");
-                let decision = authority.decide(&path, Some(&own), None);
-                assert_eq!(decision.is_ok(), allowed || doors, "{role} calls {path}");
-                if least(&path).is_none() {
-                    continue;
-                }
-                if let Err(refusal) = decision {
-                    let least = least(&path).unwrap();
-                    let text = format!(
-                        "operator/ada has the role {role}, but this operation requires the role {least}"
-                    );
-                    assert_eq!(refusal.to_string(), text);
-                }
-                // The leader judges again what another agent has let through.
-                let decision = authority.decide(&path, Some(&node), passed_on(role));
-                let own = decision.as_ref().is_ok_and(|(_, grant, _)| grant.only.is_some());
-                assert_eq!(
-                    decision.is_ok() && !own,
-                    allowed,
-                    "{role} calls {path} by way of lvs-1"
-                );
-                assert!(authority.decide(&path, Some(&whole), None).is_ok(), "it names no role");
-            }
-        }
-        for wrong in ["lvsmesh:role/boss", "lvsmesh:viewer", "LVSMESH:role/admin"] {
-            let decision = authority.decide(
-                "/lvsmesh.v1.Control/Get",
-                Some(&der(&issuer, &[ada, wrong])),
-                None,
-            );
-            assert!(matches!(decision, Err(CallError::Nobody(_))), "{wrong}: {decision:?}");
-        }
-    }
-
-    #[test]
-    fn peers_call_what_is_between_agents_and_operators_do_not() {
-        let issuer = Issuer::new();
-        let der = |uri: &str| der(&issuer, &[uri]);
-        let fleet = TestFleet::new();
-        let (sender, state) = watch::channel(fleet.applied());
-        let authority = Authorization::Certificates { fleet: "web".into(), state };
-        let (control, peer) = ("/lvsmesh.v1.Control/Apply", "/lvsmesh.internal.v1.Peer/Join");
-
-        let (look, report) = ("/lvsmesh.v1.Control/Status", "/lvsmesh.internal.v1.Peer/Report");
-        #[rustfmt::skip]
-        let cases = [
-            // who                             calls                        gets
-            ("spiffe://web/operator/ada",      control,                     None),
-            ("spiffe://web/operator/ada",      look,                        None),
-            ("spiffe://web/node/lvs-1",        look,                        None),
-            ("spiffe://web/node/lvs-1",        control,                     Some(tonic::Code::PermissionDenied)),
-            ("spiffe://web/node/gone",         look,                        Some(tonic::Code::PermissionDenied)),
-            ("spiffe://web/node/gone",         peer,                        None),
-            ("spiffe://web/node/gone",         report,                      Some(tonic::Code::PermissionDenied)),
-            ("spiffe://web/node/lvs-1",        report,                      None),
-            ("spiffe://web/operator/ada",      report,                      Some(tonic::Code::PermissionDenied)),
-            ("spiffe://web/node/lvs-1",        peer,                        None),
-            ("spiffe://web/operator/ada",      peer,                        Some(tonic::Code::PermissionDenied)),
-            ("spiffe://mail/node/lvs-1",       peer,                        Some(tonic::Code::PermissionDenied)),
-            ("spiffe://mail/operator/ada",     control,                     Some(tonic::Code::PermissionDenied)),
-            ("https://example.com/",           control,                     Some(tonic::Code::Unauthenticated)),
-            ("spiffe://web/node/lvs-1",        "/lvsmesh.v1.Control/Nope",  Some(tonic::Code::Unimplemented)),
-        ];
-        for (uri, path, code) in cases {
-            let decision = authority.decide(path, Some(&der(uri)), None);
-            let refused = decision.err().map(|refusal| Status::from(refusal).code());
-            assert_eq!(refused, code, "{uri} calls {path}");
-        }
-        // What an operator asked another agent for.
-        for (uri, refused) in [("spiffe://web/node/lvs-1", false), ("spiffe://web/node/gone", true)]
-        {
-            assert_eq!(
-                authority.decide(control, Some(&der(uri)), passed_on(Admin)).is_err(),
-                refused,
-                "{uri}"
-            );
-        }
-        // The machine that had the name before has another key than the one on record.
-        let (own, other) = (der("spiffe://web/node/lvs-1"), der("spiffe://web/node/lvs-1"));
-        let mut doors = JoinTokens::default();
-        doors.keep(LVS_1, fingerprint_of(&own).unwrap());
-        let known = Arc::new(fleet.state.clone().with_doors(doors));
-        sender.send_modify(|applied| applied.state = known);
-        assert!(authority.decide(look, Some(&own), None).is_ok());
-        assert!(authority.decide(control, Some(&own), passed_on(Admin)).is_ok());
-        let server = der("spiffe://web/node/web-1");
-        assert!(authority.decide(look, Some(&server), passed_on(Admin)).is_ok());
-        let decision = authority.decide(control, Some(&server), passed_on(Admin));
-        assert!(matches!(decision, Err(CallError::NoOperator { .. })), "{decision:?}");
-        let decision = authority.decide(look, Some(&other), None);
-        assert!(matches!(decision, Err(CallError::Stranger { .. })), "{decision:?}");
-        // A real server's certificate is good for its own machine, and to look at what is no secret.
-        let calls = RPCS.iter().filter(|rpc| !rpc.path.starts_with("/lvsmesh.internal."));
-        let lookers = calls.clone().filter(|rpc| rpc.access == Role(Viewer)).count();
-        for role in OperatorRole::ALL {
-            let calls = calls.clone();
-            let decide = |rpc: &Rpc| authority.decide(rpc.path, Some(&server), passed_on(role));
-            let grants = calls.filter_map(|rpc| decide(rpc).ok()).map(|(_, grant, _)| grant.only);
-            let (own, all): (Vec<_>, Vec<_>) = grants.partition(Option::is_some);
-            assert_eq!((all.len(), own.len()), (lookers, usize::from(role == Viewer)), "{role}");
-        }
-        let decision = authority.decide(control, None, None);
-        assert!(matches!(decision, Err(CallError::NoCertificate)), "{decision:?}");
-        // A machine that was removed learns that, or joins again. Nothing else is open to it.
-        let gone = der("spiffe://web/node/gone");
-        let open = RPCS
-            .iter()
-            .filter(|rpc| authority.decide(rpc.path, Some(&gone), passed_on(Admin)).is_ok());
-        let open = open.filter_map(|rpc| rpc.path.rsplit('/').next()).collect::<Vec<_>>();
-        assert_eq!(open, ["Raft", "Join", "Self", "Greet", "Enrol", "Renew"]);
-        for rpc in RPCS {
-            let let_in = authority.decide(rpc.path, None, passed_on(Admin)).is_ok();
-            let doors = ["Enrol", "Renew"].iter().any(|call| rpc.path.ends_with(call));
-            assert_eq!(let_in, doors, "{} without a certificate", rpc.path);
-        }
-        let (caller, ..) = Authorization::Anybody.decide(peer, None, None).unwrap();
-        assert_eq!(caller, Caller::Unverified);
-    }
-
-    #[test]
-    fn root_rules_the_fleet_from_a_director_and_looks_at_it_from_a_real_server() {
-        let fleet = TestFleet::new();
-        let (_state, state) = watch::channel(fleet.applied());
-        let on =
-            |id, name: &str| Authorization::Local { id, name: name.into(), state: state.clone() };
-        #[rustfmt::skip]
-        let cases = [
-            // where                calls                                gets
-            (on(LVS_1, "lvs-1"),    "/lvsmesh.v1.Control/Apply",         None),
-            (on(LVS_1, "lvs-1"),    "/lvsmesh.v1.Control/Status",        None),
-            (on(LVS_1, "lvs-1"),    "/lvsmesh.internal.v1.Peer/Report",  Some(tonic::Code::Unimplemented)),
-            (on(WEB_1, "web-1"),    "/lvsmesh.v1.Control/Apply",         Some(tonic::Code::PermissionDenied)),
-            (on(WEB_1, "web-1"),    "/lvsmesh.v1.Control/Status",        None),
-            (on(WEB_1, "web-1"),    "/lvsmesh.v1.Control/Drain",         None),
-            (on(WEB_1, "web-1"),    "/lvsmesh.v1.Control/SaveSnapshot",  Some(tonic::Code::PermissionDenied)),
-            (on(NodeId(9), "gone"), "/lvsmesh.v1.Control/Apply",         Some(tonic::Code::FailedPrecondition)),
-            (on(NodeId(9), "gone"), "/lvsmesh.v1.Control/Status",        None),
-        ];
-        for (authority, path, code) in cases {
-            // What a caller says of itself counts for nothing here.
-            for behalf in [None, passed_on(Admin)] {
-                let decision = authority.decide(path, None, behalf);
-                let refused = decision.err().map(|refusal| Status::from(refusal).code());
-                assert_eq!(refused, code, "{authority:?} {path}");
-            }
-        }
-    }
-}
+mod tests;

@@ -37,7 +37,7 @@ pub(super) async fn save(
         },
         async |channels, address| {
             let request = context.request(SaveSnapshotRequest { stale: false });
-            let answer = channels.control(address).save_snapshot(request).await?;
+            let answer = channels.control_client(address).save_snapshot(request).await?;
             Ok(answer.into_inner().boxed() as Pieces)
         },
     );

@@ -63,7 +63,7 @@ pub(super) async fn rotate(
             || rotate_here(pki, &context, &message),
             async |channels, address| {
                 channels
-                    .control(address)
+                    .control_client(address)
                     .rotate_authority(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)

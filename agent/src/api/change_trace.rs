@@ -143,7 +143,7 @@ async fn ask(
                 let answer = Ok((recall(&traces, &request), Offset::default()));
                 return NodeSpans { member, answer };
             }
-            let mut peer = traces.fleet.channels.peer(member.grpc);
+            let mut peer = traces.fleet.channels.peer_client(&member);
             let asked = now_us();
             let answer = match timeout_at(until, peer.recall(request)).await {
                 Ok(Ok(answer)) => {

@@ -40,7 +40,7 @@ pub(super) async fn apply(
         .leader
         .call(&context, here, async |channels, address| {
             let request = context.request(message.clone());
-            channels.control(address).apply_on_trial(request).await.map(Response::into_inner)
+            channels.control_client(address).apply_on_trial(request).await.map(Response::into_inner)
         })
         .await
 }
@@ -90,7 +90,7 @@ pub(super) async fn confirm(
         .leader
         .call(&context, here, async |channels, address| {
             let request = context.request(message.clone());
-            channels.control(address).confirm(request).await.map(Response::into_inner)
+            channels.control_client(address).confirm(request).await.map(Response::into_inner)
         })
         .await
 }

@@ -83,7 +83,7 @@ impl Control for ControlService {
             |state| read_desired_state::get(state, wanted, client),
             async |channels, address, context| {
                 let request = context.request(v1::GetRequest { revision: wanted });
-                channels.control(address).get(request).await.map(Response::into_inner)
+                channels.control_client(address).get(request).await.map(Response::into_inner)
             },
         )
         .await?;
@@ -105,7 +105,7 @@ impl Control for ControlService {
             |state| Ok(read_desired_state::history(state, limit)),
             async |channels, address, context| {
                 let request = context.request(v1::HistoryRequest { limit });
-                channels.control(address).history(request).await.map(Response::into_inner)
+                channels.control_client(address).history(request).await.map(Response::into_inner)
             },
         )
         .await?;
@@ -123,7 +123,11 @@ impl Control for ControlService {
             |state| Ok(events::list(state, limit)),
             async |channels, address, context| {
                 let request = context.request(v1::ListEventsRequest { limit });
-                channels.control(address).list_events(request).await.map(Response::into_inner)
+                channels
+                    .control_client(address)
+                    .list_events(request)
+                    .await
+                    .map(Response::into_inner)
             },
         )
         .await?;

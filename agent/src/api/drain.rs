@@ -35,7 +35,7 @@ pub(super) async fn drain(
             || drain_here(fleet, &message, &context),
             async |channels, address| {
                 channels
-                    .control(address)
+                    .control_client(address)
                     .drain(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)
@@ -64,6 +64,14 @@ async fn drain_here(
     };
     let nothing_drained = request.undo && !state.allows(Feature::Drains);
     if nothing_drained || for_reboot && nothing_to_do(&state, &places, &meant, request.undo) {
+        if let Some(node) = &context.only {
+            places = own(&state, node, places, false, author).unwrap_or_default();
+        }
+        if request.undo && !places.is_empty() {
+            answer.warnings.extend(
+                fleet.steer_unchanged(context, act(request), Command::Rebooted { places }).await?,
+            );
+        }
         return Ok(answer);
     }
     if let Some(node) = &context.only {

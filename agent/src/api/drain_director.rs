@@ -24,7 +24,7 @@ pub(super) async fn drain(
         || drain_here(fleet, &message, &context),
         async |channels, address| {
             channels
-                .control(address)
+                .control_client(address)
                 .drain_director(context.request(message.clone()))
                 .await
                 .map(Response::into_inner)

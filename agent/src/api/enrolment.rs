@@ -7,7 +7,6 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use lvsmesh_core::command::{Candidate, Command, Enrol, Outcome, Rejection};
 use lvsmesh_core::model::{Member, NodeId, Role};
 use lvsmesh_core::pki::join_tokens::TokenRefusal;
-use lvsmesh_core::state::State;
 use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::{
     self as wire, EnrolRequest, EnrolResponse, EntrustRequest, EntrustResponse, Papers,
@@ -23,7 +22,6 @@ use crate::pki::handle::Pki;
 use crate::pki::issuer::{self, Issuer, Subject};
 use crate::pki::join_token::Secret;
 use crate::pki::key_store::KeyStore;
-use crate::tls::fingerprint::fingerprint_of;
 use crate::tls::peer_identity::Caller;
 
 /// Admits a machine that shows a token.
@@ -51,7 +49,7 @@ pub(super) async fn enrol(
             || admit(pki, keys, &message),
             async |channels, address| {
                 channels
-                    .peer(address)
+                    .peer_client(address)
                     .enrol(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)
@@ -100,7 +98,9 @@ async fn admit(
     if let Some(member) = state.member_by_name(&candidate.name) {
         vacant(&pki.fleet, member).await?;
     }
-    let (request, bundle) = sign(pki, &issuer, &message.request, &candidate.name)?;
+    let request = signing_request(&message.request)?;
+    // A name that no certificate can have must fail before the token is spent.
+    sign(pki, &issuer, &request, &candidate.name, None)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let enrol = Enrol {
         token: message.token.clone(),
@@ -113,6 +113,7 @@ async fn admit(
     let outcome = pki.fleet.leader.propose(Command::Enrol(enrol)).await?;
     let Outcome::Admitted { id } = outcome else { return Err(CallError::unexpected(&outcome)) };
     tracing::info!(%name, %id, token = message.token, from = message.from, "node admitted");
+    let bundle = sign(pki, &issuer, &request, &name, Some(id))?;
     let joined = pki.welcome(id).await?;
     Ok(EnrolResponse { joined: Some(joined), papers: Some(bundle) })
 }
@@ -152,20 +153,24 @@ pub(super) async fn vacant(fleet: &FleetHandle, member: &Member) -> Result<(), C
     }
 }
 
+fn signing_request(der: &[u8]) -> Result<issuer::Request, CallError> {
+    issuer::Request::read(der)
+        .map_err(|error| CallError::Field { field: "request", reason: chain(&error) })
+}
+
 fn sign(
     pki: &Pki,
     issuer: &Issuer,
-    request: &[u8],
+    request: &issuer::Request,
     name: &str,
-) -> Result<(issuer::Request, Papers), CallError> {
-    let request = issuer::Request::read(request)
-        .map_err(|error| CallError::Field { field: "request", reason: chain(&error) })?;
+    id: Option<NodeId>,
+) -> Result<Papers, CallError> {
     let subject = Subject { fleet: &pki.fleet.identity.fleet, name };
     let certificate = issuer
-        .sign(&request, subject, pki.certificate_lifetime)
+        .sign_node(request, subject, id, pki.certificate_lifetime)
         .map_err(|error| CallError::Internal { doing: "sign", reason: chain(&error) })?;
     let authority = issuer.trusted(pki.fleet.applied().authorities());
-    Ok((request, Papers { certificate, authority }))
+    Ok(Papers { certificate, authority })
 }
 
 fn millis(span: Duration) -> u64 {
@@ -184,21 +189,16 @@ pub(super) fn renew(
     let state = pki.fleet.applied();
     let unknown = || CallError::UnknownKey { id: *id };
     let member = state.member(NodeId(*id)).ok_or_else(unknown)?;
-    let (request, bundle) = sign(pki, &issuer, request, &member.name)?;
+    let request = signing_request(request)?;
     if state.doors().key(member.id) != Some(&request.fingerprint()) {
         return Err(unknown());
     }
     if let Some(source) = source {
         pki.rate_limit.forgive(source);
     }
+    let bundle = sign(pki, &issuer, &request, &member.name, Some(member.id))?;
     tracing::info!(node = member.name, "certificate renewed");
     Ok(RenewResponse { papers: Some(bundle) })
-}
-
-/// Whether the caller has the key that is on record for that member. The name alone would do for a removed machine whose name another has now.
-pub(super) fn shows_key_of<T>(state: &State, request: &Request<T>, member: &Member) -> bool {
-    let key = request.peer_certs().and_then(|chain| fingerprint_of(chain.first()?));
-    key.is_some() && state.doors().key(member.id) == key.as_ref()
 }
 
 /// An authority's key, for a director that has it not yet.
@@ -215,13 +215,6 @@ pub(super) fn entrust(
     let Some(Caller::Certified(peer)) = request.extensions().get::<Caller>() else {
         return Err(CallError::NoCertificate);
     };
-    let state = pki.fleet.applied();
-    let director = state.member_by_name(&peer.name).filter(|member| member.is_director());
-    match director {
-        Some(member) if shows_key_of(&state, request, member) => {
-            tracing::info!(node = member.name, "sending the CA key to a director");
-            Ok(EntrustResponse { certificate: issuer.certificate().to_owned(), key: issuer.key() })
-        }
-        Some(_) | None => Err(CallError::NotEntrusted { peer: peer.clone() }),
-    }
+    tracing::info!(node = peer.name, "sending the CA key to a director");
+    Ok(EntrustResponse { certificate: issuer.certificate().to_owned(), key: issuer.key() })
 }

@@ -33,7 +33,7 @@ pub(super) async fn failover(
             },
             async |channels, address| {
                 channels
-                    .control(address)
+                    .control_client(address)
                     .failover(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)

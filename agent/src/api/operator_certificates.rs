@@ -75,7 +75,7 @@ pub(super) async fn create(
             || async { issue(&pki.fleet, &*pki.issuer(keys).await?, None, &wish, &context).await },
             async |channels, address| {
                 channels
-                    .control(address)
+                    .control_client(address)
                     .create_operator(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)
@@ -173,7 +173,7 @@ pub(super) async fn list(
         },
         async |channels, address, context| {
             let request = context.request(v1::ListOperatorsRequest {});
-            channels.control(address).list_operators(request).await.map(Response::into_inner)
+            channels.control_client(address).list_operators(request).await.map(Response::into_inner)
         },
     )
     .await?;
@@ -204,7 +204,7 @@ pub(super) async fn revoke(
             },
             async |channels, address| {
                 channels
-                    .control(address)
+                    .control_client(address)
                     .revoke_operator(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)

@@ -35,7 +35,7 @@ pub(super) async fn set(
             || set_here(fleet, &message, verdict, &context),
             async |channels, address| {
                 channels
-                    .control(address)
+                    .control_client(address)
                     .set_override(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)
@@ -60,8 +60,13 @@ async fn set_here(
     }
     let at = |place: &Place| places.iter().any(|it| it.address == place.address);
     if verdict.is_none() && !state.overrides().any(|(place, _)| at(place)) {
-        // Nothing to take back, and nothing for the history.
-        return Ok(v1::SetOverrideResponse::default());
+        let local = fleet
+            .steer_unchanged(context, act(request, None), Command::Override { places, said: None })
+            .await?;
+        return Ok(v1::SetOverrideResponse {
+            warnings: local.into_iter().collect(),
+            ..Default::default()
+        });
     }
     let raised =
         fleet.require(context, &cluster_version::command("override", Feature::Overrides)).await?;

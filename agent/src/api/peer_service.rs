@@ -7,6 +7,7 @@ use futures_util::stream::BoxStream;
 use lvsmesh_core::command::{Candidate, Command, Outcome, Readiness};
 use lvsmesh_core::failback::SAMPLE;
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::peer_identity::{Claim, Identified};
 use lvsmesh_kernel::chain;
 use lvsmesh_proto::internal::v1::peer_server::Peer;
 use lvsmesh_proto::internal::v1::{self as wire, JoinRequest, JoinResponse, Verdict};
@@ -15,14 +16,17 @@ use tonic::{Request, Response, Status, Streaming};
 use super::handler_state::Handles;
 use super::real_server_readiness::Reports;
 use super::{ca, change_trace, dry_run, enrolment};
-use crate::controllers::{failback, hash_scheduler_sync, local_journal_commit};
+use crate::controllers::{
+    failback, hash_scheduler_sync, local_journal_commit, routing_rollback, sole_voter_consent,
+};
 use crate::doctor::state_consistency;
 use crate::fleet::call_error::CallError;
 use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::peer_authentication::Judgement;
+use crate::fleet::peer_authentication::{Judgement, check_sender};
 use crate::fleet::removal_detection::NonMemberKind;
 use crate::fleet::status_reports;
 use crate::health::probe_server;
+use crate::raft::node::has_leader_message;
 use crate::routed_vips::director_heartbeat;
 use crate::status::ipvs_table::failed;
 use crate::status::watch::withdrawn;
@@ -76,7 +80,7 @@ impl PeerService {
                 || self.admit_here(candidate.clone(), message.level),
                 async |channels, address| {
                     channels
-                        .peer(address)
+                        .peer_client(address)
                         .join(context.request(message.clone()))
                         .await
                         .map(Response::into_inner)
@@ -86,11 +90,7 @@ impl PeerService {
     }
 
     /// Takes one batch of Raft's messages, if it is meant for this node and its sender is a member.
-    async fn take(
-        &self,
-        caller: Option<&Caller>,
-        batch: &wire::RaftBatch,
-    ) -> Result<(), CallError> {
+    async fn take(&self, claim: &Claim, batch: &wire::RaftBatch) -> Result<(), CallError> {
         let identity = &self.handles.fleet.identity;
         if batch.fleet != identity.fleet {
             return Err(CallError::Field {
@@ -107,18 +107,23 @@ impl PeerService {
                 reason: format!("wrong node ID {}: this is node {}", batch.to, identity.id),
             });
         }
-        self.handles.fleet.check_sender(caller, batch.from)?;
-        let from = NodeId(batch.from);
+        let (from, view) = (NodeId(batch.from), self.handles.fleet.authenticator().view());
+        let claim = Claim { node: Some(from), epoch: Some(batch.epoch), ..claim.clone() };
         match self
             .handles
             .fleet
-            .judge(&self.handles.clones, from, batch.incarnation, batch.epoch)
-            .await
+            .judge(&view, &self.handles.clones, &claim, batch.incarnation)
+            .await?
         {
             Judgement::Member => {}
             Judgement::Outcast(non_member) | Judgement::Mine(non_member) => {
                 return Err(CallError::NoMember(non_member));
             }
+        }
+        if !view.may_lead(view.identify(&claim)?) && has_leader_message(&batch.messages) {
+            return Err(CallError::NotDirector {
+                action: "act as the Raft leader without a vote".to_owned(),
+            });
         }
         self.handles.fleet.raft.introduce(from, &batch.address);
         self.handles
@@ -158,12 +163,12 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<wire::RaftBatch>>,
     ) -> Result<Response<wire::RaftClosed>, Status> {
-        let caller = request.extensions().get::<Caller>().cloned();
+        let claim = request.extensions().get::<Claim>().cloned().unwrap_or_default();
         let mut batches =
             std::pin::pin!(request.into_inner().take_until(self.handles.shutdown.cancelled()));
         while let Some(batch) = batches.next().await {
             let batch = batch?;
-            self.take(caller.as_ref(), &batch).await?;
+            self.take(&claim, &batch).await?;
         }
         Ok(Response::new(wire::RaftClosed {}))
     }
@@ -176,13 +181,14 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::ReportRequest>,
     ) -> Result<Response<wire::ReportResponse>, Status> {
-        let caller = request.extensions().get::<Caller>().cloned();
         let context = CallContext::from_call(&request, "", true);
-        let message = request.into_inner();
-        let readiness = Readiness::from(message.readiness.clone().unwrap_or_default());
-        if !context.forwarded {
-            self.handles.fleet.check_sender(caller.as_ref(), readiness.node.0)?;
+        let readiness = Readiness::from(request.get_ref().readiness.clone().unwrap_or_default());
+        if !(context.forwarded
+            && request.extensions().get::<Identified>().is_some_and(|it| it.is_director()))
+        {
+            check_sender(&request, readiness.node.0)?;
         }
+        let message = request.into_inner();
         self.handles
             .fleet
             .leader
@@ -190,7 +196,11 @@ impl Peer for PeerService {
                 &context,
                 || self.reports.take(&self.handles.fleet, readiness.clone()),
                 async |channels, address| {
-                    channels.peer(address).report(context.request(message.clone())).await.map(drop)
+                    channels
+                        .peer_client(address)
+                        .report(context.request(message.clone()))
+                        .await
+                        .map(drop)
                 },
             )
             .await?;
@@ -199,25 +209,9 @@ impl Peer for PeerService {
 
     async fn self_(
         &self,
-        request: Request<wire::SelfRequest>,
+        _: Request<wire::SelfRequest>,
     ) -> Result<Response<wire::SelfResponse>, Status> {
-        let (own, state) = (self.handles.fleet.local.status(), self.handles.fleet.applied());
-        let removed = |name: &str| {
-            state.member_by_name(name).is_none() && state.departed().any(|it| it.name == name)
-        };
-        if matches!(request.extensions().get(), Some(Caller::Certified(peer)) if removed(&peer.name) && peer.name != self.handles.fleet.identity.name)
-        {
-            // A removed node learns who answers here, and no more.
-            let status = own
-                .status
-                .map(|it| lvsmesh_proto::v1::NodeStatus { id: it.id, ..Default::default() });
-            return Ok(Response::new(wire::SelfResponse {
-                status,
-                incarnation: own.incarnation,
-                ..Default::default()
-            }));
-        }
-        Ok(Response::new(own))
+        Ok(Response::new(self.handles.fleet.local.status()))
     }
 
     async fn hash_state(
@@ -233,20 +227,18 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::GreetRequest>,
     ) -> Result<Response<wire::GreetResponse>, Status> {
-        let caller = request.extensions().get::<Caller>().cloned();
+        let claim = request.extensions().get::<Claim>().cloned().unwrap_or_default();
         let wire::GreetRequest { fleet, id, incarnation, epoch } = request.into_inner();
         let own = &self.handles.fleet.identity.fleet;
         if fleet != *own {
             let reason = format!("wrong fleet `{fleet}`: this agent is in fleet `{own}`");
             return Err(CallError::Field { field: "fleet", reason }.into());
         }
-        self.handles.fleet.check_sender(caller.as_ref(), id)?;
-        let (verdict, reason) = match self
-            .handles
-            .fleet
-            .judge(&self.handles.clones, NodeId(id), incarnation, epoch)
-            .await
-        {
+        let claim = Claim { node: Some(NodeId(id)), epoch: Some(epoch), ..claim };
+        let view = self.handles.fleet.authenticator().view();
+        let judgement =
+            self.handles.fleet.judge(&view, &self.handles.clones, &claim, incarnation).await;
+        let (verdict, reason) = match judgement.map_err(CallError::from)? {
             Judgement::Member => (Verdict::Member, String::new()),
             Judgement::Mine(non_member) => (Verdict::Unspecified, non_member.reason),
             Judgement::Outcast(non_member) => {
@@ -265,9 +257,7 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::MergeRequest>,
     ) -> Result<Response<wire::MergeResponse>, Status> {
-        self.handles
-            .fleet
-            .check_sender(request.extensions().get::<Caller>(), request.get_ref().from)?;
+        check_sender(&request, request.get_ref().from)?;
         local_journal_commit::accept(&self.handles.fleet, request.get_ref()).await?;
         Ok(Response::new(wire::MergeResponse {}))
     }
@@ -276,9 +266,7 @@ impl Peer for PeerService {
         &self,
         request: Request<wire::ResignRequest>,
     ) -> Result<Response<wire::ResignResponse>, Status> {
-        self.handles
-            .fleet
-            .check_sender(request.extensions().get::<Caller>(), request.get_ref().id)?;
+        check_sender(&request, request.get_ref().id)?;
         let deadline = CallContext::from_call(&request, "", true).deadline;
         self.handles
             .fleet
@@ -287,12 +275,31 @@ impl Peer for PeerService {
         Ok(Response::new(wire::ResignResponse {}))
     }
 
+    async fn consent(
+        &self,
+        request: Request<wire::ConsentRequest>,
+    ) -> Result<Response<wire::ConsentResponse>, Status> {
+        check_sender(&request, request.get_ref().id)?;
+        Ok(Response::new(
+            sole_voter_consent::answer(&self.handles.fleet, request.into_inner()).await,
+        ))
+    }
+
+    async fn report_revert(
+        &self,
+        request: Request<wire::ReportRevertRequest>,
+    ) -> Result<Response<wire::ReportRevertResponse>, Status> {
+        check_sender(&request, request.get_ref().id)?;
+        routing_rollback::accept(&self.handles.fleet, request.into_inner()).await?;
+        Ok(Response::new(wire::ReportRevertResponse {}))
+    }
+
     async fn report_routes(
         &self,
         request: Request<wire::RouteReports>,
     ) -> Result<Response<wire::ReportRoutesResponse>, Status> {
         let fleet = &self.handles.fleet;
-        fleet.check_sender(request.extensions().get::<Caller>(), request.get_ref().node)?;
+        check_sender(&request, request.get_ref().node)?;
         Ok(Response::new(director_heartbeat::accept(fleet, request.into_inner()).await?))
     }
 

@@ -107,7 +107,7 @@ async fn ask(
                     let own = dry_run::own(&kernel, command, revision).await;
                     return own.map_err(|error| error.to_string());
                 }
-                let answer = kernel.fleet.channels.peer(member.grpc).foresee(request).await;
+                let answer = kernel.fleet.channels.peer_client(&member).foresee(request).await;
                 let answer = answer.map(|answer| answer.into_inner().node.unwrap_or_default());
                 answer.map_err(|status| fault(&status))
             };

@@ -56,7 +56,7 @@ pub(super) async fn sync(
         let mut request = context.request(onward);
         // The errand's end is that of a single answer.
         request.metadata_mut().remove("grpc-timeout");
-        let answer = pools.fleet.channels.control(leader).sync_pool(request).await?;
+        let answer = pools.fleet.channels.control_client(leader).sync_pool(request).await?;
         return Ok(answer.into_inner().boxed());
     }
     let Some(first) = messages.message().await? else {

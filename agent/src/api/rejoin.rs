@@ -6,8 +6,8 @@ use tonic::{Request, Status};
 use super::{enrolment, remove_node, tokens};
 use crate::fleet::call_error::CallError;
 use crate::fleet::leader_forwarding::CallContext;
+use crate::fleet::peer_authentication::check_sender;
 use crate::pki::handle::Pki;
-use crate::tls::peer_identity::Caller;
 
 pub(super) async fn permit(
     pki: &Pki,
@@ -16,10 +16,7 @@ pub(super) async fn permit(
     let (state, name) = (pki.fleet.applied(), &request.get_ref().name);
     let member =
         state.member_by_name(name).ok_or_else(|| CallError::UnknownNode { name: name.clone() })?;
-    pki.fleet.check_sender(request.extensions().get::<Caller>(), member.id.0)?;
-    if pki.keys.is_some() && !enrolment::shows_key_of(&state, &request, member) {
-        return Err(CallError::UnknownKey { id: member.id.0 });
-    }
+    check_sender(&request, member.id.0)?;
     // The caller may be a copy of a node that runs.
     enrolment::vacant(&pki.fleet, member).await?;
     // It will never vote under its old id again. Only a node that is about to elect itself waits for that.

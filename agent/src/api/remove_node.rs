@@ -59,7 +59,7 @@ pub(super) async fn remove(
             },
             async |channels, address| {
                 channels
-                    .control(address)
+                    .control_client(address)
                     .remove_node(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)
@@ -68,14 +68,32 @@ pub(super) async fn remove(
         .await
 }
 
-/// As [`remove`], also of a dead one of two voters.
+/// As [`remove`], also of the dead node of a pair.
 pub(super) async fn force(
     handover: &Handover,
     request: Request<v1::RemoveNodeRequest>,
 ) -> Result<v1::RemoveNodeResponse, CallError> {
     let member = handover.fleet.applied().member_by_name(&request.get_ref().name).cloned();
-    if let Some(member) = member {
-        exclude(&handover.fleet, &member).await;
+    let fleet = &handover.fleet;
+    if let Some(member) = member
+        && fleet.raft.status.borrow().voters.len() <= 2
+    {
+        if whoever_answers(&fleet.channels, &member, fleet.timeouts.answer).await.is_none() {
+            if fleet.raft.force_sole_voter(member.id).await {
+                tracing::warn!(
+                    node = member.name,
+                    "forced removal: this node is now the only voter"
+                );
+            }
+        } else if fleet.raft.status.borrow().leader.is_none()
+            && fleet.raft.status.borrow().voters.len() == 1
+        {
+            let reason = format!(
+                "the agent of {} is still running; stop it before forcing its removal",
+                member.name
+            );
+            return Err(CallError::Field { field: "name", reason });
+        }
     }
     remove(handover, request).await
 }

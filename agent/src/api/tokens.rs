@@ -51,7 +51,7 @@ pub(super) async fn create(
             },
             async |channels, address| {
                 channels
-                    .control(address)
+                    .control_client(address)
                     .create_token(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)
@@ -213,7 +213,7 @@ pub(super) async fn list(
         },
         async |channels, address, context| {
             let request = context.request(v1::ListTokensRequest {});
-            channels.control(address).list_tokens(request).await.map(Response::into_inner)
+            channels.control_client(address).list_tokens(request).await.map(Response::into_inner)
         },
     )
     .await?;
@@ -242,7 +242,7 @@ pub(super) async fn revoke(
             },
             async |channels, address| {
                 channels
-                    .control(address)
+                    .control_client(address)
                     .revoke_token(context.request(message.clone()))
                     .await
                     .map(Response::into_inner)

@@ -57,7 +57,11 @@ pub(super) async fn finalize(
         .leader
         .call(&context, here, async |channels, address| {
             let request = context.request(message.clone());
-            channels.control(address).finalize_upgrade(request).await.map(Response::into_inner)
+            channels
+                .control_client(address)
+                .finalize_upgrade(request)
+                .await
+                .map(Response::into_inner)
         })
         .await
 }

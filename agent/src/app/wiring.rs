@@ -13,9 +13,10 @@ use crate::api::Api;
 use crate::api::{Changes, Handles, PoolSync, Traces};
 use crate::controllers::failover_readiness;
 use crate::controllers::{
-    auto_rollback, cluster_event_recorder, director_ranking, election_priority, failback,
-    failover_trace, hash_scheduler_sync, local_journal_commit, membership, override_expiry,
-    real_server_readiness, uplinks, vip_handover,
+    auto_rollback, cluster_event_recorder, director_ranking, divergence, election_priority,
+    failback, failover_trace, hash_scheduler_sync, local_journal_commit, membership,
+    override_expiry, real_server_readiness, routing_rollback, sole_voter_consent, uplinks,
+    vip_handover,
 };
 use crate::crash_guard::Guard;
 use crate::discovery::push_queue::PushQueues;
@@ -157,6 +158,14 @@ impl Wiring {
         }
     }
 
+    /// Cancels a task at shutdown.
+    fn until_stopped<F: Future<Output = ()>>(&self, task: F) -> impl Future<Output = ()> + use<F> {
+        let stop = self.stop();
+        async move {
+            stop.run_until_cancelled(task).await;
+        }
+    }
+
     fn is_director(&self) -> bool {
         self.local.config.roles.contains(&Role::Director)
     }
@@ -182,9 +191,13 @@ impl Wiring {
         let (applied_sender, applied) = watch::channel(initial);
         let (faults, routing_faults) = watch::channel(reconcile::routing::Faults::default());
         if self.is_director() {
+            let (sender, routing_state) = watch::channel(applied.borrow().clone());
+            let rollback =
+                routing_rollback::run(self.fleet(), sender, self.local.observer.faults.clone());
+            spawn.part("rollback of routes", self.until_stopped(rollback));
             let routing = reconcile::routing::Routing {
                 interfaces: interfaces.clone(),
-                applied: applied.clone(),
+                applied: routing_state,
                 outlook: fleet.lease.outlook.clone(),
                 links: links.clone(),
                 guard: guard.clone(),
@@ -223,7 +236,16 @@ impl Wiring {
             reconcile::local_health_overlay::run(served, probed, applied_sender, self.stop()),
         );
         spawn.part("kernel monitor", reconcile::monitor(links_sender, news_sender, self.stop()));
-        spawn.fallible("reconciler", reconcile::run(reconciler, self.stop()));
+        let (mut applied, stop) = (reconciler.applied.clone(), self.stop());
+        spawn.fallible("reconciler", async move {
+            // A joining node knows only the members, while its kernel may be serving.
+            let joined =
+                async { applied.wait_for(|applied| applied.state.applied() > 0).await.is_ok() };
+            match stop.run_until_cancelled(joined).await {
+                Some(true) => reconcile::run(reconciler, stop).await,
+                Some(false) | None => Ok(()),
+            }
+        });
         spawn.part(
             "hash order",
             self.once_needed(hash_scheduler_sync::run(
@@ -355,6 +377,10 @@ impl Wiring {
             membership: handles.fleet.membership.clone(),
         };
         spawn.part("status reports", status_reports::collect(self.fleet(), stop()));
+        let consent = sole_voter_consent::run(self.fleet(), observer.faults.clone());
+        spawn.part("sole voter consent", self.once_needed(self.until_stopped(consent)));
+        let comparison = divergence::run(self.fleet(), observer.faults.clone());
+        spawn.part("divergence check", self.once_needed(self.until_stopped(comparison)));
         spawn.part("idle channels", handles.fleet.channels.clone().close_idle(stop()));
         spawn.part("membership check", removal_detection::run(inquiry, stop()));
         spawn.part("commit of local changes", local_journal_commit::run(self.fleet(), stop()));
@@ -377,6 +403,7 @@ impl Wiring {
             fleet: self.fleet(),
             undelivered: self.local.undelivered.clone(),
             unpublished: self.local.unpublished.clone(),
+            faults: observer.faults.subscribe(),
         };
         spawn.part("event monitor", self.once_needed(cluster_event_recorder::run(monitor, stop())));
         spawn.part("failback", self.once_needed(failback::run(handles.handover.clone(), stop())));

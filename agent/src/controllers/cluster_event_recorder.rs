@@ -14,11 +14,13 @@ use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use lvsmesh_proto::internal::v1::SelfResponse;
+use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use crate::external_clients::delivery_failures::DeliveryFailures;
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::node_faults::NodeFaults;
 use crate::lease::Tenure;
 use crate::raft::RaftStatus;
 
@@ -32,6 +34,7 @@ pub struct EventMonitor {
     pub(crate) fleet: FleetHandle,
     pub(crate) undelivered: DeliveryFailures,
     pub(crate) unpublished: DeliveryFailures,
+    pub(crate) faults: watch::Receiver<NodeFaults>,
 }
 
 /// Runs until `shutdown` is cancelled.
@@ -134,7 +137,7 @@ async fn tell(fleet: &FleetHandle, mut facts: Vec<Fact>) {
     }
 }
 
-/// The discovery sources, registries and notification targets that fail, each with the reason.
+/// The discovery sources, registries, notification targets and replicas that fail, each with the reason.
 fn failing(monitor: &EventMonitor, state: &State) -> BTreeMap<Partner, String> {
     let sources = state.document().pools.iter().filter_map(|pool| {
         match &state.discovered(&pool.name)?.status {
@@ -151,7 +154,11 @@ fn failing(monitor: &EventMonitor, state: &State) -> BTreeMap<Partner, String> {
         .all()
         .into_iter()
         .map(|(name, why)| (Partner::Target(redacted(&name)), why));
-    sources.chain(registries).chain(targets).collect()
+    let diverged = monitor.faults.borrow().diverged.clone().into_iter();
+    let replicas = diverged
+        .filter(|_| state.allows(Feature::DivergenceEvents))
+        .map(|(node, how)| (Partner::Replica(node), how));
+    sources.chain(registries).chain(targets).chain(replicas).collect()
 }
 
 fn opinion(answer: &SelfResponse) -> HealthView {

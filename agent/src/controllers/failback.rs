@@ -213,7 +213,7 @@ async fn knows(fleet: &FleetHandle, with: &Member) -> Result<(), String> {
         .map_err(|error| error.to_string())?
         .map_err(|error| format!("cannot read the holder's connections: {}", chain(&error)))?;
     let asked = digests.len();
-    let mut peer = fleet.channels.peer(with.grpc);
+    let mut peer = fleet.channels.peer_client(with);
     let answer = match timeout(COMPARISON, peer.compare(CompareRequest { digests })).await {
         Ok(Ok(answer)) => answer.into_inner(),
         Ok(Err(status)) => {

@@ -105,7 +105,7 @@ pub(crate) async fn compare(
     }
     let services = own.iter().map(|(key, order)| described(key, order, false)).collect();
     let request = OrderRequest { services, routed_group: routed.unwrap_or_default().to_owned() };
-    let mut peer = task.fleet.channels.peer(other.grpc);
+    let mut peer = task.fleet.channels.peer_client(other);
     let answer = match timeout(task.fleet.timeouts.answer, peer.order(request)).await {
         Ok(Ok(answer)) => answer.into_inner(),
         // Its version is older; that ends with the upgrade.

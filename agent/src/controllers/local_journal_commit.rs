@@ -1,12 +1,15 @@
 //! Keeps the served state in step with the log, and commits what the holder has decided without it.
 //!
-//! *In*: the applied state, and the journal of [`Serving`](crate::fleet::served_state::ServedState). *Out*: its commands, in order and with their original
-//! times. If another node leads by then, only drains and overrides are sent there.
+//! *In*: the applied state, and the journal of [`Serving`](crate::fleet::served_state::ServedState). *Out*: its
+//! commands in one entry, with their original times; one by one below cluster version 5. If another node leads by then,
+//! only drains and overrides are sent there.
 
 use std::time::Duration;
 
-use lvsmesh_core::command::Command;
-use lvsmesh_core::state::{Journal, Pending, is_operators};
+use lvsmesh_core::command::{Command, LocalChange, Merge};
+use lvsmesh_core::state::{Journal, is_operators};
+use lvsmesh_core::version::Feature;
+use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::convert::{decode_entry, encode_entry_at};
 use lvsmesh_proto::internal::v1::MergeRequest;
 use tokio::time::{sleep, timeout};
@@ -40,15 +43,14 @@ async fn commit(fleet: &FleetHandle) {
     let mut view = serving.subscribe();
     loop {
         view.mark_unchanged();
-        let Some(pending) = serving.first() else {
+        if serving.first().is_none() {
             if view.changed().await.is_err() {
                 return;
             }
             continue;
-        };
-        let number = pending.number;
-        match offer(fleet, pending).await {
-            Ok(()) => serving.amend(|journal| journal.committed(number)),
+        }
+        match offer(fleet).await {
+            Ok(()) => {}
             Err(reason) => {
                 tracing::trace!(
                     reason,
@@ -60,21 +62,33 @@ async fn commit(fleet: &FleetHandle) {
     }
 }
 
-async fn offer(
-    fleet: &FleetHandle,
-    Pending { unix_ms, command, .. }: Pending,
-) -> Result<(), String> {
+/// The next entry with its time, and the journal's commands that it contains.
+fn next_entry(fleet: &FleetHandle) -> Option<(u64, Command, Vec<LocalChange>)> {
+    let merge = fleet.serving.merge();
+    let first = merge.changes.first()?.clone();
+    Some(match fleet.applied().allows(Feature::JournalMerge) {
+        true => (unix_ms(), Command::Merge(merge.clone()), merge.changes),
+        false => (first.unix_ms, first.command.clone(), vec![first]),
+    })
+}
+
+async fn offer(fleet: &FleetHandle) -> Result<(), String> {
+    let remove = |changes: &[LocalChange]| {
+        fleet
+            .serving
+            .amend(|journal| changes.iter().for_each(|change| journal.committed(change.number)));
+    };
     if fleet.serving.commits() {
+        let Some((unix_ms, command, changes)) = next_entry(fleet) else { return Ok(()) };
         // A new leader is detached for a moment longer, and then drops some of its results.
-        if fleet.serving.is_detached() && matches!(command, Command::Health(_)) {
+        if fleet.serving.is_detached()
+            && changes.iter().any(|it| matches!(it.command, Command::Health(_)))
+        {
             return Err("this director's Raft log has only just recovered".to_owned());
         }
-        return fleet
-            .raft
-            .propose_at(unix_ms, command)
-            .await
-            .map(drop)
-            .map_err(|error| error.to_string());
+        fleet.raft.propose_at(unix_ms, command).await.map_err(|error| error.to_string())?;
+        remove(&changes);
+        return Ok(());
     }
     let known = fleet.raft.status.borrow().leader;
     let leader = match fleet.raft.fault() {
@@ -86,7 +100,8 @@ async fn offer(
     let leader = leader.filter(|leader| *leader != fleet.identity.id);
     let address =
         leader.and_then(|id| Some(fleet.applied().member(id)?.grpc)).ok_or("no leader")?;
-    if !is_operators(&command) {
+    let Some((unix_ms, command, changes)) = next_entry(fleet) else { return Ok(()) };
+    if !changes.iter().all(|change| is_operators(&change.command)) {
         fleet.serving.amend(Journal::forget_observations);
         return Ok(());
     }
@@ -94,18 +109,32 @@ async fn offer(
         from: fleet.identity.id.0,
         entry: encode_entry_at(unix_ms, &command, "", 0, 0),
     };
-    let answer = timeout(fleet.timeouts.leader, fleet.channels.peer(address).merge(request)).await;
-    answer.map_err(|_| "no response")?.map(drop).map_err(|status| one_line(&status))
+    let answer =
+        timeout(fleet.timeouts.leader, fleet.channels.peer_client(address).merge(request)).await;
+    answer.map_err(|_| "no response")?.map_err(|status| one_line(&status))?;
+    if let (Command::Merge(_), Some(last)) = (&command, changes.last()) {
+        // Until this node has applied the entry, its kernel would go back to the state without these changes.
+        let _applied = timeout(fleet.timeouts.leader, fleet.serving.merged(last.number)).await;
+    }
+    remove(&changes);
+    Ok(())
 }
 
-/// Commits a drain or an override that a former holder has taken.
+/// Commits the drains and overrides that a former holder has taken.
 pub(crate) async fn accept(fleet: &FleetHandle, request: &MergeRequest) -> Result<(), CallError> {
-    let invalid = |field, reason: &str| CallError::Field { field, reason: reason.to_owned() };
-    let sender = lvsmesh_core::model::NodeId(request.from);
-    if !fleet.applied().member(sender).is_some_and(|member| member.is_director()) {
-        return Err(invalid("from", "expected a director"));
-    }
-    let entry = decode_entry(&request.entry).ok().filter(|entry| is_operators(&entry.command));
-    let entry = entry.ok_or_else(|| invalid("entry", "expected a drain or an override"))?;
-    fleet.leader.propose(entry.command).await.map(drop)
+    let valid = |command: &Command| {
+        if let Command::Merge(Merge { changes, .. }) = command {
+            changes.iter().all(|change| is_operators(&change.command))
+        } else {
+            // A sender that has not applied the new cluster version retries when it has.
+            is_operators(command) && !fleet.applied().allows(Feature::JournalMerge)
+        }
+    };
+    let entry = decode_entry(&request.entry).ok().filter(|entry| valid(&entry.command));
+    let reason = "expected drains and overrides".to_owned();
+    fleet
+        .leader
+        .propose(entry.ok_or(CallError::Field { field: "entry", reason })?.command)
+        .await
+        .map(drop)
 }

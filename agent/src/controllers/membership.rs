@@ -3,8 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use lvsmesh_core::command::Command;
+use lvsmesh_core::fleet_id::FleetId;
 use lvsmesh_core::membership::{self, Away, Change};
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::chain;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -12,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::vip_handover;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::voter_shutdown_notices::Resignations;
+use crate::node::identity::random_bits;
 use crate::raft::RaftStatus;
 
 /// After a refused change, and while a learner catches up without the status changing.
@@ -42,6 +46,14 @@ async fn keep(task: &Membership) {
         // What changes from here on wakes the wait below.
         let status = statuses.borrow_and_update().clone();
         let state = applied.borrow_and_update().state.clone();
+        if status.settled
+            && status.backed
+            && state.fleet_id().is_none()
+            && state.allows(Feature::FleetId)
+        {
+            assign_fleet_id(&task.fleet).await;
+            continue;
+        }
         let stopping = resignations.borrow_and_update().keys().copied().collect();
         let away = Away { silent: silent(&status, &mut silent_since), stopping };
         // Before a new leader has committed an entry, it may know an old configuration.
@@ -67,6 +79,19 @@ async fn keep(task: &Membership) {
             changed = applied.changed() => if changed.is_err() { return },
             _ = resignations.changed() => {}
         }
+    }
+}
+
+/// Gives a fleet that was created before 0.3.0 its ID.
+async fn assign_fleet_id(fleet: &FleetHandle) {
+    let command = random_bits().map(|bits| Command::SetFleetId(FleetId::for_upgraded_fleet(bits)));
+    let proposed = match command {
+        Ok(command) => fleet.raft.propose(command).await.map_err(|error| chain(&error)),
+        Err(error) => Err(error.to_string()),
+    };
+    if let Err(error) = proposed {
+        tracing::warn!(error, "cannot assign the fleet ID, retrying");
+        sleep(RETRY).await;
     }
 }
 

@@ -120,7 +120,11 @@ async fn send(fleet: &FleetHandle, readiness: &Readiness) -> bool {
                     fleet.leader.propose(Command::Ready(readiness.clone())).await.map(drop)
                 },
                 async |channels, address| {
-                    channels.peer(address).report(context.request(request.clone())).await.map(drop)
+                    channels
+                        .peer_client(address)
+                        .report(context.request(request.clone()))
+                        .await
+                        .map(drop)
                 },
             )
             .await

@@ -209,7 +209,7 @@ async fn electable(fleet: &FleetHandle, target: &Member, until: Instant) -> Resu
         if member.id == fleet.identity.id {
             return fleet.raft.sync().await;
         }
-        match fleet.channels.peer(member.grpc).sync_log(SyncLogRequest {}).await {
+        match fleet.channels.peer_client(member).sync_log(SyncLogRequest {}).await {
             Ok(answer) => answer.into_inner().written,
             // An older agent cannot be asked.
             Err(status) => status.code() == Code::Unimplemented,
@@ -249,7 +249,7 @@ async fn announce(handover: &Handover, target: &Member, wish: Trigger<'_>) {
         handover.failback.announce();
         return;
     }
-    let mut peer = handover.fleet.channels.peer(target.grpc);
+    let mut peer = handover.fleet.channels.peer_client(target);
     let told = timeout(handover.fleet.timeouts.answer, peer.announce(AnnounceRequest {})).await;
     let reason = match told {
         Ok(Ok(_)) => return,

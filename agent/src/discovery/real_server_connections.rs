@@ -74,7 +74,7 @@ async fn on_other_directors(fleet: &FleetHandle) -> Option<Vec<SocketAddr>> {
     let context = CallContext::own(&fleet.identity.name);
     let tables = others.values().map(async |member| {
         let (mut control, request) = (
-            fleet.channels.control(member.grpc),
+            fleet.channels.control_client(*member),
             v1::ListIpvsRequest { node: member.name.clone() },
         );
         Some(

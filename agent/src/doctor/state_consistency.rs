@@ -15,22 +15,20 @@ use tokio::time::timeout;
 
 /// Asks every other voter. One that does not answer, runs another build, or is too far ahead or behind is left out.
 pub(super) async fn compare(fleet: &FleetHandle) -> Option<Finding> {
-    let (states, state) = (states(fleet), fleet.applied());
+    let state = fleet.applied();
     let voters = fleet.raft.status.borrow().voters.clone();
     let others = state.members().filter(|it| voters.contains(&it.id) && it.id != fleet.identity.id);
-    let comparisons = others.map(|member| compare_with(fleet, member, &states));
+    let comparisons = others.map(|member| compare_with(fleet, member));
     let comparisons = futures_util::future::join_all(comparisons).await;
     state_consistency::judge(&comparisons.into_iter().flatten().collect::<Vec<_>>())
 }
 
-async fn compare_with(
-    fleet: &FleetHandle,
-    member: &Member,
-    states: &[Arc<State>],
-) -> Option<Comparison> {
+/// `None` if the two cannot be compared at the moment.
+pub(crate) async fn compare_with(fleet: &FleetHandle, member: &Member) -> Option<Comparison> {
+    let states = states(fleet);
     let indexes = states.iter().map(|state| state.applied()).collect();
     let request = HashStateRequest { build: version::build().to_owned(), indexes };
-    let mut peer = fleet.channels.peer(member.grpc);
+    let mut peer = fleet.channels.peer_client(member);
     let answer = timeout(fleet.timeouts.answer, peer.hash_state(request)).await.ok()?.ok()?;
     let HashStateResponse { index, hashes: theirs } = answer.into_inner();
     let own = hashes(states.iter().find(|state| index > 0 && state.applied() == index)?).await?;

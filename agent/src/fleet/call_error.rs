@@ -7,6 +7,7 @@ mod details;
 mod status;
 
 use lvsmesh_core::command::{Outcome, Rejection};
+use lvsmesh_core::peer_identity::Mismatch;
 use lvsmesh_core::pki::join_tokens::TokenRefusal;
 use lvsmesh_core::pki::operators::OperatorRole;
 use lvsmesh_proto::v1;
@@ -15,7 +16,7 @@ use tonic::{Code, Status};
 use super::removal_detection::NonMember;
 use crate::tls::peer_identity::{Peer, PeerError};
 use crate::transport::trailers::{
-    NO_LOG, NO_MEMBER, NO_QUORUM, NOT_LEADER, TOKEN, UNCONFIRMED, UNCONFIRMED_YET,
+    NO_LOG, NO_MEMBER, NO_QUORUM, NOT_LEADER, TOKEN, UNCONFIRMED, UNCONFIRMED_YET, WRONG_NODE,
 };
 
 /// Why a call cannot be answered as asked.
@@ -46,6 +47,15 @@ pub enum CallError {
     /// The caller's node is not in the fleet.
     #[error("{peer} is not a fleet member")]
     Stranger { peer: Peer },
+    /// The calling agent failed the identity checks, or meant another node.
+    #[error(transparent)]
+    Unidentified(#[from] Mismatch),
+    /// A real server did what only a director or the leader may do.
+    #[error("a real server may not {action}")]
+    NotDirector { action: String },
+    /// A connection or TLS session has outlived its certificate.
+    #[error("the certificate of {peer} has expired")]
+    Expired { peer: Peer },
     /// A node asks for what only an operator may.
     #[error("{peer} is not authorized: this operation is restricted to operators")]
     NoOperator { peer: Peer },
@@ -266,6 +276,9 @@ impl CallError {
             Self::OtherFleet { .. }
             | Self::Denied { .. }
             | Self::Stranger { .. }
+            | Self::Unidentified(_)
+            | Self::NotDirector { .. }
+            | Self::Expired { .. }
             | Self::NoOperator { .. }
             | Self::Role { .. }
             | Self::Withdrawn { .. }
@@ -337,7 +350,9 @@ impl CallError {
                 Some("add another node before removing this one".to_owned())
             }
             Self::NoQuorum { .. } => Some(
-                "`lvsctl status` shows which nodes are reachable; the fleet is read-only until a majority of voters is back. If one of two voters is dead, run `lvsctl node remove NODE --force` on the other".to_owned(),
+                "`lvsctl status` shows which nodes are reachable; the fleet is read-only until a majority of voters \
+                 is back. If one node of a pair is dead, run `lvsctl node remove NODE --force` on the other; \
+                 a larger fleet needs `lvs-agent recover force-new-fleet`".to_owned(),
             ),
             Self::Unconfirmed { .. } => Some("`lvsctl history` shows whether it was committed".to_owned()),
             Self::NotLeader | Self::Stopping => Some("try again".to_owned()),
@@ -422,8 +437,11 @@ impl CallError {
             Self::Stranger { .. } => Some(
                 "it was removed, or has not joined yet: run `lvs-agent join` on that machine".to_owned(),
             ),
+            Self::Expired { .. } => Some("renew it; with the built-in CA, repeat `lvsctl operator create`".to_owned()),
             Self::OtherFleet { .. }
             | Self::Denied { .. }
+            | Self::Unidentified(_)
+            | Self::NotDirector { .. }
             | Self::NoAuthorityKey
             | Self::NoLeaseKey { .. }
             | Self::NotEntrusted { .. }
@@ -447,10 +465,15 @@ impl CallError {
             Self::Unconfirmed { quorum: false } => Some(UNCONFIRMED),
             Self::Unconfirmed { quorum: true } => Some(UNCONFIRMED_YET),
             Self::NotLeader => Some(NOT_LEADER),
-            Self::NoMember(_) => Some(NO_MEMBER),
+            Self::Unidentified(Mismatch::OtherFleet | Mismatch::OtherNode { .. }) => {
+                Some(WRONG_NODE)
+            }
+            Self::NoMember(_) | Self::Unidentified(_) => Some(NO_MEMBER),
             Self::NoLog { .. } => Some(NO_LOG),
             Self::Rejected(Rejection::Token(_)) => Some(TOKEN),
             Self::NoSuchCall { .. }
+            | Self::NotDirector { .. }
+            | Self::Expired { .. }
             | Self::NoAuthority
             | Self::NotItsOwn
             | Self::NoLeaseKey { .. }

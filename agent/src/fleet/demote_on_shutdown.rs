@@ -13,36 +13,49 @@ use super::voter_shutdown_notices::{Resignation, Resignations};
 impl FleetHandle {
     /// Before a clean stop: gives up this node's vote if the other of two voters would lose its majority and the VIPs with it. Under `vrrp-fallback`
     /// it keeps the vote, which it needs to take the VIPs if it comes back alone.
-    pub(crate) async fn resign(&self, deadline: Instant) {
+    ///
+    /// Returns whether to hand over and try again: the vote is still here, and the other director could take over.
+    pub(crate) async fn resign(&self, deadline: Instant) -> bool {
         let (state, status) = (self.applied(), self.raft.status.borrow().clone());
-        let director =
-            status.leader.and_then(|id| state.member(id)).is_some_and(|it| it.is_director());
+        let other =
+            status.voters.iter().find(|id| **id != status.id).and_then(|id| state.member(*id));
+        let Some(other) = other.filter(|other| other.is_director()) else { return false };
         let takes_alone = Policy::of(state.document().fleet.no_quorum, 2) == Policy::Vrrp;
-        // A leader that has just handed over does not know its successor yet.
-        let followed = !status.leading && (director || status.leader.is_none());
         if status.voters.len() != 2
             || !status.votes()
-            || !followed
             || takes_alone
             || state.document().vips.is_empty()
         {
-            return;
+            return false;
         }
+        if !status.leading && self.request_demotion(deadline).await {
+            return false;
+        }
+        self.raft.fault().is_none()
+            && self.membership.non_member().is_none()
+            && self.ask(other).await.is_ok_and(|answer| answer.eligible)
+    }
+
+    async fn request_demotion(&self, deadline: Instant) -> bool {
         let context = CallContext { deadline, ..CallContext::own(&self.identity.name) };
         let request = ResignRequest { id: self.identity.id.0, incarnation: self.incarnation };
         let call = self.leader.call(
             &context,
             || async { Err(CallError::Stopping) },
-            async |channels, address| channels.peer(address).resign(context.request(request)).await,
+            async |channels, address| {
+                channels.peer_client(address).resign(context.request(request)).await
+            },
         );
-        match call.await {
+        let result = call.await;
+        match &result {
             Ok(_) => tracing::info!(
                 "this node gave up its Raft vote until it restarts, so that the other voter keeps quorum"
             ),
             Err(error) => {
-                tracing::warn!(%error, "cannot give up this node's vote before stopping; the other voter will have no quorum");
+                tracing::warn!(%error, "cannot give up this node's vote; the other voter may have no quorum");
             }
         }
+        result.is_ok()
     }
 
     /// On the leader: returns once that node has no vote.

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use lvsmesh_core::command::Command;
 use lvsmesh_core::state::State;
+use lvsmesh_core::version::Feature;
+use tokio::time::{Instant, timeout};
 use tonic::Status;
 
 use super::audit::act;
@@ -54,7 +56,7 @@ impl FleetHandle {
         }
     }
 
-    /// Makes an operator's drain or override take effect. Returns a warning if it has done so on this node alone.
+    /// Makes an operator's drain or override take effect. Returns a warning unless it was committed.
     pub(crate) async fn steer(
         &self,
         context: &CallContext,
@@ -66,12 +68,42 @@ impl FleetHandle {
             return self.propose_for(context, what, command).await.map(|_| None);
         }
         let command = Command::Asked { act: act(context, what), command: Some(Box::new(command)) };
-        self.serving.push(command).map_err(|error| CallError::Internal {
+        let base = self.applied().applied();
+        let number = self.serving.push(command.clone()).map_err(|error| CallError::Internal {
             doing: "apply the change locally",
             reason: error.to_string(),
         })?;
-        let name = &self.identity.name;
-        Ok(local.then(|| format!("Raft cannot commit changes, so for now this change applies only on the holder {name}; it is lost if that agent restarts before the change is committed")))
+        let patience = self
+            .timeouts
+            .answer
+            .min(context.deadline.saturating_duration_since(Instant::now()) / 2);
+        if !local && timeout(patience, self.serving.merged(number)).await.is_ok() {
+            let (_, dropped) =
+                self.applied().check_local_change(self.serving.merge().journal, base, &command);
+            return Ok(dropped.first().map(ToString::to_string));
+        }
+        Ok(Some(format!(
+            "Raft cannot commit changes, so for now this change applies only on the holder {}; \
+             it is lost if that agent restarts before the change is committed",
+            self.identity.name
+        )))
+    }
+
+    /// As [`Self::steer`], for a command that has nothing to undo. It is left out of the history, but it still
+    /// supersedes what a holder that is cut off has in its journal.
+    pub(crate) async fn steer_unchanged(
+        &self,
+        context: &CallContext,
+        what: String,
+        command: Command,
+    ) -> Result<Option<String>, CallError> {
+        if !self.applied().allows(Feature::JournalMerge) {
+            Ok(None)
+        } else if self.serving.is_local() || self.serving.has_pending() {
+            self.steer(context, what, command).await
+        } else {
+            self.leader.propose(command).await.map(|_| None)
+        }
     }
 }
 

@@ -16,6 +16,7 @@ use super::timeouts::Timeouts;
 use crate::lease::LeaseHandle;
 use crate::node::identity::Identity;
 use crate::raft::RaftHandle;
+use crate::transport::authenticator::Authenticator;
 use crate::transport::channels::Channels;
 
 /// This node's own status. It has parts from every subsystem, so it is implemented above all of them.
@@ -60,6 +61,11 @@ impl FleetHandle {
     /// The newest state that this node has applied.
     pub(crate) fn applied(&self) -> Arc<State> {
         Arc::clone(&self.raft.state.borrow().state)
+    }
+
+    /// Identifies peers by what this node has applied.
+    pub(crate) fn authenticator(&self) -> Authenticator {
+        self.raft.authenticator(self.identity.epoch)
     }
 
     /// Guards a lease read: call this, read the applied state, then call the result. `true` means that the read was linearizable: this node led with

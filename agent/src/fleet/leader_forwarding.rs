@@ -333,7 +333,7 @@ pub(super) fn refusal(status: Status) -> CallError {
     // It no longer leads, or is out of the fleet: it has done nothing, and another node leads or soon will.
     let elsewhere = matches!(
         reason(&status),
-        Some(trailers::NOT_LEADER | trailers::NO_MEMBER | trailers::NO_LOG)
+        Some(trailers::NOT_LEADER | trailers::NO_MEMBER | trailers::NO_LOG | trailers::WRONG_NODE)
     );
     if elsewhere || is_unconnected(&status) {
         return CallError::NotLeader;

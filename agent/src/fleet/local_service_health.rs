@@ -8,6 +8,7 @@ use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1 as internal;
 use tokio::sync::watch;
 
+use super::node_faults::NodeFaults;
 use super::route_announcement_status::OwnRoutes;
 use crate::lease::{LeaseHandle, LeaseStatus, Tenure};
 use crate::reconcile::NodeReport;
@@ -61,6 +62,7 @@ pub struct Observer {
     pub(crate) connected: watch::Sender<BTreeMap<String, bool>>,
     pub(crate) checks: watch::Sender<CheckProgress>,
     pub(crate) routes: watch::Sender<OwnRoutes>,
+    pub(crate) faults: watch::Sender<NodeFaults>,
     pub(crate) routed_results: watch::Sender<RoutedResults>,
 }
 
@@ -121,6 +123,7 @@ impl Default for Observer {
             connected: watch::Sender::default(),
             checks: watch::Sender::default(),
             routes: watch::Sender::default(),
+            faults: watch::Sender::default(),
             routed_results: watch::Sender::default(),
         }
     }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use lvsmesh_core::model::Member;
 use lvsmesh_proto::v1::control_client::ControlClient;
 use tokio::time::timeout_at;
-use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
 use super::call_error::CallError;
 use super::handle::FleetHandle;
 use super::leader_forwarding::CallContext;
+use crate::transport::authenticator::PeerChannel;
 use crate::transport::channels::one_line;
 
 impl FleetHandle {
@@ -34,13 +34,13 @@ impl FleetHandle {
         context: &CallContext,
         name: &str,
         here: impl AsyncFnOnce() -> Result<T, CallError>,
-        there: impl AsyncFnOnce(ControlClient<Channel>, String) -> Result<Response<T>, Status>,
+        there: impl AsyncFnOnce(ControlClient<PeerChannel>, String) -> Result<Response<T>, Status>,
     ) -> Result<T, CallError> {
         if context.forwarded && name != self.identity.name {
             return Err(CallError::UnknownNode { name: name.to_owned() });
         }
         let Some(member) = self.whose(name).await? else { return here().await };
-        let asked = there(self.channels.control(member.grpc), member.name.clone());
+        let asked = there(self.channels.control_client(&member), member.name.clone());
         let answer = timeout_at(context.deadline, asked)
             .await
             .unwrap_or_else(|_| Err(Status::deadline_exceeded("request timed out")));

@@ -8,6 +8,7 @@ use lvsmesh_core::director_ranking::{self, Fitness};
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::kernel_planner::ListenAddress;
 use lvsmesh_core::model::{Member, NodeId, Role};
+use lvsmesh_core::peer_identity::Mismatch;
 use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::{kernel_planner, state::State};
 use lvsmesh_proto::convert::{Entry, decode_entry};
@@ -113,12 +114,26 @@ impl FleetHandle {
         if member.id == self.identity.id {
             return Ok(self.local.status());
         }
-        let mut peer = self.channels.peer(member.grpc);
+        let mut peer = self.channels.peer_client(member);
         match tokio::time::timeout(self.timeouts.answer, peer.self_(SelfRequest {})).await {
-            Ok(Ok(response)) => Ok(response.into_inner()),
+            Ok(Ok(response)) => check_responder(member, response.into_inner()),
             Ok(Err(status)) => Err(NodeError::Failed(one_line(&status))),
             Err(_) => Err(NodeError::Timeout(self.timeouts.answer)),
         }
+    }
+}
+
+/// Without TLS, an agent before 0.3.0 identifies itself only in its status.
+pub(super) fn check_responder(
+    member: &Member,
+    response: SelfResponse,
+) -> Result<SelfResponse, NodeError> {
+    let (expected, found) =
+        (member.id, NodeId(response.status.as_ref().map_or(0, |status| status.id)));
+    if found == expected {
+        Ok(response)
+    } else {
+        Err(NodeError::Failed(Mismatch::OtherNode { expected, found }.to_string()))
     }
 }
 

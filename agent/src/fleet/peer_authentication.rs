@@ -3,12 +3,13 @@
 use std::time::Instant;
 
 use lvsmesh_core::model::{Member, NodeId};
+use lvsmesh_core::peer_identity::{Claim, FleetView, Identified, Mismatch};
+use tonic::Request;
 
 use super::call_error::CallError;
 use super::clone_detection::{Claimant, CloneDetector};
 use super::handle::FleetHandle;
 use super::removal_detection::{self, NonMember};
-use crate::tls::peer_identity::Caller;
 
 /// Whether a caller that claims to be a node is a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,39 +18,38 @@ pub enum Judgement {
     Member,
     /// It is not.
     Outcast(NonMember),
-    /// This node itself is not a member: the caller is of a later epoch, or this was known before.
+    /// This node itself is not a member.
     Mine(NonMember),
 }
 
 impl FleetHandle {
-    /// Judges a caller. If its incarnation is new, asks at the address that the fleet knows for that node.
+    /// Identifies the sender of a Raft batch or a greeting. If its incarnation is new, asks at the address that the
+    /// fleet knows for that node.
     pub(crate) async fn judge(
         &self,
+        view: &FleetView,
         clones: &CloneDetector,
-        id: NodeId,
+        claim: &Claim,
         incarnation: u64,
-        epoch: u64,
-    ) -> Judgement {
-        let identity = &self.identity;
-        if epoch > identity.epoch {
-            let non_member =
-                NonMember::superseded(identity.id, &identity.fleet, identity.epoch, epoch);
-            self.membership.cast_out(&non_member);
-        }
-        if let Some(non_member) = self.membership.non_member() {
-            return Judgement::Mine(non_member);
-        }
-        if epoch < identity.epoch {
-            let non_member = NonMember::superseded(id, &identity.fleet, epoch, identity.epoch);
-            return Judgement::Outcast(non_member);
-        }
-        let state = self.raft.state.borrow().state.clone();
-        if removal_detection::is_gone(&state, &self.raft.status.borrow(), id) {
-            return Judgement::Outcast(NonMember::removed(id, &identity.fleet));
+    ) -> Result<Judgement, Mismatch> {
+        let (fleet, id, state) =
+            (&self.identity.fleet, claim.node.unwrap_or_default(), &view.state);
+        let outcast = match view.identify(claim) {
+            Ok(_) => None,
+            Err(Mismatch::Removed(id)) => Some(NonMember::removed(id, fleet)),
+            Err(Mismatch::Superseded(epoch)) => {
+                Some(NonMember::superseded(id, fleet, epoch, view.epoch))
+            }
+            Err(mismatch) => return Err(mismatch),
+        };
+        if let Some(judgement) =
+            self.membership.non_member().map(Judgement::Mine).or(outcast.map(Judgement::Outcast))
+        {
+            return Ok(judgement);
         }
         // An older version sends no incarnation, and a node that is not known yet has no address to ask at.
         let Some(member) = state.member(id).filter(|_| incarnation != 0) else {
-            return Judgement::Member;
+            return Ok(Judgement::Member);
         };
         let claimant = match clones.claimant(id, incarnation, Instant::now()) {
             Some(claimant) => claimant,
@@ -59,10 +59,10 @@ impl FleetHandle {
                 claimant
             }
         };
-        match claimant {
+        Ok(match claimant {
             Claimant::Original | Claimant::Unknown => Judgement::Member,
             Claimant::Copy(original) => Judgement::Outcast(NonMember::copy(id, original)),
-        }
+        })
     }
 
     async fn look_up(&self, member: &Member, incarnation: u64) -> Claimant {
@@ -80,17 +80,12 @@ impl FleetHandle {
             None => Claimant::Unknown,
         }
     }
+}
 
-    /// Refuses a caller whose certificate names another node than the one that it claims to be.
-    pub(crate) fn check_sender(&self, caller: Option<&Caller>, id: u64) -> Result<(), CallError> {
-        let Some(Caller::Certified(peer)) = caller else { return Ok(()) };
-        // This node may learn of a new member only from the entries that the caller is about to send.
-        match self.raft.state.borrow().state.member(NodeId(id)) {
-            Some(member) if member.name != peer.name => Err(CallError::Field {
-                field: "from",
-                reason: format!("node {id} is `{}`, not {peer}", member.name),
-            }),
-            Some(_) | None => Ok(()),
-        }
+/// Refuses a request that names another node than the one that the authorization layer has identified.
+pub(crate) fn check_sender<T>(request: &Request<T>, id: u64) -> Result<(), CallError> {
+    match request.extensions().get::<Identified>().and_then(|sender| sender.node) {
+        Some(sender) if sender.0 != id => Err(Mismatch::Certificate(NodeId(id)).into()),
+        Some(_) | None => Ok(()),
     }
 }

@@ -1,7 +1,7 @@
 //! Whether this machine still is a member of its fleet.
 //!
-//! *In*: the applied state, and the voters' answers to `Greet`. *Out*: at most one [`NonMember`]. From then on this node neither campaigns nor votes, and
-//! refuses writes. Its kernel stays as it is until `lvs-agent leave`.
+//! *In*: the applied state, and the directors' answers to `Greet`. *Out*: at most one [`NonMember`]. From then on this
+//! node neither campaigns nor votes, and refuses writes. Its kernel stays as it is until `lvs-agent leave`.
 //!
 //! The leader does not speak to a removed node, so one that was unreachable at the time has to ask. A node asks while it hears no leader, and when a peer
 //! closes its stream. An answer never becomes wrong later: ids are not used again, and a fleet's epoch only grows.
@@ -25,7 +25,7 @@ use crate::transport::channels::Channels;
 
 /// How often a node that hears no leader asks. Longer than a learner of a large fleet may be without a heartbeat (one second).
 const ASK_EVERY: Duration = Duration::from_secs(2);
-/// At most so many voters are asked at once.
+/// At most so many directors are asked at once.
 const MOST_ASKED: usize = 9;
 
 /// Why a machine is not a member of the fleet.
@@ -217,14 +217,16 @@ fn by_own_log(inquiry: &MembershipCheck) -> Option<NonMember> {
         .then(|| NonMember::removed(id, &inquiry.identity.fleet))
 }
 
-/// Greets the voters, all at once, and checks whether another machine answers at this node's address.
+/// Greets the directors, all at once, and checks whether another machine answers at this node's address.
 async fn ask(inquiry: &MembershipCheck) -> Option<NonMember> {
     let own = inquiry.identity.id;
     let state = inquiry.raft.state.borrow().state.clone();
     let voters = inquiry.raft.status.borrow().voters_of(&state);
     let others = state.members().filter(|member| member.id != own);
-    let asked: Vec<Member> =
-        others.filter(|member| voters.contains(&member.id)).take(MOST_ASKED).cloned().collect();
+    // Their answers can retire this node, which no real server may do.
+    let mut asked: Vec<Member> = others.filter(|member| member.is_director()).cloned().collect();
+    asked.sort_by_key(|member| !voters.contains(&member.id));
+    asked.truncate(MOST_ASKED);
     let mut tasks = JoinSet::new();
     for member in asked {
         let inquiry = inquiry.clone();
@@ -259,7 +261,7 @@ async fn greet(inquiry: &MembershipCheck, member: &Member) -> Option<NonMember> 
         incarnation: inquiry.incarnation,
         epoch: identity.epoch,
     };
-    let mut peer = inquiry.channels.peer(member.grpc);
+    let mut peer = inquiry.channels.peer_client(member);
     // A node that does not answer has no objection.
     let answer = timeout(inquiry.patience, peer.greet(request)).await.ok()?.ok()?.into_inner();
     let kind = match answer.verdict() {
@@ -314,7 +316,7 @@ pub(crate) async fn whoever_answers(
     member: &Member,
     patience: Duration,
 ) -> Option<u64> {
-    let mut peer = channels.peer(member.grpc);
+    let mut peer = channels.peer_client(member);
     let answer = timeout(patience, peer.self_(SelfRequest {})).await.ok()?.ok()?.into_inner();
     let same = answer.status.is_some_and(|status| status.id == member.id.0);
     (same && answer.incarnation != 0).then_some(answer.incarnation)

@@ -3,10 +3,11 @@
 //! *In*: commands that affect serving and not the configuration, the applied state, and the tenure. *Out*: a view for the reconciler and the duties.
 //! A command goes to the log if that takes it promptly, and otherwise into a [`Journal`], which [`crate::controllers::local_journal_commit`] commits later.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use lvsmesh_core::command::{Command, HealthChange};
+use lvsmesh_core::command::{Command, HealthChange, Merge};
 use lvsmesh_core::state::{Journal, Pending, State};
 use lvsmesh_kernel::clock::unix_ms;
 use tokio::sync::watch;
@@ -53,7 +54,7 @@ impl ServedState {
         let base = raft.state.borrow().clone();
         let view = watch::Sender::new(base.clone());
         let local = Local {
-            journal: Journal::default(),
+            journal: Journal::new(RandomState::new().hash_one(unix_ms())),
             source: Arc::clone(&base.state),
             base,
             progress: Instant::now(),
@@ -172,11 +173,11 @@ impl ServedState {
                 () = overdue => {}
             }
         }
-        self.push(command)
+        self.push(command).map(drop)
     }
 
-    /// Applies a command to the view without waiting for the log.
-    pub(crate) fn push(&self, command: Command) -> Result<(), ProposeError> {
+    /// Applies a command to the view without waiting for the log. Returns its number in the journal.
+    pub(crate) fn push(&self, command: Command) -> Result<u64, ProposeError> {
         self.refresh();
         let mut local = self.lock();
         let Local { journal, base, progress, .. } = &mut *local;
@@ -188,9 +189,10 @@ impl ServedState {
             *progress = Instant::now();
         }
         let mut view = State::clone(&self.view.borrow().state);
+        let number = journal.next_number();
         journal.push(&base.state, &mut view, unix_ms(), command);
         self.view.send_replace(Applied { state: Arc::new(view), ..Applied::default() });
-        Ok(())
+        Ok(number)
     }
 
     pub(crate) fn has_pending(&self) -> bool {
@@ -201,6 +203,20 @@ impl ServedState {
     pub(crate) fn first(&self) -> Option<Pending> {
         self.refresh();
         self.lock().journal.first().cloned()
+    }
+
+    /// All commands that the log lacks.
+    pub(crate) fn merge(&self) -> Merge {
+        self.refresh();
+        self.lock().journal.merge()
+    }
+
+    /// Returns when the commands up to that number have left the journal.
+    pub(crate) async fn merged(&self, number: u64) {
+        let mut view = self.subscribe();
+        while self.first().is_some_and(|first| first.number <= number)
+            && view.changed().await.is_ok()
+        {}
     }
 
     /// How the view differs from the replicated state.

@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 
 use super::handle::FleetHandle;
 use super::leader_task;
-use super::node_status::Answers;
+use super::node_status::{Answers, check_responder};
 use super::status_report_store::StatusReports;
 
 /// Changes within this time share one report.
@@ -73,7 +73,7 @@ impl FleetHandle {
         if leader.id == self.identity.id {
             return self.current_reports();
         }
-        let mut peer = self.channels.peer(leader.grpc);
+        let mut peer = self.channels.peer_client(leader);
         match timeout(self.timeouts.answer / 2, peer.status_reports(StatusReportsRequest {})).await
         {
             Ok(Ok(response)) => response.into_inner().reports.into_iter().collect(),
@@ -149,9 +149,10 @@ async fn subscribe_to_all(fleet: &FleetHandle) {
 async fn subscribe(fleet: FleetHandle, member: Member) {
     let receive = async {
         let _subscription = Subscription(&fleet.reports, member.id);
-        let mut peer = fleet.channels.peer(member.grpc);
+        let mut peer = fleet.channels.peer_client(&member);
         let mut reports = peer.watch_self(SelfRequest {}).await?.into_inner();
         while let Some(report) = reports.message().await? {
+            let Ok(report) = check_responder(&member, report) else { break };
             fleet.reports.lock().insert(member.id, report);
         }
         Ok::<(), Status>(())

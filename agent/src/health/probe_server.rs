@@ -45,6 +45,10 @@ pub async fn second_opinion(
 ) -> Result<ProbeResponse, CallError> {
     let SecondOpinionRequest { pool, real_server, position } = request;
     let state = fleet.applied();
+    // It may have the address that the leader knows for a dead director.
+    if !state.member(fleet.identity.id).is_some_and(|own| own.is_director()) {
+        return Err(CallError::NotDirector { action: "give a second opinion".to_owned() });
+    }
     let all = real_server.parse().ok().and_then(|at| queries(&state, pool, at));
     let query = all.and_then(|all| all.into_iter().nth(usize::try_from(*position).ok()?));
     let query = query.ok_or_else(|| CallError::Field {

@@ -35,7 +35,7 @@ impl RemoteProbe {
     }
 
     pub(super) async fn run(&self) -> ProbeResult {
-        let answer = self.channels.peer(self.delegate.at).probe(self.request.clone()).await;
+        let answer = self.channels.peer_client(self.delegate.at).probe(self.request.clone()).await;
         let status = match answer {
             Ok(answer) => return found(answer.into_inner()),
             Err(status) => status,

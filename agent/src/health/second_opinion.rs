@@ -58,7 +58,7 @@ impl HedgedProbe {
                 real_server: real_server.to_string(),
                 position: *position as u64,
             };
-            let mut peer = self.channels.peer(director);
+            let mut peer = self.channels.peer_client(director);
             async move { peer.second_opinion(request).await.ok().map(|it| found(it.into_inner())) }
         };
         let others = async { first_pass(directors.iter().map(ask).collect()).await };

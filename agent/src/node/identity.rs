@@ -44,6 +44,13 @@ pub fn random_key() -> io::Result<LeaseKey> {
     Ok(LeaseKey { id: 1, secret })
 }
 
+/// The bits for a fleet ID.
+pub(crate) fn random_bits() -> io::Result<u128> {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).map_err(io::Error::other)?;
+    Ok(u128::from_be_bytes(bytes))
+}
+
 /// Why a node has no identity, or cannot be given one.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {

@@ -4,6 +4,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use lvsmesh_core::model::NodeId;
 use lvsmesh_core::pki::ca_rotation::{Authorities, Authority};
 use lvsmesh_core::pki::operators::OperatorRole;
 use rcgen::string::Ia5String;
@@ -18,7 +19,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::tls::fingerprint::Pin;
 use crate::tls::fingerprint::{Fingerprint, key_of};
-use crate::tls::peer_identity::{SERVER_NAME, role_uri};
+use crate::tls::peer_identity::{NODE_ID, SERVER_NAME, role_uri};
 
 /// The authority lives for ten years.
 const LIFETIME: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
@@ -148,11 +149,25 @@ impl Issuer {
         subject: Subject<'_>,
         lifetime: Duration,
     ) -> Result<String, IssueError> {
+        self.sign_node(request, subject, None, lifetime)
+    }
+
+    /// As [`Self::sign`]. With the node's ID in it, the certificate cannot be used under another ID after a removal.
+    pub(crate) fn sign_node(
+        &self,
+        request: &Request,
+        subject: Subject<'_>,
+        id: Option<NodeId>,
+        lifetime: Duration,
+    ) -> Result<String, IssueError> {
         let Subject { fleet, name } = subject;
-        let names = vec![
+        let mut names = vec![
             SanType::URI(ascii(&format!("spiffe://{fleet}/node/{name}"))?),
             SanType::DnsName(ascii(SERVER_NAME)?),
         ];
+        if let Some(id) = id {
+            names.push(SanType::URI(ascii(&format!("{NODE_ID}{id}"))?));
+        }
         let purposes =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         self.certify(request, name, (names, purposes), lifetime)

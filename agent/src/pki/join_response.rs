@@ -1,7 +1,7 @@
 //! What a machine needs to start that was admitted a moment ago.
 
 use lvsmesh_core::document::STRICT_PAIR;
-use lvsmesh_core::model::{NoQuorum, NodeId};
+use lvsmesh_core::model::{Member, NoQuorum, NodeId};
 use lvsmesh_proto::internal::v1::{JoinResponse, LeaseKey};
 
 use super::handle::Pki;
@@ -20,13 +20,22 @@ impl Pki {
         let identity = &self.fleet.identity;
         let keys = self.lease_keyring.arranged(applied.lease_keys());
         let key = keys.into_iter().next().ok_or(CallError::NotLeader)?;
-        let strict_pair =
-            applied.members().len() == 2 && applied.document().fleet.no_quorum == NoQuorum::Strict;
+        let strict_pair = applied.members().len() == 2
+            && applied.members().all(Member::is_director)
+            && applied.document().fleet.no_quorum == NoQuorum::Strict;
+        let address = applied.member(id).map(|member| member.grpc);
+        let same_address =
+            applied.members().filter(|other| other.id != id && Some(other.grpc) == address);
+        let conflicts = same_address.map(|Member { name, grpc, .. }| {
+format!("node {name} has the same address, {grpc}; if it is gone, run `lvsctl node remove {name}`")
+});
         Ok(JoinResponse {
             warnings: strict_pair
                 .then(|| format!("{}; {}", STRICT_PAIR.0, STRICT_PAIR.1))
                 .into_iter()
+                .chain(conflicts)
                 .collect(),
+            fleet_id: applied.fleet_id().map(|id| id.to_string()).unwrap_or_default(),
             id: id.0,
             fleet: identity.fleet.clone(),
             lease_key: Some(LeaseKey { id: key.id, key: key.secret.to_vec() }),

@@ -73,7 +73,7 @@ async fn fetch(pki: &Pki, wanted: KeyName) -> Result<(), String> {
     others.sort_by_key(|member| Some(member.id) != leader);
     let mut failure = "there is no other member to fetch it from".to_owned();
     for member in others {
-        let mut peer = pki.fleet.channels.peer(member.grpc);
+        let mut peer = pki.fleet.channels.peer_client(member);
         let request = Request::new(FetchLeaseKeyRequest { id: wanted.id });
         let answer = match timeout(pki.fleet.timeouts.answer, peer.fetch_lease_key(request)).await {
             Ok(Ok(answer)) => answer.into_inner().key,

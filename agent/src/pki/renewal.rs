@@ -229,7 +229,8 @@ fn signed_here(pki: &Pki, issuer: &Issuer, request: &[u8]) -> Result<Certificate
     let identity = &pki.fleet.identity;
     let subject = Subject { fleet: &identity.fleet, name: &identity.name };
     let request = issuer::Request::read(request).map_err(|error| chain(&error))?;
-    let certificate = issuer.sign(&request, subject, pki.certificate_lifetime);
+    let certificate =
+        issuer.sign_node(&request, subject, Some(identity.id), pki.certificate_lifetime);
     let certificate = certificate.map_err(|error| chain(&error))?;
     Ok(CertificateBundle {
         certificate,
@@ -277,7 +278,7 @@ async fn entrusted(
     let fits = |pin| credentials.shown().trusts(pin) && wanted.is_none_or(|wanted| wanted == pin);
     let mut failures = Vec::new();
     for director in directors(fleet) {
-        let mut peer = fleet.channels.peer(director.grpc);
+        let mut peer = fleet.channels.peer_client(&director);
         let answer = timeout(
             fleet.timeouts.answer,
             peer.entrust(EntrustRequest { authority: authority.clone() }),

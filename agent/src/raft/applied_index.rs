@@ -12,6 +12,7 @@ use lvsmesh_core::lease::wire::fleet_hash;
 use lvsmesh_core::model::NodeId;
 
 use super::node::NodeInput;
+use super::sole_voter_record::SoleVoterRecord;
 
 /// Name of the record in the run directory.
 const FILE: &str = "applied";
@@ -24,6 +25,8 @@ pub struct AppliedIndex {
     of: String,
     /// Index and term of the newest entry that an earlier run applied.
     pub(crate) earlier: Option<(u64, u64)>,
+    /// The other record in the run directory.
+    pub(super) sole_voter: SoleVoterRecord,
 }
 
 impl AppliedIndex {
@@ -42,7 +45,7 @@ impl AppliedIndex {
             // Another record may have been longer.
             file.set_len(0)?;
         }
-        Ok(Self { file, of, earlier })
+        Ok(Self { sole_voter: SoleVoterRecord::new(run_dir, &of), file, of, earlier })
     }
 
     /// Tells Raft what an earlier run knew to be committed.

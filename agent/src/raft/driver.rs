@@ -15,7 +15,10 @@ use std::time::{Duration, Instant};
 
 use lvsmesh_core::command::Outcome;
 use lvsmesh_core::lease::{Input, RaftView};
+use lvsmesh_core::membership::Change;
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::sole_voter::LogPosition;
+use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::raw::favour;
 use raft::eraftpb::Message;
 use tokio::sync::{oneshot, watch};
@@ -95,6 +98,8 @@ struct Driver<S: LogStore, O> {
     writes: Arc<Writes>,
     /// This node is not a member any more.
     retired: bool,
+    /// This node has joined, and has not published a complete state yet.
+    joining: bool,
 }
 
 /// What was last sent to the lease thread.
@@ -142,8 +147,17 @@ where
         heard: Arc::default(),
         writes: Arc::default(),
         retired: false,
+        joining: false,
     };
     driver.replay(effects)?;
+    driver.joining = driver.machine.state().applied() == 0;
+    driver.node.set_directors(driver.machine.state());
+    if let Some(position) = driver.applied.as_ref().and_then(|it| it.sole_voter.read()) {
+        driver.node.allow_leading_alone(position);
+    }
+    let mut effects = Vec::new();
+    driver.node.flush(&mut effects)?;
+    driver.carry_out(effects)?;
     let (heard, writes) = (Arc::clone(&driver.heard), Arc::clone(&driver.writes));
     driver.node.retry_writes(Arc::clone(&writes).retrying(driver.status.clone()));
     let handle = RaftHandle::new(state_seen, status_seen, voted_before, inbox, heard, writes);
@@ -215,6 +229,8 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
             }
             self.writes.timed(|| self.node.flush(&mut effects))?;
             self.node.flushed(now.elapsed());
+            // Before the other voter learns that it may stop.
+            self.record_sole_voter(self.node.sole_voter_record());
             self.carry_out(std::mem::take(&mut effects))?;
             self.write_wanted()?;
             self.compact_if_due()?;
@@ -258,7 +274,36 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
                 self.waiting.insert(request, Waiter::Proposal(reply));
                 NodeInput::Propose { request, data }
             }
+            Job::Position(reply) => {
+                let _heard = reply.send(self.node.position());
+                return true;
+            }
+            Job::Consent(requester, last, reply) => {
+                let decision = self.node.consent(requester, last);
+                if !self.retired && (decision.is_err() || self.record_sole_voter(None)) {
+                    let _heard = reply.send(decision);
+                }
+                return true;
+            }
+            Job::LeadAlone(position) => {
+                // Otherwise another leader has written to the log since the question.
+                if self.node.position() == position {
+                    self.node.allow_leading_alone(position);
+                }
+                return true;
+            }
+            Job::StopCampaigning => {
+                self.node.stop_campaigning();
+                return true;
+            }
             Job::Change { request, change, reply } => {
+                if matches!(change, Change::Promote(_)) && !self.record_sole_voter(None) {
+                    tracing::error!(
+                        "cannot delete `sole-voter` in run_dir; no voter is added until it is gone"
+                    );
+                    let _heard = reply.send(Err(ProposeError::Busy));
+                    return true;
+                }
                 self.waiting.insert(request, Waiter::Change(reply));
                 NodeInput::Change { request, change }
             }
@@ -271,6 +316,10 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
         };
         self.node.feed(input, effects);
         true
+    }
+
+    fn record_sole_voter(&mut self, position: Option<LogPosition>) -> bool {
+        self.applied.as_mut().is_none_or(|records| records.sole_voter.set(position))
     }
 
     fn carry_out(&mut self, effects: Vec<NodeEffect>) -> Result<(), RaftError> {
@@ -322,12 +371,20 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
             }
         }
         if heard {
-            self.heard.fetch_add(1, Ordering::Relaxed);
+            self.heard.store(raw_now().0, Ordering::Relaxed);
             (self.lease)(Input::LeaderHeard);
         }
         if let (Some(applied), Some((index, term))) = (&self.applied, newest) {
             // Before anything acts on the new state.
             applied.record(index, term);
+        }
+        if changed {
+            self.node.set_directors(self.machine.state());
+        }
+        if self.joining {
+            // The kernel of a node that joins again is ahead of a partly replayed state.
+            self.joining = self.machine.state().applied() == 0 || self.node.is_catching_up();
+            changed = !self.joining;
         }
         if changed {
             self.state.send_replace(self.machine.published());
@@ -368,7 +425,7 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
     /// Tells the lease thread about voters, term, leader and applied index, where they changed.
     fn tell_lease(&mut self, status: &RaftStatus) {
         // A node that is no voter neither holds nor campaigns.
-        let voters = if self.retired { BTreeSet::new() } else { status.voters.clone() };
+        let voters = if self.retired { BTreeSet::new() } else { status.lease_voters() };
         if self.told.voters != voters {
             self.told.voters.clone_from(&voters);
             (self.lease)(Input::Voters(voters));
@@ -393,7 +450,8 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
                 Write::Sync => {
                     self.node.sync().map(|()| self.node.store().has_room().then(Vec::new))
                 }
-                Write::Exclude(_) if self.retired => Ok(None),
+                Write::Exclude(_) | Write::ForceSoleVoter(_) if self.retired => Ok(None),
+                Write::ForceSoleVoter(peer) => self.node.force_sole_voter(peer),
                 Write::Exclude(peer) => self.node.exclude(peer),
             })?;
             let done = effects.is_some();

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Outcome};
 use lvsmesh_core::membership::Change;
-use lvsmesh_core::model::NodeId;
-use lvsmesh_kernel::clock::unix_ms;
+use lvsmesh_core::model::{Member, NodeId};
+use lvsmesh_core::peer_identity::FleetView;
+use lvsmesh_core::sole_voter::{LogPosition, Objection};
+use lvsmesh_core::time::Mono;
+use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use lvsmesh_proto::convert;
 use prost::Message as _;
 use raft::eraftpb::Message;
@@ -21,10 +24,15 @@ use super::error::{BadBatch, ProposeError};
 use super::inbox::{Directive, Inbox, Job, Write};
 use super::status::{Applied, RaftStatus};
 use crate::telemetry::propagate;
+use crate::transport::authenticator::Authenticator;
 
 /// A proposal that is neither committed nor lost after this is reported as unconfirmed. Longer than an election of the slowest timing profile, so that a
 /// change which the next leader commits still gets its outcome.
 const PATIENCE: Duration = Duration::from_secs(10);
+
+/// A node that has heard no leader for this long may have missed membership changes. Heartbeats come at least once
+/// a second.
+const LEADER_SILENCE: Duration = Duration::from_secs(2);
 
 /// So many peers are remembered that the applied state does not name.
 const MOST_INTRODUCED: usize = 64;
@@ -42,11 +50,12 @@ pub struct RaftHandle {
     heard: Arc<AtomicU64>,
     writes: Arc<Writes>,
     doubted: Arc<Notify>,
+    stopping: Arc<AtomicBool>,
     introduced: Arc<watch::Sender<BTreeMap<NodeId, SocketAddr>>>,
 }
 
 impl RaftHandle {
-    /// `heard` counts messages from leaders.
+    /// `heard`: when a leader was last heard.
     pub(super) fn new(
         state: watch::Receiver<Applied>,
         status: watch::Receiver<RaftStatus>,
@@ -64,6 +73,7 @@ impl RaftHandle {
             heard,
             writes,
             doubted: Arc::default(),
+            stopping: Arc::default(),
             introduced,
         }
     }
@@ -143,13 +153,75 @@ impl RaftHandle {
         self.write(Write::Exclude(peer)).await
     }
 
+    /// See [`super::node::Node::force_sole_voter`]. Returns whether it did.
+    pub(crate) async fn force_sole_voter(&self, peer: NodeId) -> bool {
+        self.write(Write::ForceSoleVoter(peer)).await
+    }
+
+    /// The end of the log; `None` if the raft thread does not answer.
+    pub(crate) async fn position(&self) -> Option<LogPosition> {
+        self.query(Job::Position).await
+    }
+
+    /// See [`super::node::Node::consent`]; `None` if the raft thread does not answer.
+    pub(crate) async fn consent(
+        &self,
+        requester: NodeId,
+        last: LogPosition,
+    ) -> Option<Result<(), Objection>> {
+        self.query(|reply| Job::Consent(requester, last, reply)).await
+    }
+
+    /// Every other director has consented to a log that ends at `position`.
+    pub(crate) fn lead_alone(&self, position: LogPosition) {
+        self.inbox.put(Job::LeadAlone(position));
+    }
+
+    /// The agent is stopping: this node still votes, but never campaigns again.
+    pub(crate) fn stop_campaigning(&self) {
+        self.stopping.store(true, Ordering::Relaxed);
+        self.inbox.put(Job::StopCampaigning);
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::Relaxed)
+    }
+
+    /// Identifies peers by the applied state and Raft's configuration. `epoch` is this node's.
+    pub(crate) fn authenticator(&self, epoch: u64) -> Authenticator {
+        let (applied, status, heard) =
+            (self.state.clone(), self.status.clone(), Arc::clone(&self.heard));
+        Authenticator::new(move || {
+            let state = Arc::clone(&applied.borrow().state);
+            let status = status.borrow();
+            let learners =
+                state.departed().map(|it| it.id).filter(|id| status.learners.contains(id));
+            let removed = |id: &NodeId| *id < state.next_id() && state.member(*id).is_none();
+            let departing = status.voters.iter().copied().filter(removed).chain(learners).collect();
+            let may_lead = |it: &Member| it.is_director() || status.voters.contains(&it.id);
+            let up_to_date = if status.leading {
+                // A sole voter cannot know whether its disk was restored.
+                status.backed && status.voters.len() > 1
+            } else {
+                raw_now().since(Mono(heard.load(Ordering::Relaxed))) < LEADER_SILENCE
+                    && status.leader.and_then(|id| state.member(id)).is_some_and(may_lead)
+            };
+            let (own, voters, leader) = (status.id, status.voters.clone(), status.leader);
+            FleetView { own, epoch, state, voters, departing, leader, up_to_date }
+        })
+    }
+
     async fn write(&self, write: Write) -> bool {
+        self.query(|reply| Job::Write(write, reply)).await == Some(true)
+    }
+
+    async fn query<T>(&self, job: impl FnOnce(oneshot::Sender<T>) -> Job) -> Option<T> {
         if self.fault().is_some() {
-            return false;
+            return None;
         }
         let (reply, answer) = oneshot::channel();
-        self.inbox.put(Job::Write(write, reply));
-        tokio::time::timeout(PATIENCE, answer).await == Ok(Ok(true))
+        self.inbox.put(job(reply));
+        tokio::time::timeout(PATIENCE, answer).await.ok()?.ok()
     }
 
     /// Takes the messages of one batch that a peer sent. Drops them if the raft thread is far behind: they are sent again.
@@ -196,7 +268,7 @@ impl RaftHandle {
         self.inbox.put(Job::Priority(priority));
     }
 
-    /// Counts messages from leaders. If it stands still for some time, this node hears no leader.
+    /// Increases with messages from leaders. If it stands still for some time, this node hears no leader.
     #[must_use]
     pub fn leader_heard(&self) -> u64 {
         self.heard.load(Ordering::Relaxed)

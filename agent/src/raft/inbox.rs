@@ -9,6 +9,7 @@ use std::sync::mpsc;
 use lvsmesh_core::command::Outcome;
 use lvsmesh_core::membership::Change;
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::sole_voter::{LogPosition, Objection};
 use raft::eraftpb::Message;
 use tokio::sync::oneshot;
 
@@ -45,11 +46,25 @@ pub enum Directive {
 pub(super) enum Job {
     Messages(Vec<Message>),
     Directive(Directive),
-    Propose { request: u64, data: Vec<u8>, reply: oneshot::Sender<Result<Outcome, ProposeError>> },
-    Change { request: u64, change: Change, reply: oneshot::Sender<Result<(), ProposeError>> },
+    Propose {
+        request: u64,
+        data: Vec<u8>,
+        reply: oneshot::Sender<Result<Outcome, ProposeError>>,
+    },
+    Change {
+        request: u64,
+        change: Change,
+        reply: oneshot::Sender<Result<(), ProposeError>>,
+    },
     Write(Write, oneshot::Sender<bool>),
     Priority(i64),
     Unreachable(NodeId),
+    Position(oneshot::Sender<LogPosition>),
+    /// Another director asks for consent.
+    Consent(NodeId, LogPosition, oneshot::Sender<Result<(), Objection>>),
+    /// The others have consented to a log that ended there.
+    LeadAlone(LogPosition),
+    StopCampaigning,
     Retire,
     Stop,
 }
@@ -59,6 +74,7 @@ pub(super) enum Job {
 pub(super) enum Write {
     Sync,
     Exclude(NodeId),
+    ForceSoleVoter(NodeId),
 }
 
 /// The sending end.

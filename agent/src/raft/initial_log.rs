@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use lvsmesh_core::command::Candidate;
+use lvsmesh_core::fleet_id::FleetId;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::pki::join_tokens::JoinTokens;
 use lvsmesh_core::state::{Inconsistent, Parts, State};
@@ -10,6 +11,7 @@ use lvsmesh_proto::convert;
 use raft::eraftpb::{ConfState, Snapshot};
 
 use super::storage::{FIRST_INDEX, FIRST_TERM, LogStore, RedbStore, StoreError};
+use crate::node::identity::random_bits;
 
 /// The id of a fleet's first node.
 pub const FIRST_NODE: NodeId = NodeId(1);
@@ -26,8 +28,16 @@ pub fn found(
     first: Candidate,
     doors: JoinTokens,
 ) -> Result<(), StoreError> {
+    let random = random_bits().map_err(|error| StoreError::Io {
+        action: "generate the fleet ID for",
+        path: log.to_owned(),
+        source: error.into(),
+    })?;
+    let state = State::init(fleet, first)
+        .with_doors(doors)
+        .with_fleet_id(Some(FleetId::for_new_fleet(random)));
     super::clear_regressed(log);
-    found_as(&mut RedbStore::open(log)?, State::init(fleet, first).with_doors(doors))
+    found_as(&mut RedbStore::open(log)?, state)
 }
 
 /// The state that a joining node starts with: the members and nothing else. The node needs their addresses to answer the leader, before the leader has

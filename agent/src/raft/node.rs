@@ -22,8 +22,10 @@ mod message_kind;
 mod pending_proposals;
 mod replay;
 mod slow_vote_handling;
+mod sole_voter;
 #[cfg(test)]
 mod tests;
+mod view;
 mod vote_withholding;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +43,7 @@ pub(crate) use self::replay::unreadable;
 use super::status::RaftStatus;
 use super::storage::{Batch, LogStore, StoreError};
 pub use inputs_and_effects::{Committed, NodeEffect, NodeInput, Refusal, TICK_MS};
+pub(crate) use message_kind::has_leader_message;
 use message_kind::{is_for_peers, is_from_leader, is_vote_request};
 use pending_proposals::{Kind, Pending};
 use vote_withholding::{Gate, Step};
@@ -110,6 +113,16 @@ pub struct Node<S: LogStore> {
     given_up: bool,
     /// The leader has shown that the log lacks entries that this node had acknowledged.
     regressed: bool,
+    /// The fleet's other directors, if this node is one.
+    other_directors: BTreeSet<NodeId>,
+    /// As the only voter, it may elect itself.
+    may_lead_alone: bool,
+    /// Its agent is stopping.
+    stopping: bool,
+    /// Followers that acknowledged entries that this node lacks, with the term in which it led.
+    ahead: BTreeMap<NodeId, u64>,
+    /// The highest commit index that a leader has sent.
+    leader_commit: u64,
     on_failure: OnFailure,
 }
 
@@ -165,6 +178,11 @@ impl<S: LogStore> Node<S> {
             wrote: false,
             given_up: false,
             regressed: false,
+            other_directors: BTreeSet::new(),
+            may_lead_alone: false,
+            stopping: false,
+            ahead: BTreeMap::new(),
+            leader_commit: 0,
             on_failure: Box::new(|_| false),
         };
         node.flush(&mut effects)?;
@@ -201,6 +219,7 @@ impl<S: LogStore> Node<S> {
             NodeInput::Drop(ticket) => self.gate.drop(ticket),
             NodeInput::StepDown { term } => self.step_down(term),
             NodeInput::HandOver { term, to } => self.hand_over(term, to),
+            NodeInput::SetPriority(_) if self.stopping => {}
             NodeInput::SetPriority(priority) => self.raw.set_priority(priority),
             NodeInput::Snapshot { index, data, keep } => self.snapshot = Some((index, data, keep)),
             NodeInput::Committed { index, term } => {
@@ -257,6 +276,20 @@ impl<S: LogStore> Node<S> {
         self.save(Batch::default()).inspect_err(|_| self.given_up = true)
     }
 
+    /// From now on this node never campaigns, and its priority is no reason to refuse a vote.
+    pub fn stop_campaigning(&mut self) {
+        self.stopping = true;
+        self.raw.set_priority(i64::MIN);
+        if matches!(self.raw.raft.state, StateRole::PreCandidate | StateRole::Candidate) {
+            self.step_down(self.raw.raft.term);
+        }
+    }
+
+    /// Whether a live leader is still sending committed entries that this node has not applied.
+    pub(super) fn is_catching_up(&self) -> bool {
+        self.view.applied < self.leader_commit && self.ticks < self.heard + BACKED_TICKS
+    }
+
     /// The newest view.
     #[must_use]
     pub fn view(&self) -> &RaftStatus {
@@ -297,7 +330,7 @@ impl<S: LogStore> Node<S> {
 
     fn message(&mut self, message: Message, effects: &mut Vec<NodeEffect>) {
         // A kind of a later version reads as `MsgHup` here, which is not for peers either; `get_msg_type` would panic.
-        if message.to != self.id.0 || !is_for_peers(message.msg_type()) {
+        if message.to != self.id.0 || !is_for_peers(message.msg_type()) || self.ignores(&message) {
             return;
         }
         match vote_withholding::asks_for(&self.raw, &message) {
@@ -319,13 +352,25 @@ impl<S: LogStore> Node<S> {
         self.regressed |= kind == MessageType::MsgHeartbeat && message.commit > self.last_log().1;
         let rival = kind == MessageType::MsgRequestPreVote
             && self.truce.delays(self.ticks, from, &self.raw.raft);
-        if self.regressed || rival {
+        if self.regressed || rival || self.ignores(&message) {
             return;
+        }
+        let acknowledges = kind == MessageType::MsgAppendResponse && !message.reject;
+        if acknowledges
+            && self.leads()
+            && term == self.raw.raft.term
+            && message.index > self.last_log().1
+        {
+            self.ahead.insert(NodeId(from), term);
+            return;
+        }
+        if kind == MessageType::MsgAppend {
+            self.leader_commit = self.leader_commit.max(message.commit);
         }
         let unanswered = slow_vote_handling::is_unanswered(&self.raw.raft, &message);
         if self.raw.raft.prs().get(from).is_some() {
             self.answered.insert(from, self.ticks);
-            if kind == MessageType::MsgAppendResponse && !message.reject {
+            if acknowledges {
                 self.truce.acknowledged(self.ticks, from, message.index);
             }
         }
@@ -374,7 +419,7 @@ impl<S: LogStore> Node<S> {
     /// Campaigns once the lease permits it.
     fn campaign_through_gate(&mut self, effects: &mut Vec<NodeEffect>) {
         let raft = &self.raw.raft;
-        if !raft.promotable() || matches!(raft.state, StateRole::Leader | StateRole::Candidate) {
+        if !self.may_campaign() || matches!(raft.state, StateRole::Leader | StateRole::Candidate) {
             return;
         }
         let (term, binding) = (raft.term + 1, raft.prs().is_singleton());
@@ -405,8 +450,7 @@ impl<S: LogStore> Node<S> {
     }
 
     fn hup(&mut self) {
-        // raft-rs checks this only for campaigns of its own timer.
-        if self.raw.raft.promotable()
+        if self.may_campaign()
             && let Err(error) = self.raw.campaign()
         {
             tracing::debug!(%error, "Raft election not started");
@@ -542,6 +586,7 @@ impl<S: LogStore> Node<S> {
         if !self.raw.mut_store().take_wanted().is_empty() {
             effects.push(NodeEffect::SnapshotWanted);
         }
+        self.update_sole_voter();
         self.publish(effects);
         Ok(())
     }
@@ -650,6 +695,10 @@ impl<S: LogStore> Node<S> {
             }
         }
         self.raw.advance_apply_to(last);
+        // A node can be elected with its own demotion in its log, and raft-rs would let it go on leading.
+        if self.leads() && !self.raw.raft.promotable() {
+            self.leaving = Some(self.raw.raft.term);
+        }
         self.unsaved_since.get_or_insert(self.ticks);
         Ok(())
     }
@@ -736,59 +785,6 @@ impl<S: LogStore> Node<S> {
                 self.snapshots.insert(message.to, self.ticks + patience);
             }
             effects.push(NodeEffect::Send(message));
-        }
-    }
-
-    fn publish(&mut self, effects: &mut Vec<NodeEffect>) {
-        let raft = &self.raw.raft;
-        let seen = Some((
-            raft.state,
-            raft.term,
-            raft.leader_id,
-            raft.raft_log.committed,
-            raft.raft_log.applied(),
-            self.configurations,
-        ));
-        if self.seen == seen {
-            return;
-        }
-        self.seen = seen;
-        let view = self.current_view();
-        if view != self.view {
-            self.view = view.clone();
-            effects.push(NodeEffect::View(view));
-        }
-    }
-
-    fn current_view(&self) -> RaftStatus {
-        let raft = &self.raw.raft;
-        let leading = self.leads();
-        let prs = raft.prs();
-        let nodes = |ids: Vec<u64>| -> BTreeSet<NodeId> { ids.into_iter().map(NodeId).collect() };
-        let conf = prs.conf().to_conf_state();
-        let voters = nodes([conf.voters, conf.voters_outgoing].concat());
-        let learners = nodes(conf.learners);
-        let heard: BTreeSet<NodeId> =
-            voters.union(&learners).copied().filter(|id| leading && self.is_heard(*id)).collect();
-        let backing = voters.intersection(&heard).count();
-        RaftStatus {
-            id: self.id,
-            term: raft.term,
-            leader: self.leader(),
-            leading,
-            settled: leading && raft.commit_to_current_term(),
-            backed: leading && backing > voters.len() / 2,
-            heard,
-            voters,
-            learners,
-            commit: raft.raft_log.committed,
-            applied: raft.raft_log.applied(),
-            fault: None,
-            matched: if leading {
-                prs.iter().map(|(id, progress)| (NodeId(*id), progress.matched)).collect()
-            } else {
-                BTreeMap::new()
-            },
         }
     }
 }

@@ -78,6 +78,10 @@ impl Machine {
         }
     }
 
+    pub(super) const fn state(&self) -> &State {
+        &self.state
+    }
+
     /// A copy for readers. It shares the documents, so it is cheap.
     pub(super) fn published(&self) -> Applied {
         Applied {

@@ -63,6 +63,10 @@ pub struct RaftStatus {
     pub heard: BTreeSet<NodeId>,
     /// On the leader: how far each node's log is known to match.
     pub matched: BTreeMap<NodeId, u64>,
+    /// On the leader: followers that have committed entries that it lacks.
+    pub ahead: BTreeSet<NodeId>,
+    /// Directors whose consent this sole voter needs before it campaigns.
+    pub awaited: BTreeSet<NodeId>,
 }
 
 impl RaftStatus {
@@ -70,6 +74,12 @@ impl RaftStatus {
     #[must_use]
     pub fn is_led(&self) -> bool {
         self.leader.is_some() && (!self.leading || self.backed)
+    }
+
+    /// The voters as the lease counts them. A sole voter without consent is no majority, and `no_quorum` applies.
+    #[must_use]
+    pub fn lease_voters(&self) -> BTreeSet<NodeId> {
+        &self.voters | &self.awaited
     }
 
     /// Whether this node votes.

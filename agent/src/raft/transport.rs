@@ -24,11 +24,11 @@ use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
-use tonic::transport::Channel;
 
 use super::driver::Outbound;
 use super::handle::RaftHandle;
 use super::status::RaftStatus;
+use crate::transport::authenticator::{Callee, PeerChannel};
 use crate::transport::channels::reason;
 use crate::transport::dial::Connector;
 use crate::transport::trailers::NO_MEMBER;
@@ -136,7 +136,8 @@ impl Outbound for Outbox {
 
 impl Transport {
     /// Follows the members of the applied state until `shutdown` is cancelled.
-    pub async fn run(self, raft: RaftHandle, shutdown: CancellationToken) {
+    pub async fn run(mut self, raft: RaftHandle, shutdown: CancellationToken) {
+        self.connector = self.connector.with_authenticator(raft.authenticator(self.origin.epoch));
         let mut links: BTreeMap<NodeId, Link> = BTreeMap::new();
         let (mut state, mut status) = (raft.state.clone(), raft.status.clone());
         let mut introduced = raft.introduced();
@@ -218,7 +219,9 @@ impl Transport {
                 let stream = Stream {
                     origin: self.origin.clone(),
                     peer: *peer,
-                    channel: self.connector.channel(*address),
+                    channel: self
+                        .connector
+                        .peer_channel(Callee { address: *address, node: Some(*peer) }),
                     queue,
                     raft: raft.clone(),
                 };
@@ -231,7 +234,7 @@ impl Transport {
 struct Stream {
     origin: Origin,
     peer: NodeId,
-    channel: Channel,
+    channel: PeerChannel,
     queue: mpsc::Receiver<Vec<u8>>,
     raft: RaftHandle,
 }

@@ -44,7 +44,13 @@ async fn call(fleet: &FleetHandle, request: RouteReports) -> Option<ReportRoutes
         return accept(fleet, request).await.ok();
     }
     let address = fleet.applied().member(leader)?.grpc;
-    fleet.channels.peer(address).report_routes(request).await.ok().map(tonic::Response::into_inner)
+    fleet
+        .channels
+        .peer_client(address)
+        .report_routes(request)
+        .await
+        .ok()
+        .map(tonic::Response::into_inner)
 }
 
 /// On the leader: commits what is new.

@@ -307,6 +307,7 @@ pub(super) fn identity(config: &Config, answer: &JoinResponse) -> Result<Identit
 pub(super) fn seed(answer: JoinResponse) -> Result<State, String> {
     let members = answer.members.into_iter().map(Member::try_from).collect::<Result<_, _>>();
     initial_log::seed(&answer.fleet, members.map_err(|error| chain(&error))?)
+        .map(|seed| seed.with_fleet_id(answer.fleet_id.parse().ok()))
         .map_err(|error| chain(&error))
 }
 

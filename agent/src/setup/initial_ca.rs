@@ -41,7 +41,8 @@ pub(super) fn found(
     let key = KeyPair::generate().map_err(IssueError::Sign)?;
     let request = Request::read(&Request::write(&key)?)?;
     let subject = Subject { fleet, name: &config.name };
-    let certificate = issuer.sign(&request, subject, config.certificate_lifetime)?;
+    let certificate =
+        issuer.sign_node(&request, subject, Some(FIRST_NODE), config.certificate_lifetime)?;
     let authority = issuer.certificate().to_owned();
     keys.store(&key, &CertificateBundle { certificate, authority })?;
     let pin = issuer.pin();

@@ -21,6 +21,7 @@ use crate::node::owned_kernel_objects::OwnerRecord;
 use crate::pki::key_store::KeyStore;
 use crate::raft::storage::{RedbStore, StoreError};
 use crate::reconcile;
+use crate::transport::authenticator::Authenticator;
 use crate::transport::channels::{Channels, one_line, reason};
 use crate::transport::dial::Connector;
 use crate::transport::trailers;
@@ -60,8 +61,8 @@ async fn clear(
     fault: &str,
 ) -> Result<Option<RedbStore>, BootstrapError> {
     // An agent that runs here is found below, and a log that cannot be read does not say whom to tell.
-    if let Ok(findings) = recover::inspect(config) {
-        tell(config, insecure, &findings, fault).await;
+    if let Ok((findings, peers)) = recover::inspect_for_calls(config) {
+        tell(config, insecure, &findings, peers, fault).await;
     }
     let log = match RedbStore::open(&log_path(&config.data_dir)) {
         Ok(log) => Some(log),
@@ -93,8 +94,15 @@ async fn clear(
     Ok(log)
 }
 
-/// Tells the first member that answers that this machine is no real server any more. Directors send it nothing from then on.
-async fn tell(config: &Config, insecure: bool, findings: &Findings, fault: &str) {
+/// Tells the first director that answers that this machine is no real server any more. Directors send it nothing from
+/// then on.
+async fn tell(
+    config: &Config,
+    insecure: bool,
+    findings: &Findings,
+    peers: Authenticator,
+    fault: &str,
+) {
     let serves =
         |member: &&lvsmesh_core::model::Member| member.id == findings.id && member.is_real_server();
     if !findings.members.iter().any(|member| serves(&member)) {
@@ -104,7 +112,7 @@ async fn tell(config: &Config, insecure: bool, findings: &Findings, fault: &str)
         config,
         insecure || (config.tls.is_none() && !KeyStore::are_there(&config.data_dir)),
     ) {
-        Ok(credentials) => Connector::new(credentials),
+        Ok(credentials) => Connector::new(credentials).with_authenticator(peers),
         Err(error) => {
             tracing::warn!(%error, "cannot notify the fleet that this real server is out of service");
             return;
@@ -114,12 +122,14 @@ async fn tell(config: &Config, insecure: bool, findings: &Findings, fault: &str)
     let fault = Some(fault.to_owned());
     let readiness = Readiness { node: findings.id, digest: 0, fault, items: None };
     let mut failures = Vec::new();
-    for member in findings.members.iter().filter(|member| member.id != findings.id) {
+    for member in
+        findings.members.iter().filter(|member| member.id != findings.id && member.is_director())
+    {
         let message =
             ReportRequest { readiness: Some((&readiness).into()), traceparent: String::new() };
         let mut request = Request::new(message);
         request.set_timeout(PATIENCE);
-        match channels.peer(member.grpc).report(request).await {
+        match channels.peer_client(member).report(request).await {
             Ok(_) => {
                 sleep(SETTLE).await;
                 return;

@@ -27,6 +27,7 @@ use super::bootstrap::log_path;
 use crate::config::Config;
 use crate::node::identity::{Identity, IdentityError, random_key};
 use crate::raft::storage::{Batch, LogStore, RedbStore, StoreError};
+use crate::transport::authenticator::Authenticator;
 use crate::transport::lease_hmac::LeaseKey;
 
 /// Added to the term by a new epoch. More elections than the old fleet can have held without this node.
@@ -257,6 +258,14 @@ pub fn inspect(config: &Config) -> Result<Findings, RecoverError> {
 /// As [`inspect`].
 pub fn last_state(config: &Config) -> Result<(NodeId, State), RecoverError> {
     Disk::read(config).map(|disk| (disk.identity.id, disk.state))
+}
+
+/// As [`inspect`], with what this node needs to call other members while its agent is stopped.
+pub(super) fn inspect_for_calls(
+    config: &Config,
+) -> Result<(Findings, Authenticator), RecoverError> {
+    let Disk { identity, state, findings, .. } = Disk::read(config)?;
+    Ok((findings, Authenticator::offline(identity.id, identity.epoch, state)))
 }
 
 /// Makes this machine the only node of its fleet, in a new epoch. Its log becomes one snapshot of everything that it has, and it becomes the only voter.

@@ -12,6 +12,7 @@ use crate::config::Config;
 use crate::node::identity::Identity;
 use crate::pki::join_token::JoinToken;
 use crate::raft::is_regressed;
+use crate::transport::authenticator::Authenticator;
 use crate::transport::channels::Channels;
 use crate::transport::dial::Connector;
 
@@ -22,7 +23,7 @@ pub(crate) async fn identity(config: &Config, insecure: bool) -> Result<Identity
         return Ok(old);
     }
     let failed = |reason| BootstrapError::Rejoin { path, reason };
-    let findings = match recover::inspect(config) {
+    let (findings, peers) = match recover::inspect_for_calls(config) {
         Ok(findings) => findings,
         Err(error) => return Err(failed(chain(&error))),
     };
@@ -31,7 +32,7 @@ pub(crate) async fn identity(config: &Config, insecure: bool) -> Result<Identity
     });
     let mut reasons = Vec::new();
     for member in may_lead {
-        match through(member.grpc, config, insecure).await {
+        match through(member.grpc, peers.clone(), config, insecure).await {
             Ok(new) => {
                 tracing::warn!(old = %old.id, new = %new.id, "the Raft log had lost entries; this node rejoined under a new ID");
                 return Ok(new);
@@ -44,11 +45,13 @@ pub(crate) async fn identity(config: &Config, insecure: bool) -> Result<Identity
 
 async fn through(
     address: SocketAddr,
+    peers: Authenticator,
     config: &Config,
     insecure: bool,
 ) -> Result<Identity, BootstrapError> {
     let credentials = bootstrap::credentials(config, insecure)?;
-    let mut agent = Channels::new(Connector::new(credentials).for_joining()).peer(address);
+    let connector = Connector::new(credentials).with_authenticator(peers).for_joining();
+    let mut agent = Channels::new(connector).peer_client(address);
     let request = RejoinRequest { name: config.name.clone() };
     let token = answer(address, request, async |request| agent.rejoin(request).await).await?.token;
     let mut machine = Machine::from(config.clone());

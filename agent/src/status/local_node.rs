@@ -92,12 +92,15 @@ impl LocalStatus for LocalNode {
         let member = applied.member(self.identity.id);
         let unheard = self.listeners.unheard(&applied, self.identity.id);
         let unheard: Vec<String> = unheard.iter().map(door).collect();
+        let faults = self.observer.faults.borrow().lines();
+        let stopping = self.raft.is_stopping().then(|| "its agent is stopping".to_owned());
         let node = v1::NodeStatus {
             reachable: true,
             revision: applied.revision(),
             converged: report.converged_on(&applied),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             warnings: [
+                faults.clone(),
                 log.iter().map(|fault| failed_log(fault)).collect(),
                 local.into_iter().collect(),
                 unserved,
@@ -116,6 +119,7 @@ impl LocalStatus for LocalNode {
             ]
             .concat(),
             foreign: report.foreign.iter().map(listing).collect(),
+            faults,
             drift_repaired: report.drift_repaired,
             last_drift: report.last_drift,
             operations: report.operations,
@@ -143,8 +147,8 @@ impl LocalStatus for LocalNode {
                 .collect(),
             raft_term: status.term,
             raft_leader: status.leader.map_or(0, |id| id.0),
-            eligible: report.ineligible.is_none() && log.is_none(),
-            ineligible_reason: log.or(report.ineligible).unwrap_or_default(),
+            eligible: report.ineligible.is_none() && log.is_none() && stopping.is_none(),
+            ineligible_reason: log.or(report.ineligible).or(stopping).unwrap_or_default(),
             commit: status.commit,
             applied: status.applied,
             incarnation: self.incarnation,

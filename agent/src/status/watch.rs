@@ -8,7 +8,7 @@ use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1::{Revision, StatusResponse};
 use tokio::sync::{Mutex, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use tonic::{Request, Status};
 
 use super::{cast_out, discount_outdated, fleet_status};
@@ -17,7 +17,7 @@ use crate::fleet::drains_and_overrides::served;
 use crate::fleet::handle::FleetHandle;
 use crate::raft::Applied;
 use crate::tls::fingerprint::{Fingerprint, fingerprint_of};
-use crate::tls::peer_identity::{Caller, PeerKind};
+use crate::tls::peer_identity::{Caller, PeerKind, has_expired};
 
 /// How often the status is looked up for the clients of `Watch`.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -78,7 +78,23 @@ pub(crate) fn withdrawn<T>(
     let certificates = request.peer_certs();
     let leaf = certificates.as_ref().and_then(|chain| chain.first());
     let key = leaf.and_then(|leaf| fingerprint_of(leaf));
-    removed(caller, key, fleet.raft.state.clone())
+    let is_operator =
+        matches!(&caller, Some(Caller::Certified(peer)) if peer.kind != PeerKind::Node);
+    let expiring = leaf.filter(|_| is_operator).cloned();
+    let expired = async move {
+        let Some(leaf) = expiring else { return std::future::pending().await };
+        // The wall clock can be set at any time.
+        while !has_expired(&leaf, unix_ms()) {
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+    let removed = removed(caller, key, fleet.raft.state.clone());
+    async move {
+        tokio::select! {
+            () = removed => {}
+            () = expired => {}
+        }
+    }
 }
 
 /// Returns when the caller's node is no member any more, or the fleet has withdrawn the operator's certificate with that key; for any other caller, never.
@@ -88,8 +104,10 @@ async fn removed(
     mut state: watch::Receiver<Applied>,
 ) {
     if let Some(Caller::Certified(peer)) = caller {
+        // A node that rejoins under its name gets another ID.
+        let id = state.borrow().state.member_by_name(&peer.name).map(|member| member.id);
         let is_gone = |now: &Applied| match peer.kind {
-            PeerKind::Node => now.state.member_by_name(&peer.name).is_none(),
+            PeerKind::Node => id.and_then(|id| now.state.member(id)).is_none(),
             PeerKind::Operator(_) => {
                 let known = key.and_then(|key| now.state.operators().of_key(&key));
                 !now.state.doors().are_unused() && known.is_none()

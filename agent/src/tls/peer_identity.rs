@@ -2,9 +2,13 @@
 
 use std::fmt;
 
+use lvsmesh_core::model::NodeId;
+use lvsmesh_core::peer_identity::NodeCertificate;
 use lvsmesh_core::pki::operators::OperatorRole;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
+
+use super::fingerprint::fingerprint_of;
 
 /// The DNS name in every node's certificate. Nodes are reached by address, and addresses change; this says only "an agent of lvsmesh", and the
 /// fleet's own certificate authority says of which fleet.
@@ -12,6 +16,9 @@ pub const SERVER_NAME: &str = "lvsmesh";
 
 /// Before the role of an operator, in a URI of its own: versions that know no roles pass it over and still read the name.
 const ROLE: &str = "lvsmesh:role/";
+/// Before a node's ID, in a URI of its own, which earlier releases ignore.
+pub(crate) const NODE_ID: &str = "lvsmesh:id/";
+
 /// What begins a URI that is meant for lvsmesh.
 const OURS: &str = "lvsmesh:";
 
@@ -166,6 +173,22 @@ impl Peer {
         let complete = parts.next().is_none() && !fleet.is_empty() && !name.is_empty();
         complete.then(|| Self { fleet: fleet.to_owned(), kind, name: name.to_owned() })
     }
+}
+
+/// What identifies the node that `der` was issued to.
+pub(crate) fn node_certificate(peer: &Peer, der: &[u8]) -> NodeCertificate {
+    let node = names(der).unwrap_or_default().iter().find_map(|name| match name {
+        San::Uri(uri) => uri.strip_prefix(NODE_ID)?.parse().ok().map(NodeId),
+        San::Dns(_) => None,
+    });
+    NodeCertificate { name: peer.name.clone(), key: fingerprint_of(der).unwrap_or_default(), node }
+}
+
+/// Whether the certificate has expired by that time, in milliseconds since 1970.
+pub(crate) fn has_expired(der: &[u8], unix_ms: u64) -> bool {
+    let last =
+        X509Certificate::from_der(der).map_or(0, |(_, it)| it.validity().not_after.timestamp());
+    i128::from(unix_ms / 1000) > i128::from(last)
 }
 
 /// Whether the URI is meant to say a role. One that is misspelt is refused, and not passed over: without a role, its owner could do everything.

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tonic::transport::Channel;
 
+use super::authenticator::{Callee, PeerChannel};
 use super::dial::Connector;
 use super::trailers::REASON;
 
@@ -20,11 +21,11 @@ const IDLE: Duration = Duration::from_secs(20);
 /// Longest answer: an IPVS table of a hundred thousand real servers with their counters has about 15 MiB.
 const LONGEST_ANSWER: usize = 64 << 20;
 
-/// One channel for each address that was asked for.
+/// One channel for each callee that was asked for.
 #[derive(Clone, Debug)]
 pub struct Channels {
     connector: Connector,
-    channels: Arc<Mutex<BTreeMap<SocketAddr, (Channel, Instant)>>>,
+    channels: Arc<Mutex<BTreeMap<Callee, (PeerChannel, Instant)>>>,
 }
 
 impl Channels {
@@ -34,24 +35,36 @@ impl Channels {
         Self { connector, channels: Arc::default() }
     }
 
-    /// What operators may ask the agent there.
+    /// What operators may ask the agent there. The calls carry no node identity.
     #[must_use]
     pub fn control(&self, address: SocketAddr) -> ControlClient<Channel> {
-        ControlClient::new(self.channel(address)).max_decoding_message_size(LONGEST_ANSWER)
+        ControlClient::new(self.channel(address.into()).channel)
+            .max_decoding_message_size(LONGEST_ANSWER)
     }
 
-    /// What agents may ask the agent there.
+    /// The `Peer` calls that need no membership: joining, and renewing a certificate.
     #[must_use]
     pub fn peer(&self, address: SocketAddr) -> PeerClient<Channel> {
-        PeerClient::new(self.channel(address)).max_decoding_message_size(LONGEST_ANSWER)
+        PeerClient::new(self.channel(address.into()).channel)
+            .max_decoding_message_size(LONGEST_ANSWER)
     }
 
-    fn channel(&self, address: SocketAddr) -> Channel {
+    /// For forwarding an operator's call to another member.
+    pub(crate) fn control_client(&self, callee: impl Into<Callee>) -> ControlClient<PeerChannel> {
+        ControlClient::new(self.channel(callee.into())).max_decoding_message_size(LONGEST_ANSWER)
+    }
+
+    /// For calls between members.
+    pub(crate) fn peer_client(&self, callee: impl Into<Callee>) -> PeerClient<PeerChannel> {
+        PeerClient::new(self.channel(callee.into())).max_decoding_message_size(LONGEST_ANSWER)
+    }
+
+    fn channel(&self, callee: Callee) -> PeerChannel {
         // Nothing panics between two changes of the map.
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
         let (channel, used) = channels
-            .entry(address)
-            .or_insert_with(|| (self.connector.channel(address), Instant::now()));
+            .entry(callee)
+            .or_insert_with(|| (self.connector.peer_channel(callee), Instant::now()));
         *used = Instant::now();
         channel.clone()
     }

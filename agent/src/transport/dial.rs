@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use lvsmesh_core::peer_identity::SECOND_INIT;
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig};
 use tokio::net::TcpStream;
@@ -15,6 +16,7 @@ use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
+use super::authenticator::{Authenticator, Callee, PeerChannel};
 use crate::tls::credentials::{Credentials, SERVER_NAME};
 
 /// A peer that does not finish the TCP handshake, or after it the TLS handshake, within this is unreachable.
@@ -31,6 +33,7 @@ pub const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Connector {
     shown: ClientAuth,
     joining: bool,
+    authenticator: Option<Authenticator>,
 }
 
 /// How this end of a connection authenticates.
@@ -52,13 +55,14 @@ impl Connector {
         Self {
             shown: credentials.map_or(ClientAuth::Nothing, ClientAuth::Certificate),
             joining: false,
+            authenticator: None,
         }
     }
 
     /// Channels of a machine without a certificate, which trusts whom that says: see [`crate::pki::anonymous_client`].
     #[must_use]
     pub const fn stranger(config: Arc<ClientConfig>) -> Self {
-        Self { shown: ClientAuth::Stranger(config), joining: false }
+        Self { shown: ClientAuth::Stranger(config), joining: false, authenticator: None }
     }
 
     /// Makes its channels wait [`JOIN_TIMEOUT`] for a busy agent.
@@ -68,9 +72,27 @@ impl Connector {
         self
     }
 
+    /// For a member of a fleet: both ends of its channels are identified.
+    pub(crate) fn with_authenticator(self, authenticator: Authenticator) -> Self {
+        Self { authenticator: Some(authenticator), ..self }
+    }
+
+    /// As [`Self::channel`], to another member.
+    pub(crate) fn peer_channel(&self, callee: Callee) -> PeerChannel {
+        PeerChannel {
+            channel: self.connect(callee),
+            authenticator: self.authenticator.clone(),
+            expected: callee.node,
+        }
+    }
+
     /// A channel that connects when it is first used, and again whenever it was lost. Must be called inside a tokio runtime.
     #[must_use]
     pub fn channel(&self, addr: SocketAddr) -> Channel {
+        self.connect(addr.into())
+    }
+
+    fn connect(&self, Callee { address: addr, node }: Callee) -> Channel {
         let uri = |scheme| {
             format!("{scheme}://{addr}").parse::<Uri>().expect("a socket address makes a URI")
         };
@@ -87,17 +109,36 @@ impl Connector {
         if matches!(self.shown, ClientAuth::Nothing) {
             return endpoint.connect_timeout(handshake).connect_lazy();
         }
-        let shown = self.shown.clone();
+        let (shown, authenticator) = (self.shown.clone(), self.authenticator.clone());
         let connect = service_fn(move |_: Uri| {
             let config = match &shown {
                 ClientAuth::Certificate(credentials) => Ok(credentials.client()),
                 ClientAuth::Stranger(config) => Ok(Arc::clone(config)),
                 ClientAuth::Nothing => Err(io::Error::other("TLS is not configured")),
             };
-            async move { shake_hands(config?, addr, handshake).await.map(TokioIo::new) }
+            let authenticator = authenticator.clone();
+            async move {
+                let connected = shake_hands(config?, addr, handshake).await;
+                let Some(authenticator) = authenticator else { return connected.map(TokioIo::new) };
+                let stream = connected.map_err(explain_other_ca)?;
+                let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+                authenticator
+                    .check_server(node, leaf.map_or(&[], |leaf| leaf))
+                    .map_err(io::Error::other)?;
+                Ok(TokioIo::new(stream))
+            }
         });
         endpoint.origin(uri("https")).connect_with_connector_lazy(connect)
     }
+}
+
+fn explain_other_ca(error: io::Error) -> io::Error {
+    if !is_by_another_authority(&error) {
+        return error;
+    }
+    io::Error::other(format!(
+        "{error}; it has another CA, so it may belong to another fleet: {SECOND_INIT}"
+    ))
 }
 
 /// Whether that is why there is no connection: the other end's certificate is by an authority that this end does not trust.

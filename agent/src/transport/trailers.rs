@@ -22,3 +22,5 @@ pub const NO_MEMBER: &str = "no-member";
 pub const TOKEN: &str = "token";
 /// The value of [`REASON`] when the log of the agent that was asked has failed, and it takes no part.
 pub const NO_LOG: &str = "no-log";
+/// The value of [`REASON`] when an agent's call reached another node or fleet than it was meant for.
+pub(crate) const WRONG_NODE: &str = "wrong-node";

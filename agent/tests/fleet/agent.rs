@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use lvsmesh_proto::internal::v1::peer_client::PeerClient;
 use lvsmesh_proto::internal::v1::{SelfRequest, SelfResponse};
 use lvsmesh_proto::v1::control_client::ControlClient;
-use lvsmesh_proto::v1::{StatusRequest, StatusResponse};
+use lvsmesh_proto::v1::{StatusRequest, StatusResponse, VersionRequest};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use rcgen::string::Ia5String;
@@ -19,6 +19,8 @@ use tokio::net::{TcpStream, UnixDatagram};
 use tokio::process::{Child, Command};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
+use tonic::Request;
+use tonic::metadata::MetadataMap;
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
 use crate::PATIENCE;
@@ -269,7 +271,8 @@ impl Agent {
         command
     }
 
-    async fn succeed(&self, arguments: &[&str]) {
+    /// Returns its standard error.
+    pub(crate) async fn succeed(&self, arguments: &[&str]) -> String {
         let mut command = self.command(arguments);
         if self.client.is_none() && !self.own {
             command.arg("--insecure");
@@ -277,6 +280,7 @@ impl Agent {
         let output = timeout(PATIENCE, command.output()).await.unwrap().unwrap();
         let text = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{arguments:?}: {text}");
+        text.into_owned()
     }
 
     pub(crate) async fn join(&self, by: &Self) {
@@ -408,6 +412,28 @@ impl Agent {
         }
     }
 
+    /// The metadata that a call of an agent of its fleet needs.
+    pub(crate) async fn fleet_metadata(&self) -> MetadataMap {
+        const KEY: &str = "lvsmesh-fleet-id";
+        let (response, mut metadata) =
+            (self.local().version(VersionRequest {}).await.unwrap(), MetadataMap::new());
+        metadata.insert(KEY, response.metadata().get(KEY).unwrap().clone());
+        metadata
+    }
+
+    pub(crate) async fn peer_request<T>(&self, message: T) -> Request<T> {
+        Request::from_parts(self.fleet_metadata().await, tonic::Extensions::new(), message)
+    }
+
+    /// Makes this machine, which has not joined yet, use the address of another.
+    pub(crate) fn take_address(&mut self, other: &Self) {
+        let path = self.dir.join("agent.toml");
+        let config = std::fs::read_to_string(&path).unwrap();
+        std::fs::write(path, config.replace(&self.address.to_string(), &other.address.to_string()))
+            .unwrap();
+        self.address = other.address;
+    }
+
     /// The metrics page, with its head.
     pub(crate) async fn metrics(&self) -> String {
         let mut stream = TcpStream::connect((self.address, 7402)).await.unwrap();
@@ -467,5 +493,5 @@ pub(crate) fn control_at(address: Ipv4Addr, client: Option<&Client>) -> ControlC
 pub(crate) async fn own_status(agent: &Agent) -> SelfResponse {
     let client = (agent.own || agent.client.is_some()).then(|| agent.as_client());
     let mut peer = PeerClient::new(channel(agent, client.as_ref()));
-    peer.self_(SelfRequest {}).await.unwrap().into_inner()
+    peer.self_(agent.peer_request(SelfRequest {}).await).await.unwrap().into_inner()
 }

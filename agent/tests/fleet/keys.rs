@@ -258,10 +258,11 @@ async fn a_removed_node_takes_along_a_key_of_the_lease_that_counts_nothing_any_m
         sleep(Duration::from_millis(100)).await;
     }
     assert_eq!(tenure(&one).await, before, "the lease was lost, or has moved");
-    assert_eq!(agent::own_status(&three).await.lease_keys, [1]);
+    let old = std::fs::read_to_string(three.data("identity.toml")).unwrap();
+    assert!(old.contains("lease_key_id = 1") && !old.contains("more_lease_keys"), "{old}");
     let ask = async |client: Client| {
         let mut peer = PeerClient::new(agent::channel(&one, Some(&client)));
-        peer.fetch_lease_key(FetchLeaseKeyRequest { id: 2 }).await
+        peer.fetch_lease_key(one.peer_request(FetchLeaseKeyRequest { id: 2 }).await).await
     };
     let refused = ask(three.as_client()).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");

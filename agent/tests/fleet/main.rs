@@ -6,8 +6,10 @@
 )]
 
 mod agent;
+mod callers;
 mod clients;
 mod disasters;
+mod identity;
 mod keys;
 mod members;
 mod overrides;

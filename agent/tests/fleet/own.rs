@@ -77,7 +77,8 @@ async fn machines_join_with_tokens_and_root_needs_no_certificate() {
     }
     assert!(!three.data("authority").exists());
     let mut peer = PeerClient::new(agent::channel(&one, Some(&three.as_client())));
-    let refused = peer.entrust(EntrustRequest::default()).await.unwrap_err();
+    let refused =
+        peer.entrust(one.peer_request(EntrustRequest::default()).await).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
     // A certificate of today does not admit another machine, nor the same one as something else.
     let request = JoinRequest {
@@ -215,8 +216,8 @@ async fn a_whole_fleet_comes_back_after_the_end_of_all_its_certificates() {
     let fleet = Fleet::of_its_own("10s").await;
     let (mut one, [_, server]) = first(&fleet).await;
     let mut two = joined(&fleet, "n2", "realserver", &one, &server).await;
-    one.until("two voters", |status| {
-        status.nodes.len() == 2 && status.nodes.iter().all(|node| node.raft != "learner")
+    two.until("it has the state", |status| {
+        status.quorum && status.nodes.iter().all(|node| node.converged)
     })
     .await;
     one.kill();
@@ -225,10 +226,12 @@ async fn a_whole_fleet_comes_back_after_the_end_of_all_its_certificates() {
     // The real server first: nobody is there to give it a certificate.
     two.run().await;
     one.run().await;
-    let status = one.until("both are back", |status| {
-        status.quorum && status.nodes.iter().all(|node| node.reachable)
-    });
-    assert!(!status.await.warnings.iter().any(|line| line.contains("certificate")));
+    one.until("both are back with new certificates", |status| {
+        status.quorum
+            && status.nodes.iter().all(|node| node.reachable)
+            && !status.warnings.iter().any(|line| line.contains("certificate"))
+    })
+    .await;
     one.local().apply(apply(1, None)).await.unwrap();
     two.until("revision 1 everywhere", |status| revisions(status) == [1, 1]).await;
 }

@@ -60,9 +60,10 @@ async fn roles_of_certificates_from_files_count_at_every_agent_and_those_without
     }
 
     // What an agent passes on that knows no roles, and what one does that knows them.
-    let server = fleet.node("n2");
+    let (server, identity) = (fleet.node("n2"), one.fleet_metadata().await);
     let passed_on = |role: Option<&'static str>| {
-        let mut request = Request::new(apply(3, None));
+        let mut request =
+            Request::from_parts(identity.clone(), tonic::Extensions::new(), apply(3, None));
         let metadata = request.metadata_mut();
         metadata.insert("lvsmesh-forwarded", MetadataValue::from_static("1"));
         metadata.insert_bin("lvsmesh-author-bin", MetadataValue::from_bytes(b"operator/eve"));
@@ -89,12 +90,13 @@ async fn a_real_server_changes_itself_alone_and_reads_no_secret() {
     let alone = "node `n2` may change only its own real servers";
     denied(two.local().drain(drain("n3", false)).await, alone);
     denied(two.local().remove_node(v1::RemoveNodeRequest { name: "n3".into() }).await, "viewer");
-    let key = two.as_client();
+    let (key, identity) = (two.as_client(), one.fleet_metadata().await);
     let mut thief = agent::control(&one, Some(&key));
     for forwarded in [false, true] {
         let ask = |role: &'static str| {
             let mut metadata = tonic::metadata::MetadataMap::new();
             if forwarded {
+                metadata = identity.clone();
                 metadata.insert("lvsmesh-forwarded", MetadataValue::from_static("1"));
                 metadata.insert("lvsmesh-role", MetadataValue::from_static(role));
             }
@@ -139,12 +141,21 @@ async fn a_real_server_changes_itself_alone_and_reads_no_secret() {
 
 /// An operator's key, and what the fleet has made for it.
 async fn operator(agent: &Agent, name: &str, role: &str) -> (Client, v1::CreateOperatorResponse) {
+    operator_for(agent, name, role, 3_600_000).await
+}
+
+pub(crate) async fn operator_for(
+    agent: &Agent,
+    name: &str,
+    role: &str,
+    lifetime_ms: u64,
+) -> (Client, v1::CreateOperatorResponse) {
     let key = rcgen::KeyPair::generate().unwrap();
     let request = rcgen::CertificateParams::default().serialize_request(&key).unwrap();
     let wish = v1::CreateOperatorRequest {
         name: name.into(),
         role: role.into(),
-        lifetime_ms: 3_600_000,
+        lifetime_ms,
         request: request.der().to_vec(),
     };
     let made = agent.local().create_operator(wish).await.unwrap().into_inner();

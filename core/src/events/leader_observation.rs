@@ -2,6 +2,7 @@
 
 use super::{Event, Kind};
 use crate::model::NodeId;
+use crate::version::Feature;
 
 /// Something that the leader sees and the log does not say otherwise. It is about how things are, not about a change: what is known already makes no event,
 /// so that it can be said twice.
@@ -64,7 +65,7 @@ pub enum Fact {
         /// For how long.
         span_ms: u64,
     },
-    /// Something outside the fleet fails.
+    /// A [`Partner`] fails.
     Fails {
         /// What.
         partner: Partner,
@@ -90,7 +91,17 @@ pub enum Fact {
     },
 }
 
-/// Something outside the fleet that the document names.
+impl Fact {
+    /// The feature level that reads it.
+    pub(crate) const fn level(&self) -> u32 {
+        let (Self::Fails { partner, .. } | Self::Works(partner)) = self else {
+            return Feature::Events.level();
+        };
+        partner.level()
+    }
+}
+
+/// Something whose failure and recovery are events.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Partner {
     /// The discovery source of that pool.
@@ -99,12 +110,26 @@ pub enum Partner {
     Registry(String),
     /// That target of `fleet.notifications`, [redacted](crate::model::redacted).
     Target(String),
+    /// That node's copy of the replicated state.
+    Replica(String),
 }
 
 impl Partner {
+    /// The feature level that reads it.
+    pub(crate) const fn level(&self) -> u32 {
+        match self {
+            Self::Source(_) | Self::Registry(_) | Self::Target(_) => Feature::FailureEvents.level(),
+            Self::Replica(_) => Feature::DivergenceEvents.level(),
+        }
+    }
+
     /// That it fails for that reason, or works again.
     pub(crate) fn event(self, why: Option<String>) -> Event {
         let (kinds, pool, target) = match self {
+            Self::Replica(node) => {
+                let kind = if why.is_some() { Kind::StateDiverged } else { Kind::StateRepaired };
+                return Event { node, reason: why.unwrap_or_default(), ..Event::new(kind) };
+            }
             Self::Source(pool) => ([Kind::SourceFailed, Kind::SourceBack], pool, String::new()),
             Self::Registry(place) => {
                 ([Kind::PublishingFailed, Kind::PublishingBack], String::new(), place)

@@ -98,6 +98,9 @@ fn headlines(
             Kind::RouteReady => _ = routes.insert((&event.node, &event.target), "is ready"),
             Kind::RouteSpare => _ = routes.insert((&event.node, &event.target), "is spare"),
             Kind::RouteWithdrawn => _ = routes.insert((&event.node, &event.target), "is withdrawn"),
+            Kind::StateDiverged => _ = rest.insert(format!("{} has DIVERGED", event.node)),
+            Kind::StateRepaired => _ = rest.insert(format!("{} was repaired", event.node)),
+            Kind::LocalChangeDropped => _ = rest.insert("a local change was dropped".to_owned()),
             Kind::DirectorsDisagree => {
                 rest.insert("directors disagree on health check results".to_owned());
             }

@@ -95,6 +95,13 @@ impl JoinTokens {
         room
     }
 
+    /// At the limit, evicts the expired and used tokens, which are kept only for better error messages.
+    pub(crate) fn make_room(&mut self, now_ms: u64) {
+        if self.tokens.len() >= MOST_TOKENS {
+            self.tokens.retain(|_, token| token.uses > 0 && now_ms < token.end_ms);
+        }
+    }
+
     /// Forgets a token.
     ///
     /// # Errors

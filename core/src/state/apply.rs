@@ -26,6 +26,7 @@ impl State {
     /// As [`Self::apply`].
     pub fn apply_at(&mut self, index: u64, unix_ms: u64, command: Command) -> Outcome {
         self.skip(index);
+        self.record_change(&command, None);
         self.apply_locally(unix_ms, command)
     }
 
@@ -47,7 +48,7 @@ impl State {
     }
 
     /// Keeps what the entry made happen, if every member does.
-    fn conclude(&mut self, weighed: Weighed, unix_ms: u64) {
+    pub(super) fn conclude(&mut self, weighed: Weighed, unix_ms: u64) {
         let mut events = std::mem::take(&mut self.events);
         if self.keeps_events() {
             let weight = |pool: &Pool| (self.up(pool), self.needed(pool));
@@ -58,7 +59,7 @@ impl State {
         self.events = events;
     }
 
-    fn perform(&mut self, command: Command, unix_ms: u64) -> Outcome {
+    pub(super) fn perform(&mut self, command: Command, unix_ms: u64) -> Outcome {
         match command {
             Command::Asked { act, command } => {
                 self.asked(act, command.map(|command| *command), unix_ms)
@@ -90,10 +91,15 @@ impl State {
                 self.remove(name, vacates).unwrap_or_else(Outcome::Rejected)
             }
             Command::Enrol(enrol) => self.enrol(enrol).unwrap_or_else(Outcome::Rejected),
-            Command::CreateToken { token, unix_ms } => match self.doors.create(token, unix_ms) {
-                true => Outcome::Noted,
-                false => Outcome::Rejected(Rejection::TooManyTokens),
-            },
+            Command::CreateToken { token, unix_ms } => {
+                if self.allows(Feature::TokenEviction) {
+                    self.doors.make_room(unix_ms);
+                }
+                match self.doors.create(token, unix_ms) {
+                    true => Outcome::Noted,
+                    false => Outcome::Rejected(Rejection::TooManyTokens),
+                }
+            }
             Command::RevokeToken { id } => match self.doors.revoke(&id) {
                 Ok(()) => Outcome::Noted,
                 Err(refusal) => Outcome::Rejected(refusal.into()),
@@ -160,6 +166,14 @@ impl State {
                     Some(drain) => self.routes.drains.insert(name, drain),
                     None => self.routes.drains.remove(&name),
                 };
+                Outcome::Noted
+            }
+            Command::SetFleetId(id) => {
+                self.fleet_id.get_or_insert(id);
+                Outcome::Noted
+            }
+            Command::Merge(merge) => {
+                self.merge(&merge);
                 Outcome::Noted
             }
             Command::Finalize { level } => {

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::command::{Command, Fate};
-use crate::events::{Event, Partner};
+use crate::events::{Event, Kind, Partner};
 use crate::model::NodeId;
+use crate::version::Feature;
 
 /// How many events are remembered.
 pub const EVENTS: usize = 1000;
@@ -65,6 +66,17 @@ impl Events {
     pub fn restored(events: impl IntoIterator<Item = Event>, known: Known) -> Self {
         let kept: VecDeque<Arc<Event>> = events.into_iter().map(Arc::new).collect();
         Self { kept: Arc::new(kept), known, fresh: Vec::new() }
+    }
+
+    /// Without what a release of that feature level cannot read.
+    #[must_use]
+    pub fn readable_at(mut self, level: u32) -> Self {
+        if level < Feature::DivergenceEvents.level() {
+            let newer = [Kind::StateDiverged, Kind::StateRepaired, Kind::LocalChangeDropped];
+            Arc::make_mut(&mut self.kept).retain(|event| !newer.contains(&event.kind));
+            self.known.failing.retain(|partner| !matches!(partner, Partner::Replica(_)));
+        }
+        self
     }
 
     /// The events that are remembered, oldest first.
@@ -145,6 +157,7 @@ impl Weighed {
             | Command::Enrol(_)
             | Command::Drain { .. }
             | Command::Rebooted { .. }
+            | Command::Merge(_)
             | Command::Override { .. }
             | Command::EndOverrides { .. } => Self::All,
             Command::Trial { fate: Fate::Left(_) | Fate::Confirmed { .. }, .. }
@@ -158,6 +171,7 @@ impl Weighed {
             | Command::AddOperator { .. }
             | Command::RevokeOperator { .. }
             | Command::Finalize { .. }
+            | Command::SetFleetId(_)
             | Command::Routes { .. }
             | Command::DrainDirector { .. }
             | Command::Seen(_) => Self::None,

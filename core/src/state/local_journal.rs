@@ -9,12 +9,16 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 
 use super::State;
-use crate::command::{Command, HealthChange, Rating};
+use super::journal_merge::targets;
+use crate::command::{Command, HealthChange, LocalChange, Merge, Rating};
 use crate::events::{Event, Fact};
 use crate::health_probes::routed_pools;
 
 /// A longer journal is replaced by its net effect, which loses single events from the history.
 const LIMIT: usize = 512;
+
+/// So is one with more results than this, because it has to fit into one log entry.
+const MAX_RESULTS: usize = 50_000;
 
 /// A command that waits for the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,16 +32,43 @@ pub struct Pending {
     /// For notification progress: the last event that was sent. If the log gives its number to another event, the command is dropped, and the
     /// notification is repeated.
     about: Option<Event>,
+    /// As in [`LocalChange`].
+    base: u64,
 }
 
 /// The uncommitted commands of one node, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Journal {
+    id: u64,
     pending: VecDeque<Pending>,
     count: u64,
 }
 
 impl Journal {
+    /// An empty journal. `id` must differ from that of every other journal.
+    #[must_use]
+    pub fn new(id: u64) -> Self {
+        Self { id, ..Self::default() }
+    }
+
+    /// All commands, for one log entry.
+    #[must_use]
+    pub fn merge(&self) -> Merge {
+        let change = |Pending { number, base, unix_ms, command, .. }| LocalChange {
+            number,
+            base,
+            unix_ms,
+            command,
+        };
+        Merge { journal: self.id, changes: self.pending.iter().cloned().map(change).collect() }
+    }
+
+    /// The number that the next command gets.
+    #[must_use]
+    pub const fn next_number(&self) -> u64 {
+        self.count + 1
+    }
+
     /// The oldest command.
     #[must_use]
     pub fn first(&self) -> Option<&Pending> {
@@ -47,7 +78,8 @@ impl Journal {
     /// Adds a command and applies it to `view`, which is [`Self::view`] of `replicated`.
     pub fn push(&mut self, replicated: &State, view: &mut State, unix_ms: u64, command: Command) {
         self.append(view, unix_ms, command);
-        if self.pending.len() > LIMIT {
+        let results: usize = self.pending.iter().map(|it| results(&it.command)).sum();
+        if self.pending.len() > LIMIT || results > MAX_RESULTS {
             self.compact(replicated, view, unix_ms);
         }
     }
@@ -56,15 +88,16 @@ impl Journal {
         self.count += 1;
         let about = subject(view, &command);
         view.apply_locally(unix_ms, command.clone());
-        self.pending.push_back(Pending { number: self.count, unix_ms, command, about });
+        let base = view.applied();
+        self.pending.push_back(Pending { number: self.count, unix_ms, command, about, base });
     }
 
     fn compact(&mut self, replicated: &State, view: &mut State, unix_ms: u64) {
         let net = self.net(replicated, view);
         let known = view.events().known().clone();
-        self.pending.clear();
-        *view = replicated.clone();
-        for command in net {
+        self.forget_observations();
+        *view = self.view(replicated);
+        for command in net.into_iter().filter(|command| !is_operators(command)) {
             self.append(view, unix_ms, command);
         }
         let upto = view.events().known().last;
@@ -95,13 +128,17 @@ impl Journal {
         });
     }
 
-    /// The replicated state with all commands applied.
+    /// The replicated state with the commands that a merge would apply. Removes those that are merged already.
     pub fn view(&mut self, replicated: &State) -> State {
         let mut view = replicated.clone();
         self.pending.retain(|pending| {
-            let valid = subject(&view, &pending.command) == pending.about;
-            if valid {
-                view.apply_locally(pending.unix_ms, pending.command.clone());
+            let valid = pending.number > replicated.last_merged(self.id)
+                && subject(&view, &pending.command) == pending.about;
+            if valid
+                && let (Some(rest), _) =
+                    replicated.check_local_change(self.id, pending.base, &pending.command)
+            {
+                view.apply_locally(pending.unix_ms, rest);
             }
             valid
         });
@@ -123,12 +160,12 @@ impl Journal {
         }
         let mut ratings: BTreeMap<_, Rating> = BTreeMap::new();
         let mut commands = Vec::new();
-        for Pending { command, .. } in &self.pending {
+        for Pending { command, base, .. } in &self.pending {
             if let Command::Ratings(news) = command {
                 ratings
                     .extend(news.iter().map(|it| ((it.pool.as_str(), it.real_server), it.clone())));
             } else if is_operators(command) {
-                commands.push(command.clone());
+                commands.extend(replicated.check_local_change(self.id, *base, command).0);
             }
         }
         commands.extend(
@@ -143,9 +180,20 @@ impl Journal {
 /// Whether the command is a drain or an override, or ends one.
 #[must_use]
 pub fn is_operators(command: &Command) -> bool {
-    let inner =
-        if let Command::Asked { command: Some(inner), .. } = command { inner } else { command };
-    matches!(inner, Command::Drain { .. } | Command::Rebooted { .. } | Command::Override { .. })
+    targets(command).is_some()
+}
+
+/// How many real servers a command reports on.
+fn results(command: &Command) -> usize {
+    if let Command::Health(changes) = command {
+        changes.len()
+    } else if let Command::Ratings(ratings) = command {
+        ratings.len()
+    } else if let Command::Shares(shares) = command {
+        shares.len()
+    } else {
+        1
+    }
 }
 
 /// The event that a command about notification progress refers to, without its time: the log may have the same event from an earlier proposal.

@@ -45,6 +45,8 @@ impl State {
             events: self.events.clone(),
             trial: self.trial.clone(),
             routes: self.routes.clone(),
+            fleet_id: self.fleet_id,
+            recent_changes: (*self.recent_changes).clone(),
         }
     }
 
@@ -65,6 +67,8 @@ impl State {
             lease_keys: parts.lease_keys,
             trial: parts.trial,
             routes: parts.routes,
+            fleet_id: parts.fleet_id,
+            recent_changes: Arc::new(parts.recent_changes),
             ..Self::default()
         };
         for member in parts.members {

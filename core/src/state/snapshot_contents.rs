@@ -6,9 +6,11 @@ use super::audit_log::AuditLog;
 use super::event_log::Events;
 use super::history::History;
 use super::idempotency::IdempotencyCache;
+use super::journal_merge::RecentChanges;
 use super::pending_change::Trial;
 use super::route_reports::Routes;
 use crate::command::{Discovered, Drain, HealthChange, Override, Place, Rating, Readiness, Share};
+use crate::fleet_id::FleetId;
 use crate::model::Member;
 use crate::pki::ca_rotation::Authorities;
 use crate::pki::join_tokens::JoinTokens;
@@ -68,4 +70,8 @@ pub struct Parts {
     pub trial: Option<Trial>,
     /// As [`State::routes`](super::State::routes).
     pub routes: Routes,
+    /// As [`State::fleet_id`](super::State::fleet_id).
+    pub fleet_id: Option<FleetId>,
+    /// What a journal is checked against when it is merged.
+    pub recent_changes: RecentChanges,
 }

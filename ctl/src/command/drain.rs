@@ -212,12 +212,13 @@ impl Undrain {
             for_reboot: self.for_reboot,
             service: self.alone.service.clone(),
         };
-        let back = ask(&client, request).await?.real_servers;
+        let v1::DrainResponse { real_servers: back, warnings, .. } = ask(&client, request).await?;
         let of = self.alone.of();
         show(options.format(), &back, || match back.as_slice() {
             [] => format!("{what} was not drained\n"),
             back => format!("{} gets new connections{of} again\n", back.join(", ")),
         })
+        .map(|done| done.with_warnings(&warnings))
     }
 }
 

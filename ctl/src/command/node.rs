@@ -37,7 +37,8 @@ pub(crate) enum Node {
         #[arg(short, long)]
         yes: bool,
 
-        /// Remove an unreachable node even if it is one of two voters. Run it on the other voter, after making sure that the node is powered off.
+        /// Remove an unreachable node of a pair without a quorum. Run it on the other node, after making sure that
+        /// the unreachable one is powered off.
         #[arg(long)]
         force: bool,
     },
@@ -84,7 +85,14 @@ async fn can_stop(client: &Client, format: Format, name: &str) -> Result<Done, F
         "" => format!("{name} can be stopped\n"),
         reason => format!("{name} cannot be stopped without an outage: {reason}\n"),
     })?;
-    Ok(Done::printed(text).with_exit(if reason.is_empty() { Exit::Done } else { Exit::Degraded }))
+    let warnings = Vec::from_iter(
+        node.map(|node| node.stop_warning.clone()).filter(|it| !it.is_empty() && reason.is_empty()),
+    );
+    Ok(Done::printed(text).with_warnings(&warnings).with_exit(if reason.is_empty() {
+        Exit::Done
+    } else {
+        Exit::Degraded
+    }))
 }
 
 async fn remove(

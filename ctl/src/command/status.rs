@@ -72,6 +72,9 @@ fn without_quorum(answer: &v1::StatusResponse) -> Failure {
         return failure(&message)
             .hint("for the fleet's status, use one of its nodes: --endpoint HOST");
     }
+    if let Some(fault) = answer.nodes.iter().find_map(|node| node.faults.first()) {
+        return failure("no quorum").hint(fault);
+    }
     let voters = answer.nodes.iter().filter(|node| node.raft != "learner");
     let reached = voters.clone().filter(|node| node.reachable).count();
     if reached > voters.count() / 2 {

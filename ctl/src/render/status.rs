@@ -277,6 +277,9 @@ pub(crate) fn degraded(status: &StatusResponse) -> Vec<String> {
     for node in status.nodes.iter().filter(|node| !node.reachable) {
         lines.push(format!("node {} is unreachable", node.name));
     }
+    for node in &status.nodes {
+        lines.extend(node.faults.iter().map(|fault| format!("{}: {fault}", node.name)));
+    }
     lines
 }
 

@@ -11,6 +11,7 @@ mod key_rotation;
 mod legacy_snapshot;
 mod operators;
 mod overrides;
+mod recent_changes;
 mod route_reports;
 mod snapshot;
 mod state_hash;

@@ -79,3 +79,22 @@ fn whoever_rotates_the_ca_keeps_a_login_and_is_told_whose_end() {
     let operators = run(&["operator", "list"]);
     assert!(operators.contains("ann") && !operators.contains("bob"), "{operators}");
 }
+
+#[test]
+fn a_rule_that_cuts_the_holder_off_is_reverted_and_rolled_back() {
+    let cluster = Cluster::fleet("strict", true);
+    let ctl = cluster.ctl(LVS_1.0);
+    let routes = "routes=[{to: 0.0.0.0/0, via: 10.0.0.2, table: 10}]";
+    let rules = "rules=[{priority: 100, from: 10.0.0.0/24, table: 10}]";
+    let tried = ctl.run(&["vip", "set", "web", routes, rules, "--confirm-within", "10s"]);
+    assert!(
+        tried.code == 0 && format!("{tried:?}").contains("can cut the holder off"),
+        "{tried:?}"
+    );
+    cluster.until(LVS_1.0, "it is cut off", |status| !status.quorum);
+    cluster.until(LVS_1.0, "the log rolls back", |status| {
+        status.nodes.iter().all(|node| node.revision == 3)
+    });
+    assert!(!ctl.run(&["get"]).succeeded().contains("rules"));
+    cluster.lab.on(LVS_1.0, "! ip rule | grep -q 'lookup 10'");
+}

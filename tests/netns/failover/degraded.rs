@@ -447,3 +447,72 @@ fn a_health_check_that_cannot_run_is_a_warning_until_it_is_gone() {
     apply_pool(&cluster);
     cluster.until(LVS_2.0, "the warning is gone", |status| !warns("cannot run")(status));
 }
+
+#[test]
+fn a_returning_holders_drains_and_overrides_lose_to_newer_ones() {
+    let mut cluster = Cluster::fleet("auto", true);
+    let run = |cluster: &Cluster, name: &str, line: &str| {
+        cluster.ctl(name).run(&line.split(' ').collect::<Vec<_>>())
+    };
+    let servers =
+        [1, 2, 3].map(|last| format!("{{ address: 10.9.0.{last}, port: 80 }}")).join(", ");
+    let rest = format!("pools: [{{ name: web, real_servers: [{servers}] }}]\n");
+    let _applied = cluster
+        .ctl(LVS_1.0)
+        .apply(&Document { rest, ..cluster.document() }.yaml(), &[])
+        .succeeded();
+    cluster.settle();
+    cluster.power_off(LVS_2.0);
+    cluster.kill(RS_1.0);
+    cluster.until(LVS_1.0, "it serves without the log", warns("apply only on this node"));
+    for line in [
+        "drain 10.9.0.1",
+        "drain 10.9.0.2",
+        "drain 10.9.0.3",
+        "undrain 10.9.0.2",
+        "override 10.9.0.1 --down",
+    ] {
+        let local = run(&cluster, LVS_1.0, line);
+        assert!(
+            local.code == 0 && local.err.contains("applies only on the holder"),
+            "{line}: {local:?}"
+        );
+    }
+    cluster.lab.at_switch("ip link set eth1-lvs-1 down; ip link set eth2-lvs-1 down");
+    cluster.lab.unplug(LVS_1.0);
+    cluster.power_on(LVS_2.0);
+    cluster.start(LVS_2.0);
+    cluster.start(RS_1.0);
+    cluster.until(LVS_2.0, "the others have a quorum", |status| status.quorum);
+    for line in ["undrain 10.9.0.1", "drain 10.9.0.2", "override 10.9.0.1 --clear"] {
+        let _committed = run(&cluster, LVS_2.0, line).succeeded();
+    }
+
+    cluster.power_on(LVS_1.0);
+    let events = happens(&cluster, LVS_2.0, "10.9.0.3 is drained by local/lvs-1");
+    assert!(
+        events.matches("was dropped").count() == 4 && !events.contains("below its quorum"),
+        "{events}"
+    );
+    let status: serde_json::Value =
+        serde_json::from_str(&run(&cluster, LVS_2.0, "status -o json").out).expect("JSON");
+    let drained = status["drains"].as_array().expect("a list").iter().map(|drain| &drain["what"]);
+    assert_eq!(drained.collect::<Vec<_>>(), ["10.9.0.2", "10.9.0.3"]);
+    assert!(status["overrides"][0].is_null(), "{status}");
+}
+
+#[test]
+fn a_drain_that_waits_in_the_journal_says_that_it_is_not_committed() {
+    let mut cluster = Cluster::fleet("strict", false);
+    let listener = backend(&cluster);
+    apply_pool(&cluster);
+    cluster.slow_disk(LVS_1.0, Duration::from_secs(600));
+    drop(listener);
+    // The result reaches the journal after 500 ms, and the log counts as stalled after 4 s.
+    eventually("the health check fails", Duration::from_secs(30), || {
+        cluster.agents[LVS_1.0].logged().contains("real server is down").then_some(())
+    });
+    std::thread::sleep(Duration::from_secs(1));
+    let drained = cluster.ctl(LVS_1.0).run(&["drain", BACKEND]);
+    assert!(drained.code == 0 && drained.err.contains("applies only on the holder"), "{drained:?}");
+}

@@ -371,3 +371,23 @@ fn a_realserver_that_leaves_gets_no_new_connections() {
         out("remove the real server from the pool"),
     );
 }
+
+#[test]
+fn a_real_server_that_joins_again_leaves_its_kernel_alone_until_it_has_the_state() {
+    let mut fleet = Fleet::start();
+    let _applied = fleet.ctl.apply(&Document::reference("0s").yaml(), &[]).succeeded();
+    let has_vip = |fleet: &Fleet| link::has_address(&fleet.lab.node(RS_1.0).namespace, "lo", VIP);
+    eventually("the VIP is on lo", Duration::from_secs(20), || has_vip(&fleet).then_some(()));
+    fleet.agent_mut(RS_1.0).end(Signal::SIGTERM);
+    fleet.agent(RS_1.0).succeed(&["join", &LVS_1.1.to_string(), "--replace"]);
+    fleet.lab.cut(RS_1.0);
+    fleet.agent_mut(RS_1.0).start();
+    pace::throughout("the VIP stays", Duration::from_secs(3), || {
+        (!has_vip(&fleet)).then(|| "it is gone".to_owned())
+    });
+    fleet.lab.restore(RS_1.0);
+    let status = fleet.until("it has the state", Duration::from_secs(30), |status| {
+        status.node(RS_1.0).is_some_and(|node| node.revision == 1 && node.converged)
+    });
+    assert_eq!(status.node(RS_1.0).map(|node| node.operations), Some(0));
+}

@@ -50,7 +50,7 @@ impl World {
         self.schedule(self.now + LOOK, Event::Trial);
     }
 
-    fn propose(&mut self, node: usize, command: &Command) {
+    pub(super) fn propose(&mut self, node: usize, command: &Command) {
         self.requests += 1;
         let data = convert::encode_entry(command, "", self.machines[node].run, self.requests);
         self.check.begins(self.requests);

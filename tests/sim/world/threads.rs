@@ -170,6 +170,14 @@ impl World {
             agent.raft.feed(input, &mut effects);
         }
         let flushed = agent.raft.flush(&mut effects);
+        if let Some(pair) = &mut self.pair {
+            pair.records[node] = agent.raft.sole_voter_record();
+            if flushed.is_err() && node == pair.victim {
+                pair.regressed = true;
+                self.kill(node);
+                return Ok(());
+            }
+        }
         if let Err(error @ StoreError::Regressed { .. }) = &flushed {
             return Err(Violation::new(error.to_string()));
         }

@@ -66,7 +66,7 @@ impl Tester {
 }
 
 async fn answers(fleet: &FleetHandle, member: &Member) -> bool {
-    let mut peer = fleet.channels.peer(member.grpc);
+    let mut peer = fleet.channels.peer_client(member);
     match timeout(fleet.timeouts.answer, peer.ping(PingRequest {})).await {
         Ok(Ok(_)) => true,
         // An older agent does not know the call.

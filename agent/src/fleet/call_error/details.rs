@@ -58,7 +58,9 @@ fn kind(error: &CallError) -> (&'static str, Vec<(&'static str, String)>) {
         CallError::NoSuchCall { path } => ("NO_SUCH_CALL", vec![("call", path.clone())]),
         CallError::NoCertificate => ("NO_CERTIFICATE", vec![]),
         CallError::Nobody(_) => ("CERTIFICATE_NAMES_NOBODY", vec![]),
-        CallError::Withdrawn { .. } => ("CERTIFICATE_WITHDRAWN", vec![]),
+        CallError::Withdrawn { .. } | CallError::Expired { .. } => {
+            ("CERTIFICATE_WITHDRAWN", vec![])
+        }
         CallError::OtherFleet { fleet, .. } => ("OTHER_FLEET", vec![("fleet", fleet.clone())]),
         CallError::Rejected(Rejection::OtherFleet { actual, .. }) => {
             ("OTHER_FLEET", vec![("fleet", actual.clone())])
@@ -72,7 +74,10 @@ fn kind(error: &CallError) -> (&'static str, Vec<(&'static str, String)>) {
         CallError::DrainedByOthers { what, .. } => {
             ("DRAINED_BY_OTHERS", vec![("real_server", what.clone())])
         }
-        CallError::Stranger { .. } | CallError::NoMember(_) => ("NO_MEMBER", vec![]),
+        CallError::NotDirector { .. } => ("ROLE_TOO_LOW", vec![]),
+        CallError::Stranger { .. } | CallError::NoMember(_) | CallError::Unidentified(_) => {
+            ("NO_MEMBER", vec![])
+        }
         CallError::NoAuthority | CallError::NotItsOwn | CallError::NoOperators => {
             ("CERTIFICATES_FROM_ELSEWHERE", vec![])
         }

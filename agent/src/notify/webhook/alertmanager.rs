@@ -78,6 +78,7 @@ fn effects(kind: Kind) -> Vec<(Kind, Effect)> {
         Kind::PoolBack => resolves(Kind::PoolShort),
         Kind::NodeBack => resolves(Kind::NodeLost),
         Kind::DirectorsAgree => resolves(Kind::DirectorsDisagree),
+        Kind::StateRepaired => resolves(Kind::StateDiverged),
         Kind::SourceBack => resolves(Kind::SourceFailed),
         Kind::PublishingBack => resolves(Kind::PublishingFailed),
         Kind::NotificationBack => resolves(Kind::NotificationFailed),
@@ -87,11 +88,13 @@ fn effects(kind: Kind) -> Vec<(Kind, Effect)> {
         | Kind::PoolShort
         | Kind::NodeLost
         | Kind::DirectorsDisagree
+        | Kind::StateDiverged
         | Kind::SourceFailed
         | Kind::PublishingFailed
         | Kind::NotificationFailed => vec![(kind, Effect::Fires)],
         Kind::DriftRepaired
         | Kind::NoQuorum
+        | Kind::LocalChangeDropped
         | Kind::CertificateEnds
         | Kind::OnTrial
         | Kind::Confirmed
@@ -100,7 +103,7 @@ fn effects(kind: Kind) -> Vec<(Kind, Effect)> {
 }
 
 fn severity(kind: Kind) -> &'static str {
-    if [Kind::VipsLost, Kind::PoolShort].contains(&kind) {
+    if [Kind::VipsLost, Kind::PoolShort, Kind::StateDiverged].contains(&kind) {
         "critical"
     } else if [Kind::VipsMoved, Kind::Drained, Kind::OnTrial, Kind::Confirmed].contains(&kind) {
         "info"

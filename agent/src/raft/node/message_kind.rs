@@ -1,6 +1,7 @@
 //! Kinds of Raft's messages.
 
-use raft::eraftpb::MessageType;
+use prost::Message as _;
+use raft::eraftpb::{Message, MessageType};
 
 /// The messages that peers may send. The others are for a node's own use, and a forged one could start an election or a proposal.
 pub(super) fn is_for_peers(kind: MessageType) -> bool {
@@ -33,4 +34,13 @@ pub(super) fn is_vote_request(kind: MessageType) -> bool {
 
 pub(super) fn is_from_leader(kind: MessageType) -> bool {
     matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot)
+}
+
+/// Whether any of these encoded messages is one that only a leader sends.
+pub(crate) fn has_leader_message(batch: &[Vec<u8>]) -> bool {
+    let mut kinds = batch
+        .iter()
+        .filter_map(|bytes| Message::decode(bytes.as_slice()).ok())
+        .map(|it| it.msg_type());
+    kinds.any(|kind| is_from_leader(kind) || kind == MessageType::MsgTimeoutNow)
 }

@@ -1,5 +1,7 @@
 //! Nodes in one thread, driven by hand: every message, gate and crash is the test's decision.
 
+mod restored;
+
 use std::collections::VecDeque;
 
 use lvsmesh_core::lease::GateRequest;
@@ -592,33 +594,6 @@ fn a_node_whose_log_went_backwards_stops_without_a_panic() {
     let error = restored.step(NodeInput::Message(Box::new(heartbeat))).unwrap_err();
     assert!(matches!(error, StoreError::Regressed { .. }), "{error}");
     assert!(restored.step(NodeInput::Campaign).is_err());
-}
-
-#[test]
-fn one_of_two_voters_goes_on_alone_only_if_no_other_majority_can_exist() {
-    let excludes = |fleet: &mut Fleet| {
-        let node = fleet.hosts.get_mut(&1).unwrap().node.as_mut().unwrap();
-        node.exclude(NodeId(2)).unwrap().is_some()
-    };
-    assert!(!excludes(&mut Fleet::voters(3)));
-
-    let mut fleet = Fleet::voters(2);
-    fleet.elect(1);
-    fleet.cut.insert(2);
-    fleet.change(1, 1, Change::Promote(NodeId(3)));
-    assert!(!excludes(&mut fleet), "nodes 2 and 3 might be a majority");
-
-    let mut fleet = Fleet::voters(2);
-    fleet.elect(2);
-    fleet.propose(2, 1, "a");
-    fleet.settle();
-    fleet.cut.insert(2);
-    assert!(excludes(&mut fleet));
-    fleet.crash(1);
-    fleet.start(1);
-    fleet.elect(1);
-    fleet.propose(1, 2, "b");
-    assert_eq!((fleet.state(1), &fleet.view(1).voters), (vec!["a", "b"], &ids(&[1])));
 }
 
 #[test]

@@ -55,6 +55,13 @@ enum Change {
 }
 
 impl Disk {
+    /// Another device with a copy of what is synced, as a cold snapshot of a virtual machine.
+    #[must_use]
+    pub fn image(&self) -> Self {
+        let synced = self.device().synced.clone();
+        Self(Arc::new(Mutex::new(Device { written: synced.clone(), synced, ..Device::default() })))
+    }
+
     /// Loses whatever was not synced. The store on it must be opened again.
     pub fn crash(&self) {
         let mut device = self.device();

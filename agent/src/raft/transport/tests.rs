@@ -107,6 +107,20 @@ impl Peer for Sink {
         Err(Status::unimplemented(""))
     }
 
+    async fn consent(
+        &self,
+        _: Request<wire::ConsentRequest>,
+    ) -> Result<Response<wire::ConsentResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
+    async fn report_revert(
+        &self,
+        _: Request<wire::ReportRevertRequest>,
+    ) -> Result<Response<wire::ReportRevertResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn report_routes(
         &self,
         _: Request<wire::RouteReports>,

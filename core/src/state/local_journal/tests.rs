@@ -1,9 +1,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use proptest::prelude::*;
+
 use super::*;
-use crate::command::{Apply, Candidate, Drain, Place};
-use crate::model::{Check, CheckKind, Document, Mail, MailTls, Pool, RealServer, Role};
+use crate::command::{Act, Apply, Candidate, Drain, Override, Place, Verdict};
+use crate::events::Kind;
+use crate::model::{Check, CheckKind, Document, Mail, MailTls, NodeId, Pool, RealServer, Role};
+use crate::pki::join_tokens::JoinTokens;
+use crate::pki::operators::{Operator, OperatorRole};
 
 fn at(last: u8) -> SocketAddr {
     SocketAddr::from(([192, 0, 2, last], 80))
@@ -136,4 +141,148 @@ fn a_long_outage_keeps_the_net_effect_and_every_drain() {
     holder.journal.forget_observations();
     let view = holder.journal.view(&holder.replicated);
     assert_eq!((view.faults().count(), view.drains().count()), (0, 1));
+}
+
+fn asked(author: &str, command: Command) -> Command {
+    let (from, what, request) = Default::default();
+    Command::Asked {
+        act: Act { author: author.into(), unix_ms: 1, from, what, request },
+        command: Some(Box::new(command)),
+    }
+}
+
+fn count(state: &State, kind: Kind) -> usize {
+    state.events().all().filter(|event| event.kind == kind).count()
+}
+
+/// A server's last address byte, and whether its override is meant instead of its drain.
+type Target = (u8, bool);
+
+fn set((last, overrides): Target, on: bool) -> Command {
+    let (places, (author, message)) = (vec![Place::at(at(last))], Default::default());
+    let down = Override { verdict: Verdict::Down, author, message, unix_ms: 1, end_ms: None };
+    match (overrides, on) {
+        (true, _) => Command::Override { places, said: on.then_some(down) },
+        (false, true) => drain(last),
+        (false, false) => Command::Drain { places, drain: None },
+    }
+}
+
+fn is_set(state: &State, (last, overrides): Target) -> bool {
+    let place = Place::at(at(last));
+    if overrides {
+        state.overrides().any(|it| *it.0 == place)
+    } else {
+        state.drains().any(|it| *it.0 == place)
+    }
+}
+
+#[test]
+fn one_merge_commits_the_holders_history() {
+    let mut holder = Holder::new();
+    for command in [health(3, false), drain(5), health(4, false), health(3, true)] {
+        holder.push(command);
+        holder.notify();
+    }
+    let events = holder.view.events().clone();
+    holder.commit(9, Command::Merge(holder.journal.merge()));
+    assert_eq!((holder.journal.first(), holder.down()), (None, vec![at(4)]));
+    assert_eq!(*holder.replicated.events(), events);
+}
+
+#[test]
+fn a_merge_drops_changes_of_revoked_authors_and_reports_no_intermediate_state() {
+    let mut holder = Holder::new();
+    let mut keys = JoinTokens::default();
+    keys.keep(NodeId(1), [1; 32]);
+    holder.replicated = holder.replicated.with_doors(keys);
+    for (name, key) in [("ada", 2), ("bob", 3)] {
+        let operator = Operator {
+            name: name.into(),
+            role: OperatorRole::Operator,
+            key: [key; 32],
+            end_ms: 99,
+            author: String::new(),
+            outgoing: false,
+            ahead_by: None,
+        };
+        holder.commit(1, Command::AddOperator { operator, unix_ms: 1 });
+    }
+    for command in [drain(3), drain(4), drain(5), set((4, false), false), set((5, false), false)] {
+        holder.push(asked("operator/ada", command));
+    }
+    holder.push(asked("operator/bob", drain(4)));
+    holder.push(asked("local/removed", drain(5)));
+    holder.commit(8, Command::RevokeOperator { which: "bob".into() });
+    holder.commit(9, Command::Merge(holder.journal.merge()));
+    let state = &holder.replicated;
+    assert_eq!([3, 4, 5].map(|last| is_set(state, (last, false))), [true, false, false]);
+    assert_eq!((count(state, Kind::LocalChangeDropped), count(state, Kind::PoolShort)), (2, 0));
+}
+
+#[test]
+fn a_change_older_than_the_recorded_targets_is_dropped() {
+    let mut holder = Holder::new();
+    holder.push(drain(3));
+    holder.commit(8, set((3, false), false));
+    let places = (0..4096_u32).map(|n| Place::whole(n.to_be_bytes().into())).collect();
+    holder.commit(8, Command::Drain { places, drain: None });
+    assert_eq!(holder.replicated.parts().recent_changes.targets.len(), 4096);
+    assert_eq!(holder.view.drains().count(), 0);
+}
+
+proptest! {
+    /// Kernels follow `log` and the holder's view. The model has, for each target, the committed value and the
+    /// local values that no commit has superseded.
+    #[test]
+    fn committed_changes_win_and_only_net_effects_reach_a_kernel(
+        steps in prop::collection::vec((0..8_u8, (3..6_u8, any::<bool>()), any::<bool>()), 0..80),
+    ) {
+        let mut holder = Holder::new();
+        let mut log = holder.replicated.clone();
+        let mut committed = BTreeMap::<Target, bool>::new();
+        let mut unseen: Vec<Target> = Vec::new();
+        let mut local: Vec<(u64, Target, Option<bool>)> = Vec::new();
+        let (mut sent, mut dropped) = (holder.journal.merge(), 0);
+        let finish = [5, 6, 7].map(|action| (action, (3, false), false));
+        for (action, target, on) in steps.into_iter().chain(finish) {
+            match action {
+                0..=2 => {
+                    local.push((holder.journal.next_number(), target, (!unseen.contains(&target)).then_some(on)));
+                    holder.push(set(target, on));
+                }
+                3 | 4 => {
+                    log.apply(log.applied() + 1, set(target, on));
+                    committed.insert(target, on);
+                    unseen.push(target);
+                    local.iter_mut().filter(|it| it.1 == target).for_each(|it| it.2 = None);
+                }
+                5 => sent = holder.journal.merge(),
+                // The merge may arrive late, and more than once.
+                6 => {
+                    log.apply(log.applied() + 1, Command::Merge(sent.clone()));
+                    let last = sent.changes.last().map_or(0, |it| it.number);
+                    for (_, target, value) in local.extract_if(.., |it| it.0 <= last) {
+                        committed.extend(value.map(|value| (target, value)));
+                        dropped += usize::from(value.is_none());
+                    }
+                }
+                _ => {
+                    holder.replicated = log.clone();
+                    holder.view = holder.journal.view(&log);
+                    unseen.clear();
+                }
+            }
+            for target in (3..6).flat_map(|last| [(last, false), (last, true)]) {
+                let expected = committed.get(&target) == Some(&true);
+                prop_assert_eq!(is_set(&log, target), expected);
+                if !unseen.contains(&target) {
+                    let own = local.iter().rfind(|it| it.1 == target).and_then(|it| it.2);
+                    prop_assert_eq!(is_set(&holder.view, target), own.unwrap_or(expected));
+                }
+            }
+        }
+        prop_assert_eq!(holder.journal.first(), None);
+        prop_assert_eq!(count(&log, Kind::LocalChangeDropped), dropped);
+    }
 }

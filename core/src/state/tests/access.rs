@@ -1,6 +1,7 @@
 //! Tokens, operators and the audit log.
 
 use super::*;
+use crate::command::Enrol;
 
 #[test]
 fn a_token_lets_a_machine_in_once_and_its_key_goes_with_it() {
@@ -139,4 +140,31 @@ fn certificates_of_operators_end_with_the_authority_that_made_them() {
     assert_eq!(names(&fleet), all);
     fleet.run(Command::Authority(RotationStep::Finish([2; 20])));
     assert_eq!(names(&fleet), all[2..]);
+}
+
+#[test]
+fn expired_and_used_tokens_make_room_from_cluster_version_5() {
+    for (version, uses, end_ms, accepted) in
+        [(5, 1, 9, true), (5, 0, 99, true), (5, 1, 99, false), (4, 1, 9, false)]
+    {
+        let mut state =
+            State::from_parts(Parts { version, ..State::init("blue", candidate("a", 1)).parts() })
+                .unwrap();
+        let mut create = |index: u64| {
+            let (roles, (names, author)) = ([Role::Director].into(), Default::default());
+            let token = Token {
+                id: index.to_string(),
+                hash: [7; 32],
+                roles,
+                uses,
+                end_ms,
+                names,
+                from: None,
+                author,
+            };
+            state.apply(index, Command::CreateToken { token, unix_ms: 10 }) == Outcome::Noted
+        };
+        assert!((1..=100).all(&mut create));
+        assert_eq!(create(101), accepted);
+    }
 }

@@ -446,6 +446,8 @@ fn json_has_every_field_of_the_message() {
         keys(&value["nodes"][0]),
         sorted(vec![
             "stop_outage",
+            "stop_warning",
+            "faults",
             "failure_outage",
             "id",
             "name",
@@ -466,4 +468,12 @@ fn json_has_every_field_of_the_message() {
     assert_eq!(value["services"][0]["real_servers"][1]["node"], "lvs-2");
     assert_eq!(value["vips"][0]["lease_remaining_ms"], 163);
     assert_eq!(value["vips"][0]["promise_ms"], 200);
+}
+
+#[test]
+fn a_nodes_fault_makes_the_fleet_degraded() {
+    let faults = vec!["node lvs-2 has diverged".to_owned()];
+    let node = NodeStatus { name: "lvs-1".into(), reachable: true, faults, ..Default::default() };
+    let status = StatusResponse { nodes: vec![node], ..Default::default() };
+    assert_eq!(degraded(&status), ["lvs-1: node lvs-2 has diverged"]);
 }

@@ -228,6 +228,7 @@ fn real_server(wire: &v1::RealServer) -> Result<RealServer, DecodeError> {
 }
 
 pub(super) const ADDRESS: &str = "an IP address";
+pub(super) const FLEET_ID: &str = "32 hexadecimal digits";
 const SOCKET: &str = "an IP address with a port";
 
 pub(super) fn parse<T: std::str::FromStr>(

@@ -1,10 +1,11 @@
 //! Log entries.
 
-use lvsmesh_core::command::{Apply, Command};
+use lvsmesh_core::command::{Apply, Command, LocalChange, Merge};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::version::Feature;
 use prost::Message as _;
 
+use super::common_types::{FLEET_ID, collect, parse};
 use super::error::{DecodeError, readable, said};
 use super::{change_confirmation, document_delta, drain, operators, overrides};
 use crate::convert::document;
@@ -40,22 +41,25 @@ pub fn encode_entry_at(
     proposer: u64,
     request: u64,
 ) -> Vec<u8> {
+    let traceparent = traceparent.to_owned();
+    internal::LogEntry { traceparent, proposer, request, ..to_message(unix_ms, command) }
+        .encode_to_vec()
+}
+
+fn to_message(unix_ms: u64, command: &Command) -> internal::LogEntry {
     let (act, inner) = if let Command::Asked { act, command } = command {
         (Some(act), command.as_deref())
     } else {
         (None, Some(command))
     };
-    let entry = internal::LogEntry {
-        traceparent: traceparent.to_owned(),
-        proposer,
-        request,
+    internal::LogEntry {
         unix_ms,
         level: said(command.level()),
         vacates: matches!(inner, Some(Command::Remove { vacates: true, .. })),
         act: act.map(|act| operators::act(act, 0)),
         command: inner.and_then(wire),
-    };
-    entry.encode_to_vec()
+        ..Default::default()
+    }
 }
 
 /// `None`: nothing is to be done.
@@ -123,6 +127,18 @@ fn wire(command: &Command) -> Option<internal::log_entry::Command> {
         // The release of level 3 has no such command. It raises the version for the record of who asked.
         Command::Finalize { level } if *level <= Feature::Audit.level() => return None,
         Command::Finalize { level } => Wire::Finalize(*level),
+        Command::SetFleetId(id) => Wire::FleetId(id.to_string()),
+        Command::Merge(Merge { journal, changes }) => {
+            let change = |it: &LocalChange| internal::merge::Change {
+                number: it.number,
+                base: it.base,
+                entry: Some(to_message(it.unix_ms, &it.command)),
+            };
+            Wire::Merge(internal::Merge {
+                journal: *journal,
+                changes: changes.iter().map(change).collect(),
+            })
+        }
         // Who asks stands beside the command, once.
         Command::Asked { command, .. } => return command.as_deref().and_then(wire),
     })
@@ -134,7 +150,16 @@ fn wire(command: &Command) -> Option<internal::log_entry::Command> {
 ///
 /// If this version cannot make sense of it; going on without it would make nodes disagree.
 pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
-    let entry = internal::LogEntry::decode(bytes)?;
+    from_message(internal::LogEntry::decode(bytes)?)
+}
+
+fn local_change(wire: internal::merge::Change) -> Result<LocalChange, DecodeError> {
+    let entry = wire.entry.ok_or(DecodeError::Missing { field: "merge.entry" })?;
+    let Entry { command, unix_ms, .. } = from_message(entry)?;
+    Ok(LocalChange { number: wire.number, base: wire.base, unix_ms, command })
+}
+
+fn from_message(entry: internal::LogEntry) -> Result<Entry, DecodeError> {
     readable(entry.level)?;
     let command = entry.command.map(|wire| read(wire, entry.vacates)).transpose()?;
     let command = match (entry.act, command) {
@@ -199,6 +224,11 @@ fn read(wire: internal::log_entry::Command, vacates: bool) -> Result<Command, De
             return Err(DecodeError::Field { field, value, expected: "a level above 3" });
         }
         Wire::Finalize(level) => readable(level).map(|()| Command::Finalize { level })?,
+        Wire::FleetId(id) => Command::SetFleetId(parse("entry.fleet_id", &id, FLEET_ID)?),
+        Wire::Merge(wire) => Command::Merge(Merge {
+            journal: wire.journal,
+            changes: collect(wire.changes, local_change)?,
+        }),
         Wire::Authority(wire) => Command::Authority(wire.try_into()?),
         Wire::LeaseKey(wire) => Command::LeaseKey(wire.try_into()?),
         Wire::AddOperator(wire) => Command::AddOperator {

@@ -137,6 +137,7 @@ impl From<&Partner> for internal::Partner {
             Partner::Source(pool) => WirePartner::Source(pool),
             Partner::Registry(place) => WirePartner::Registry(place),
             Partner::Target(name) => WirePartner::Target(name),
+            Partner::Replica(node) => WirePartner::Replica(node),
         };
         Self { partner: Some(partner), why: String::new() }
     }
@@ -150,6 +151,7 @@ impl TryFrom<internal::Partner> for Partner {
             WirePartner::Source(pool) => Self::Source(pool),
             WirePartner::Registry(place) => Self::Registry(place),
             WirePartner::Target(name) => Self::Target(name),
+            WirePartner::Replica(node) => Self::Replica(node),
         })
     }
 }

@@ -11,11 +11,11 @@ use lvsmesh_core::state::{Earlier, History, Inconsistent, Parts, Revision, State
 use lvsmesh_core::version::{Feature, OLDEST};
 use prost::Message as _;
 
-use super::common_types::{ADDRESS, collect, parse};
+use super::common_types::{ADDRESS, FLEET_ID, collect, parse};
 use super::error::{DecodeError, readable, said};
 use super::{
     change_confirmation, document_delta, drain, events, key_rotation, operators, overrides,
-    route_reports, tokens,
+    recent_changes, route_reports, tokens,
 };
 use crate::convert::document;
 use crate::{internal::v1 as internal, v1};
@@ -31,7 +31,8 @@ pub fn encode_snapshot(state: &State) -> Vec<u8> {
 
 /// Writes the state as a fleet of that cluster version would.
 pub(crate) fn encode_snapshot_at(version: u32, state: &State) -> Vec<u8> {
-    let parts = Parts { version, ..state.parts() };
+    let parts =
+        Parts { version, events: state.events().clone().readable_at(version), ..state.parts() };
     let (history, newest) = if parts.version >= Feature::Deltas.level() {
         remembered(changes(&parts.history), HISTORY_BYTES)
     } else {
@@ -53,6 +54,8 @@ pub(super) fn without_history(parts: Parts) -> internal::Snapshot {
         level: 0,
         applied: parts.applied,
         fleet: parts.fleet,
+        fleet_id: parts.fleet_id.map(|id| id.to_string()).unwrap_or_default(),
+        recent_changes: recent_changes::encode(&parts.recent_changes),
         revision: parts.history.summaries().next_back().map_or(0, |last| last.revision),
         history: Vec::new(),
         members: parts.members.iter().map(Into::into).collect(),
@@ -167,6 +170,10 @@ pub fn decode_snapshot(bytes: &[u8]) -> Result<State, DecodeError> {
     let parts = Parts {
         applied: snapshot.applied,
         fleet: snapshot.fleet,
+        fleet_id: (!snapshot.fleet_id.is_empty())
+            .then(|| parse("snapshot.fleet_id", &snapshot.fleet_id, FLEET_ID))
+            .transpose()?,
+        recent_changes: recent_changes::decode(snapshot.recent_changes.unwrap_or_default())?,
         history,
         trial,
         routes: route_reports::read(snapshot.routes, snapshot.drained_directors)?,

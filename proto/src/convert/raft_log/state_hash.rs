@@ -21,6 +21,8 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
         level: _,
         history: _,
         fleet,
+        fleet_id,
+        recent_changes,
         revision,
         amended,
         cluster_version,
@@ -58,7 +60,7 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
     let events = events.into_iter().map(bare).collect();
     let none = Snapshot::default;
     let parts = [
-        ("cluster version", Snapshot { amended, cluster_version, ..none() }),
+        ("cluster version", Snapshot { amended, cluster_version, fleet_id, ..none() }),
         ("revision", Snapshot { fleet, revision, trial, ..none() }),
         ("members", Snapshot { members, departed, next_id, ..none() }),
         ("removed real servers", Snapshot { left, ..none() }),
@@ -67,7 +69,7 @@ pub fn hash_state(state: &State) -> Vec<(&'static str, u64)> {
         ("discovery", Snapshot { discovered, ..none() }),
         ("drains and overrides", Snapshot { drains, overrides, drained_directors, ..none() }),
         ("credentials", Snapshot { tokens, keys, authorities, lease_keys, operators, ..none() }),
-        ("audit log", Snapshot { acts, answered, ..none() }),
+        ("audit log", Snapshot { acts, answered, recent_changes, ..none() }),
         ("events", Snapshot { events, known, routes, ..none() }),
     ];
     let document = ("document", v1::Document::from(&**state.document()).encode_to_vec());

@@ -51,6 +51,7 @@ tests:
       - { series: 'lvsmesh_takeover_obstacles{fleet="NotReadyToTakeOver",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_pool_source_failed{fleet="DiscoveryFails",instance="n1",pool="web"}', values: 1+0x20 }
       - { series: 'lvsmesh_notifications_failing{fleet="NotificationsFail",instance="n1"}', values: 1+0x20 }
+      - { series: 'lvsmesh_raft_diverged_nodes{fleet="Diverged",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_publishing_failing{fleet="PublishingFails",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_lease_claims_total{fleet="HoldersChange",instance="n1"}', values: 0+1x20 }
       - { series: 'lvsmesh_drift_repaired_total{fleet="Drift",instance="n1"}', values: 0+1x20 }
@@ -84,6 +85,7 @@ tests:
           - { labels: '{alertname="LvsmeshServiceDown",fleet="ServiceDown"}', value: 1 }
           - { labels: '{alertname="LvsmeshDiscoveryFails",fleet="DiscoveryFails"}', value: 1 }
           - { labels: '{alertname="LvsmeshNotificationsFail",fleet="NotificationsFail"}', value: 1 }
+          - { labels: '{alertname="LvsmeshDiverged",fleet="Diverged"}', value: 1 }
           - { labels: '{alertname="LvsmeshPublishingFails",fleet="PublishingFails"}', value: 1 }
           - { labels: '{alertname="LvsmeshHoldersChange",fleet="HoldersChange"}', value: 1 }
           - { labels: '{alertname="LvsmeshDrift",fleet="Drift"}', value: 1 }

@@ -43,6 +43,8 @@ fn a_new_key_survives_get_and_apply_by_a_client_of_level_3() {
     // A client that knows the key removes it.
     fleet.apply(&document("", ""));
     assert!(webhooks().is_null());
+    let partial = old.run(&["rollback", "1"]);
+    assert!(partial.code != 0 && partial.err.contains("too old to roll back"), "{partial:?}");
 }
 
 #[test]

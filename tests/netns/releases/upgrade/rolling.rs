@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
+use lvsmesh_core::fleet_id::FleetId;
 use lvsmesh_core::version::LEVEL;
+use lvsmesh_proto::backup;
 use lvsmesh_tests::ctl::Lvsctl;
 use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
-use lvsmesh_tests::{eventually, pace};
+use lvsmesh_tests::fleet::{Options, machines};
+use lvsmesh_tests::{Fleet, disk, eventually, pace};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -44,6 +47,39 @@ impl Stored {
             assert_eq!(json(&ctl, &["snapshot", "restore", &file])["unchanged"], true, "{name}");
         }
     }
+}
+
+fn fleet_id(upgrade: &Upgrade, name: &str) -> Option<FleetId> {
+    let file = upgrade.fleet.ctl.directory.join("own.snapshot");
+    let _saved = upgrade
+        .ctl(name)
+        .run(&["snapshot", "save", "--stale", &file.to_string_lossy()])
+        .succeeded();
+    backup::decode(&std::fs::read(file).expect("it was saved"))
+        .expect("it is whole")
+        .state
+        .fleet_id()
+}
+
+#[test]
+fn the_upgraded_survivor_of_a_pair_gets_consent_from_the_previous_release() {
+    let options = Options { two: true, release: Some(release("previous")), ..Options::default() };
+    let mut fleet = Fleet::start_on(machines(), &options);
+    fleet.apply(&document("", ""));
+    fleet.converged();
+    for name in [LVS_2.0, LVS_1.0] {
+        fleet.agent_mut(name).end(Signal::SIGTERM);
+    }
+    fleet.agent_mut(LVS_1.0).install(None);
+    fleet.agent_mut(LVS_1.0).start();
+    fleet.until("it waits", Duration::from_secs(30), |status| {
+        !status.quorum
+            && status.warnings.iter().any(|line| line.contains("needs the consent of lvs-2"))
+    });
+    fleet.agent_mut(LVS_2.0).start();
+    fleet.until("both vote", Duration::from_secs(30), |status| {
+        status.vips[0].holder == LVS_1.0 && status.nodes.iter().all(|node| node.raft == "voter")
+    });
 }
 
 fn assert_replicas_agree(upgrade: &Upgrade) {
@@ -106,7 +142,22 @@ fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
     stored.assert_kept(&upgrade);
 
     let lost = upgrade.lost_during(|upgrade| {
+        // The witness answers calls, but applies nothing until the others have the fleet ID.
+        assert_eq!(fleet_id(upgrade, LVS_1.0), None);
+        let frozen = disk::slow(upgrade.fleet.agent(RS_1.0), Duration::from_secs(600));
         let finalized = json(&upgrade.ctl(RS_1.0), &["upgrade", "finalize"]);
+        let id = eventually("the fleet has an ID", Duration::from_secs(20), || {
+            fleet_id(upgrade, LVS_1.0)
+        });
+        assert_eq!(fleet_id(upgrade, RS_1.0), None);
+        // After a restart it needs new streams, whose headers have the ID.
+        upgrade.fleet.agent(RS_1.0).process().signal(Signal::SIGKILL);
+        drop(frozen);
+        upgrade.fleet.agent_mut(RS_1.0).end(Signal::SIGKILL);
+        upgrade.fleet.agent_mut(RS_1.0).start();
+        eventually("the witness catches up", Duration::from_secs(20), || {
+            fleet_id(upgrade, RS_1.0).filter(|own| *own == id)
+        });
         assert_eq!(finalized, serde_json::json!({ "from": level, "to": LEVEL }));
         assert_eq!(
             json(&ctl, &["upgrade", "finalize"]),

@@ -1,6 +1,7 @@
 //! Logs that mix every kind of entry. They are about few pools, real servers and nodes, so that the entries meet.
 
-use lvsmesh_core::command::{Announcement, Export, Route, RouteReport};
+use lvsmesh_core::command::{Announcement, Export, LocalChange, Merge, Route, RouteReport};
+use lvsmesh_core::fleet_id::FleetId;
 use lvsmesh_core::model::TlsFiles;
 use lvsmesh_core::model::WebhookFormat;
 use std::collections::BTreeSet;
@@ -159,6 +160,17 @@ fn about_real_servers() -> Vec<BoxedStrategy<Command>> {
     let whole = last().prop_map(|last| vec![Place::whole(real(last).address)]);
     vec![
         vec(health, 0..5).prop_map(Command::Health).boxed(),
+        (0..9_u128).prop_map(|id| Command::SetFleetId(FleetId::for_upgraded_fleet(id))).boxed(),
+        (0..3_u64, 1..9_u64, 0..60_u64, last(), option::of(drain.clone()))
+            .prop_map(|(journal, number, base, last, drain)| {
+                let command =
+                    Command::Drain { places: vec![Place::whole(real(last).address)], drain };
+                Command::Merge(Merge {
+                    journal,
+                    changes: vec![LocalChange { number, base, unix_ms: 3, command }],
+                })
+            })
+            .boxed(),
         (1..5_u8, option::of(drain.clone()))
             .prop_map(|(id, drain)| Command::DrainDirector { name: node(id).name, drain })
             .boxed(),
@@ -324,11 +336,13 @@ const fn kind(command: &Command) -> usize {
         Command::Asked { .. } => 24,
         Command::Routes { .. } => 25,
         Command::DrainDirector { .. } => 26,
+        Command::SetFleetId(_) => 27,
+        Command::Merge(_) => 28,
         Command::Finalize { .. } => KINDS - 1,
     }
 }
 
-const KINDS: usize = 28;
+const KINDS: usize = 30;
 
 fn fleet(version: u32) -> State {
     let mut state = State::init("blue", node(1));

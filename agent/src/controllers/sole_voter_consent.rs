@@ -1,0 +1,106 @@
+//! Asks the other directors for the consent that a sole voter needs: see [`lvsmesh_core::sole_voter`].
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use lvsmesh_core::model::{Member, NodeId};
+use lvsmesh_core::sole_voter::{LogPosition, Objection};
+use lvsmesh_proto::internal::v1::{ConsentRequest, ConsentResponse};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tonic::Code;
+
+use crate::fleet::handle::FleetHandle;
+use crate::fleet::node_faults::{NodeFaults, restored};
+use crate::transport::channels::one_line;
+
+const RETRY: Duration = Duration::from_millis(200);
+
+/// Runs until the raft thread ends.
+pub(crate) async fn run(fleet: FleetHandle, faults: watch::Sender<NodeFaults>) {
+    let mut status = fleet.raft.status.clone();
+    loop {
+        let awaited = status.borrow().awaited.clone();
+        if awaited.is_empty() {
+            faults.send_modify(|faults| faults.awaiting_consent.clear());
+            if status.wait_for(|status| !status.awaited.is_empty()).await.is_err() {
+                return;
+            }
+            continue;
+        }
+        if let Some(position) = fleet.raft.position().await {
+            let state = fleet.applied();
+            let directors = awaited.iter().filter_map(|id| state.member(*id));
+            let results = join_all(directors.map(|director| ask(&fleet, director, position))).await;
+            if results.len() == awaited.len() && results.iter().all(Result::is_ok) {
+                tracing::info!("the other directors consent; campaigning as the only voter");
+                fleet.raft.lead_alone(position);
+            }
+            let reasons: Vec<String> = results.into_iter().filter_map(Result::err).collect();
+            faults.send_modify(|faults| {
+                for reason in
+                    reasons.iter().filter(|reason| !faults.awaiting_consent.contains(reason))
+                {
+                    tracing::warn!("{reason}");
+                }
+                faults.awaiting_consent = reasons;
+            });
+        }
+        sleep(RETRY).await;
+    }
+}
+
+/// The error says why this node waits, and the repair.
+async fn ask(fleet: &FleetHandle, director: &Member, last: LogPosition) -> Result<(), String> {
+    let (own, other) = (&fleet.identity.name, &director.name);
+    let waiting = format!(
+        "{own} is the only voter, and needs the consent of {other} to lead after a reboot or upgrade"
+    );
+    let response = timeout(fleet.timeouts.answer, call(fleet, director, last)).await;
+    match response.unwrap_or_else(|_| Err("no response".to_owned())) {
+        Ok(ConsentResponse { ahead: true, .. }) => Err(restored(own, other)),
+        Ok(ConsentResponse { objection, .. }) if objection.is_empty() => Ok(()),
+        Ok(ConsentResponse { objection, .. }) => Err(format!("{waiting}: {objection}")),
+        Err(error) => Err(format!(
+            "{waiting} ({error}); start {other}, or make sure that it is powered off and run \
+             `lvsctl node remove {other} --force` on {own}"
+        )),
+    }
+}
+
+async fn call(
+    fleet: &FleetHandle,
+    director: &Member,
+    last: LogPosition,
+) -> Result<ConsentResponse, String> {
+    let request =
+        ConsentRequest { id: fleet.identity.id.0, last_term: last.term, last_index: last.index };
+    match fleet.channels.peer_client(director).consent(request).await {
+        Ok(response) => Ok(response.into_inner()),
+        // An agent before 0.3.0 has no right to give up. Its status is the best evidence that there is.
+        Err(status) if status.code() == Code::Unimplemented => {
+            let status = fleet.ask(director).await.map_err(|error| error.to_string())?;
+            let leading = (status.raft_leader == director.id.0).then_some(Objection::Leading);
+            Ok(response(leading.or((status.commit > last.index).then_some(Objection::Ahead))))
+        }
+        Err(status) => Err(one_line(&status)),
+    }
+}
+
+/// Answers another director.
+pub(crate) async fn answer(fleet: &FleetHandle, request: ConsentRequest) -> ConsentResponse {
+    let last = LogPosition { term: request.last_term, index: request.last_index };
+    match fleet.raft.consent(NodeId(request.id), last).await {
+        Some(decision) => response(decision.err()),
+        None => {
+            ConsentResponse { objection: "its Raft log is unavailable".to_owned(), ahead: false }
+        }
+    }
+}
+
+fn response(objection: Option<Objection>) -> ConsentResponse {
+    ConsentResponse {
+        objection: objection.map(|it| it.to_string()).unwrap_or_default(),
+        ahead: objection == Some(Objection::Ahead),
+    }
+}

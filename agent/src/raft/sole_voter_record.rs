@@ -1,0 +1,72 @@
+//! Records in `run_dir` that this node has led alone during this boot, so that a restart of its agent needs no consent.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use lvsmesh_core::sole_voter::LogPosition;
+
+#[derive(Debug)]
+pub(super) struct SoleVoterRecord {
+    path: PathBuf,
+    /// Boot, fleet and node. `run_dir` can be configured to be on the disk, and so be part of an image.
+    owner: Option<String>,
+    /// The argument of the last [`Self::set`] that took effect.
+    stored: Option<Option<LogPosition>>,
+}
+
+impl SoleVoterRecord {
+    pub(super) fn new(run_dir: &Path, node: &str) -> Self {
+        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok();
+        let owner = boot.map(|boot| format!("{} {node}", boot.trim()));
+        Self { path: run_dir.join("sole-voter"), owner, stored: None }
+    }
+
+    /// Where the log ended when an earlier run last had the right to lead alone.
+    pub(super) fn read(&self) -> Option<LogPosition> {
+        let text = fs::read_to_string(&self.path).ok()?;
+        let mut fields = text.lines().next()?.splitn(3, ' ');
+        let (term, index) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+        (fields.next()? == self.owner.as_ref()?).then_some(LogPosition { term, index })
+    }
+
+    /// Writes or deletes the record. Returns `false` if it could not be deleted; a failed write is safe.
+    pub(super) fn set(&mut self, position: Option<LogPosition>) -> bool {
+        if self.stored == Some(position) {
+            return true;
+        }
+        if let Some((LogPosition { term, index }, owner)) = position.zip(self.owner.as_ref()) {
+            // In place and in one system call, so that a killed agent leaves a complete record.
+            let file = File::options().write(true).create(true).truncate(false).open(&self.path);
+            let line = format!("{term:020} {index:020} {owner}\n");
+            if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {
+                tracing::warn!(%error, "cannot record that this node leads alone; a restart would end the quorum");
+            }
+        } else if fs::remove_file(&self.path)
+            .is_err_and(|error| error.kind() != io::ErrorKind::NotFound)
+        {
+            return false;
+        }
+        self.stored = Some(position);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_is_valid_only_for_its_boot_and_node() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = |node: &str| SoleVoterRecord::new(dir.path(), node);
+        let position = Some(LogPosition { term: 3, index: 17 });
+        assert!(open("lab 1").set(position));
+        assert_eq!((open("lab 1").read(), open("lab 2").read()), (position, None));
+        let rebooted =
+            SoleVoterRecord { owner: Some("another-boot lab 1".into()), ..open("lab 1") };
+        assert_eq!(rebooted.read(), None);
+        assert!(open("lab 1").set(None));
+        assert_eq!(open("lab 1").read(), None);
+    }
+}

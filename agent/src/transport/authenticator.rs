@@ -1,0 +1,170 @@
+//! Sends this node's identity with every call and response between agents, and checks that of the other end.
+//! [`lvsmesh_core::peer_identity`] decides.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_util::future::BoxFuture;
+use http::{HeaderMap, HeaderValue, Request, Response};
+use lvsmesh_core::model::{Member, NodeId};
+use lvsmesh_core::peer_identity::{Claim, FleetView, Mismatch};
+use lvsmesh_core::state::State;
+use tonic::body::Body;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+use tower::{BoxError, Service};
+
+use crate::tls::peer_identity::{Peer, PeerKind, node_certificate};
+
+const FLEET_ID: &str = "lvsmesh-fleet-id";
+const NODE: &str = "lvsmesh-node";
+const EPOCH: &str = "lvsmesh-epoch";
+const TO: &str = "lvsmesh-to";
+
+/// Reads this node's current view of its fleet.
+#[derive(Clone)]
+pub(crate) struct Authenticator(Arc<dyn Fn() -> FleetView + Send + Sync>);
+
+impl fmt::Debug for Authenticator {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Authenticator")
+    }
+}
+
+impl Authenticator {
+    pub(crate) fn new(view: impl Fn() -> FleetView + Send + Sync + 'static) -> Self {
+        Self(Arc::new(view))
+    }
+
+    /// For a command that reads the state from the disk while the agent is stopped.
+    pub(crate) fn offline(own: NodeId, epoch: u64, state: State) -> Self {
+        let view = FleetView { own, epoch, state: Arc::new(state), ..FleetView::default() };
+        Self::new(move || view.clone())
+    }
+
+    pub(crate) fn view(&self) -> FleetView {
+        (self.0)()
+    }
+
+    /// Checks a server's certificate, before any request is sent to it.
+    pub(super) fn check_server(
+        &self,
+        expected: Option<NodeId>,
+        der: &[u8],
+    ) -> Result<(), BoxError> {
+        let (view, peer) = (self.view(), Peer::from_der(der)?);
+        if peer.kind != PeerKind::Node || peer.fleet != view.state.fleet() {
+            return Err(format!("{peer} of fleet `{}` answers at that address", peer.fleet).into());
+        }
+        let identified = view.identify_node(expected, Some(&node_certificate(&peer, der)));
+        identified
+            .map(drop)
+            .map_err(|mismatch| format!("{peer} answers at that address, but {mismatch}").into())
+    }
+}
+
+/// Whom a call is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Callee {
+    pub(crate) address: SocketAddr,
+    /// `None`: any member at that address, if the handler itself checks that it is the leader or the real server.
+    pub(crate) node: Option<NodeId>,
+}
+
+impl From<&Member> for Callee {
+    fn from(member: &Member) -> Self {
+        Self { address: member.grpc, node: Some(member.id) }
+    }
+}
+
+impl From<SocketAddr> for Callee {
+    fn from(address: SocketAddr) -> Self {
+        Self { address, node: None }
+    }
+}
+
+/// Adds this node's fleet ID and node ID.
+pub(crate) fn write_identity(view: &FleetView, headers: &mut HeaderMap) {
+    headers.insert(NODE, view.own.0.into());
+    if let Some(id) =
+        view.state.fleet_id().and_then(|id| HeaderValue::try_from(id.to_string()).ok())
+    {
+        headers.insert(FLEET_ID, id);
+    }
+}
+
+/// What the headers claim of their sender.
+pub(crate) fn read_claim(headers: &HeaderMap) -> Claim {
+    Claim {
+        fleet_id: read(headers, FLEET_ID),
+        node: read(headers, NODE).map(NodeId),
+        epoch: read(headers, EPOCH),
+        certificate: None,
+    }
+}
+
+/// The node that a request is meant for.
+pub(crate) fn read_callee(headers: &HeaderMap) -> Option<NodeId> {
+    read(headers, TO).map(NodeId)
+}
+
+fn read<T: FromStr>(headers: &HeaderMap, name: &str) -> Option<T> {
+    headers.get(name)?.to_str().ok()?.parse().ok()
+}
+
+/// A channel to another member.
+#[derive(Clone, Debug)]
+pub(crate) struct PeerChannel {
+    pub(super) channel: Channel,
+    pub(super) authenticator: Option<Authenticator>,
+    pub(super) expected: Option<NodeId>,
+}
+
+impl Service<Request<Body>> for PeerChannel {
+    type Response = Response<Body>;
+    type Error = BoxError;
+    type Future = BoxFuture<'static, Result<Response<Body>, BoxError>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), BoxError>> {
+        self.channel.poll_ready(cx).map_err(Into::into)
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        let (authenticator, expected) = (self.authenticator.clone(), self.expected);
+        if let Some(view) = authenticator.as_ref().map(Authenticator::view) {
+            let headers = request.headers_mut();
+            write_identity(&view, headers);
+            headers.insert(EPOCH, view.epoch.into());
+            if let Some(node) = expected {
+                headers.insert(TO, node.0.into());
+            }
+        }
+        let call = self.channel.call(request);
+        Box::pin(async move {
+            let response = call.await?;
+            // An error has no result that could be used, and explains itself better.
+            let failed =
+                Status::from_header_map(response.headers()).is_some_and(|it| it.code() != Code::Ok);
+            if let Some(authenticator) = authenticator.filter(|_| !failed) {
+                check_response(&authenticator.view(), expected, &read_claim(response.headers()))?;
+            }
+            Ok(response)
+        })
+    }
+}
+
+fn check_response(
+    view: &FleetView,
+    expected: Option<NodeId>,
+    claim: &Claim,
+) -> Result<(), Mismatch> {
+    match expected.zip(view.identify(claim)?.node) {
+        Some((expected, found)) if expected != found => {
+            Err(Mismatch::OtherNode { expected, found })
+        }
+        Some(_) | None => Ok(()),
+    }
+}

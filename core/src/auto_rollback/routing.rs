@@ -1,0 +1,72 @@
+//! Routes and rules can cut the holder off from the log, which then cannot roll them back.
+
+use std::net::IpAddr;
+
+use crate::command::{Apply, Command};
+use crate::model::{Document, MAIN_TABLE, Vip, VipRule};
+use crate::state::State;
+
+/// A local view with the routes and rules from before the unconfirmed change; `None` if it changed none.
+/// Everything that decides who answers for an address stays as committed.
+#[must_use]
+pub fn with_reverted_routing(state: &State) -> Option<State> {
+    let before = &state.trial()?.before;
+    let mut document = Document::clone(state.document());
+    for vip in &mut document.vips {
+        let old = before.vips.iter().find(|old| old.name == vip.name);
+        // A prefix length stands for a route to its network.
+        (vip.routes, vip.rules, vip.prefixes) = old
+            .map(|old| (old.routes.clone(), old.rules.clone(), old.prefixes.clone()))
+            .unwrap_or_default();
+    }
+    (document != **state.document()).then(|| {
+        let (mut view, (author, message)) = (state.clone(), Default::default());
+        view.apply_locally(
+            0,
+            Command::Apply(Apply {
+                document,
+                expected_revision: None,
+                author,
+                message,
+                unix_ms: 0,
+            }),
+        );
+        view
+    })
+}
+
+/// Warns of new routes and rules that apply to the traffic between agents.
+#[must_use]
+pub fn lockout_warnings(state: &State, document: &Document) -> Vec<String> {
+    let routing = |vip: &Vip| (vip.routes.clone(), vip.rules.clone());
+    let changed = |vip: &Vip| !state.document().vips.iter().any(|old| routing(old) == routing(vip));
+    let warning = |(index, vip): (usize, &Vip)| {
+        let directors = state.members().filter(|member| member.is_director());
+        let pairs = directors.flat_map(|from| state.members().map(move |to| (from, to)));
+        pairs.filter(|(from, to)| from.id != to.id).find_map(|(from, to)| {
+            let what = diverts(vip, from.grpc.ip(), to.grpc.ip())?;
+            Some(format!(
+                "vips[{index}]: {what} applies to traffic from {} to {}, and can cut the holder off from the fleet; \
+                 `--confirm-within` reverts it in that case",
+                from.name, to.name
+            ))
+        })
+    };
+    document.vips.iter().enumerate().filter(|(_, vip)| changed(vip)).filter_map(warning).collect()
+}
+
+fn diverts(vip: &Vip, from: IpAddr, to: IpAddr) -> Option<String> {
+    let matches = |rule: &&VipRule| {
+        rule.from.contains(&from)
+            && rule.to.is_none_or(|network| network.contains(&to))
+            && rule.fwmark.is_none()
+            && rule.interface.as_deref().is_none_or(|name| name == "lo")
+    };
+    // The route to the local network takes precedence over a default route.
+    let route = vip
+        .routes
+        .iter()
+        .find(|it| it.table == MAIN_TABLE && it.to.prefix_len() > 0 && it.to.contains(&to));
+    let rule = vip.rules.iter().find(matches).map(|rule| format!("the rule `{rule}`"));
+    rule.or_else(|| route.map(|route| format!("the route `{route}`")))
+}

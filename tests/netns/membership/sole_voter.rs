@@ -1,0 +1,202 @@
+//! A `strict` pair through clean stops, reboots and restored disks. The capture fails a test on any double answer.
+
+use std::process::Command;
+use std::time::Duration;
+
+use lvsmesh_tests::cluster::{Cluster, NewClients};
+use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, VIP};
+use lvsmesh_tests::{eventually, pace};
+
+const D1: &str = LVS_1.0;
+const D2: &str = LVS_2.0;
+
+fn pair() -> (Cluster, NewClients) {
+    let cluster = Cluster::fleet("strict", false);
+    let clients = NewClients::start(cluster.lab.node(CLIENT.0), VIP);
+    clients.await_answer_of(D1);
+    (cluster, clients)
+}
+
+/// Stops the agent cleanly, and empties `run_dir`.
+fn shut_down(cluster: &mut Cluster, name: &str) {
+    cluster.stop(name);
+    std::fs::remove_dir_all(cluster.lab.run_directory(name)).expect("the agent made it");
+}
+
+fn take_image(cluster: &Cluster) {
+    let data = cluster.agents[D1].data();
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .arg(&data)
+            .arg(data.with_extension("image"))
+            .status()
+            .expect("cp")
+            .success()
+    );
+}
+
+fn restore_image(cluster: &Cluster) {
+    let data = cluster.agents[D1].data();
+    std::fs::remove_dir_all(&data).expect("the directory exists");
+    std::fs::rename(data.with_extension("image"), data).expect("the image exists");
+}
+
+/// Takes an image of the first director as the only voter, then commits revision 2 on both.
+fn image_and_change(cluster: &mut Cluster) {
+    shut_down(cluster, D2);
+    shut_down(cluster, D1);
+    take_image(cluster);
+    cluster.start(D1);
+    cluster.start(D2);
+    change(cluster);
+}
+
+fn change(cluster: &Cluster) {
+    cluster.settle();
+    let _changed = cluster.ctl(D1).run(&["vip", "set", "second", "vrrp.vrid=53"]).succeeded();
+    cluster.settle();
+}
+
+/// Waits until `status` fails with that text.
+fn fails_with(cluster: &Cluster, name: &str, text: &str) {
+    eventually(text, Duration::from_secs(30), || {
+        let status = cluster.ctl(name).run(&["status"]);
+        (status.code != 0 && (status.out + &status.err).contains(text)).then_some(())
+    });
+}
+
+fn serves(cluster: &Cluster, clients: &NewClients, name: &str) -> u64 {
+    let status =
+        cluster.until(name, "it holds", |status| status.quorum && status.vips[0].holder == name);
+    clients.await_answer_of(name);
+    status.revision
+}
+
+fn stays_down(cluster: &Cluster, name: &str) {
+    pace::throughout("it does not lead", Duration::from_secs(4), || {
+        cluster.ctl(name).status().map(|status| status.leader).filter(|leader| leader == name)
+    });
+}
+
+fn force_removal(cluster: &Cluster, on: &str, of: &str) {
+    let _removed = cluster.ctl(on).run(&["node", "remove", of, "--force", "--yes"]).succeeded();
+}
+
+#[test]
+fn a_survivor_leads_after_a_restart_but_after_a_reboot_only_on_an_admins_command() {
+    let (mut cluster, clients) = pair();
+    let allowed = cluster.ctl(D1).run(&["node", "can-stop", D2]);
+    assert!(
+        allowed.code == 0 && allowed.err.contains("if lvs-1 is rebooted or upgraded"),
+        "{allowed:?}"
+    );
+    shut_down(&mut cluster, D2);
+    fails_with(&cluster, D1, "if lvs-1 is rebooted or upgraded");
+    cluster.kill(D1);
+    cluster.start(D1);
+    serves(&cluster, &clients, D1);
+
+    shut_down(&mut cluster, D1);
+    cluster.start(D1);
+    fails_with(&cluster, D1, "`lvsctl node remove lvs-2 --force` on lvs-1");
+    stays_down(&cluster, D1);
+    force_removal(&cluster, D1, D2);
+    serves(&cluster, &clients, D1);
+    shut_down(&mut cluster, D1);
+    cluster.start(D1);
+    serves(&cluster, &clients, D1);
+}
+
+#[test]
+fn serving_without_a_lease_needs_no_consent() {
+    let (mut cluster, clients) = pair();
+    shut_down(&mut cluster, D2);
+    let auto = cluster.document().yaml().replace("strict", "auto");
+    let _applied = cluster.ctl(D1).apply(&auto, &[]).succeeded();
+    shut_down(&mut cluster, D1);
+    cluster.start(D1);
+    cluster.until(D1, "it holds", |status| status.vips[0].authority == "vrrp-fallback");
+    clients.await_answer_of(D1);
+}
+
+#[test]
+fn a_restored_sole_voter_does_not_hold_beside_the_holder() {
+    let (mut cluster, clients) = pair();
+    let _capture = cluster.lab.capture();
+    image_and_change(&mut cluster);
+    // Without a reboot, so a record that had outlived the promotion would count.
+    cluster.stop(D1);
+    restore_image(&cluster);
+    cluster.lab.at_switch("ip link set eth1-lvs-1 down");
+    cluster.start(D1);
+    stays_down(&cluster, D1);
+    cluster.power_on(D1);
+    eventually("it rejoins", Duration::from_secs(60), || {
+        cluster.agents.get_mut(D1)?.start_again_if_ended();
+        cluster
+            .ctl(D2)
+            .status()
+            .filter(|status| status.nodes.iter().all(|it| it.raft == "voter" && it.revision == 2))
+    });
+    assert_eq!(serves(&cluster, &clients, D2), 2);
+}
+
+/// Only the demoted second director has revision 2.
+fn restore_the_survivor(mut cluster: Cluster, clients: &NewClients) {
+    let _capture = cluster.lab.capture();
+    shut_down(&mut cluster, D2);
+    cluster.stop(D1);
+    restore_image(&cluster);
+    cluster.start(D1);
+    cluster.start(D2);
+    fails_with(&cluster, D2, "the Raft log of lvs-1 is older than that of lvs-2");
+    stays_down(&cluster, D1);
+    let refused = cluster.ctl(D2).run(&["node", "remove", D1, "--force", "--yes"]);
+    assert!(refused.err.contains("still running"), "{refused:?}");
+    cluster.stop(D1);
+    force_removal(&cluster, D2, D1);
+    assert_eq!(serves(&cluster, clients, D2), 2);
+}
+
+#[test]
+fn a_restored_sole_voter_does_not_overwrite_committed_revisions() {
+    let (mut cluster, clients) = pair();
+    image_and_change(&mut cluster);
+    restore_the_survivor(cluster, &clients);
+}
+
+#[test]
+fn status_names_a_survivor_that_was_restored_as_a_learner() {
+    let (mut cluster, clients) = pair();
+    shut_down(&mut cluster, D1);
+    take_image(&cluster);
+    cluster.start(D1);
+    change(&cluster);
+    restore_the_survivor(cluster, &clients);
+}
+
+#[test]
+fn a_demoted_director_replaces_the_dead_survivor() {
+    let (mut cluster, clients) = pair();
+    shut_down(&mut cluster, D1);
+    cluster.power_off(D2);
+    cluster.start(D1);
+    fails_with(&cluster, D1, "`lvsctl node remove lvs-2 --force` on lvs-1");
+    force_removal(&cluster, D1, D2);
+    serves(&cluster, &clients, D1);
+    cluster.power_on(D2);
+    cluster.agents[D2].lose_disk();
+    cluster.join(D2);
+    cluster.settle();
+}
+
+#[test]
+fn a_clean_stop_keeps_the_vip_up_with_slow_disks() {
+    let (mut cluster, clients) = pair();
+    for name in [D1, D2] {
+        cluster.slow_disk(name, Duration::from_millis(500));
+    }
+    cluster.stop(D1);
+    serves(&cluster, &clients, D2);
+}
