@@ -55,7 +55,11 @@ impl PromiseRecord {
     pub(super) fn keep(&mut self, bound: Bound) -> io::Result<()> {
         if self.written != Some(bound) {
             self.written = None;
-            self.file.write_all_at(line(&self.boot, bound).as_bytes(), 0)?;
+            match self.file.write_all_at(line(&self.boot, bound).as_bytes(), 0) {
+                // An empty record is safe: the next run waits for the longest promise.
+                Err(error) if error.kind() == io::ErrorKind::StorageFull => self.file.set_len(0)?,
+                written => written?,
+            }
             self.written = Some(bound);
         }
         Ok(())

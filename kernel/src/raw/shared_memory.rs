@@ -1,16 +1,20 @@
 //! A few words of memory that two processes share: what the one writes the other can read, also after its end.
 #![forbid(unsafe_code)]
 
-use std::fs::OpenOptions;
+use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::fd::IntoRawFd as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _, symlink};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use super::map_words;
 
 /// How many words there are.
 pub const WORDS: usize = 8;
+const ZEROES: [u8; WORDS * size_of::<u64>()] = [0; WORDS * size_of::<u64>()];
 
 /// Words in a file that is mapped into memory, for as long as the process lives. On a tmpfs that never waits for a disk.
 #[derive(Clone, Copy, Debug)]
@@ -29,8 +33,24 @@ impl SharedWords {
         }
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create_new(true).mode(0o600).open(path)?;
-        file.set_len((WORDS * size_of::<u64>()) as u64)?;
-        Ok(Self(map_words(&file)?))
+        // Writing allocates the page. In a sparse file on a full file system, the first store would raise SIGBUS.
+        match file.write_all_at(&ZEROES, 0) {
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                Self::create_in_memory(path)
+            }
+            written => written.and_then(|()| Ok(Self(map_words(&file)?))),
+        }
+    }
+
+    /// Replaces the file with a link to anonymous memory. A short link needs no space.
+    fn create_in_memory(path: &Path) -> io::Result<Self> {
+        let file = File::from(memfd_create(c"lvsmesh", MFdFlags::MFD_CLOEXEC)?);
+        file.write_all_at(&ZEROES, 0)?;
+        let words = Self(map_words(&file)?);
+        std::fs::remove_file(path)?;
+        // The descriptor stays open for as long as the mapping.
+        symlink(format!("/proc/{}/fd/{}", std::process::id(), file.into_raw_fd()), path)?;
+        Ok(words)
     }
 
     /// Maps a file that was made by [`create`](Self::create).
