@@ -67,6 +67,17 @@ impl Device {
         queue.attributes.push(TcAttribute::Kind("blackhole".to_owned()));
         let request = RouteNetlinkMessage::NewQueueDiscipline(queue);
         or_exists(kernel.acknowledged("mute", &object, request, ADD).await)?;
+        self.configure()?;
+        or_exists(kernel.add(&name, DUMMY).await)
+    }
+
+    /// Sets its sysctls, which tools that configure all interfaces may have overwritten.
+    ///
+    /// # Errors
+    ///
+    /// If one cannot be read or written.
+    pub fn configure(&self) -> Result<(), KernelError> {
+        let name = self.name();
         // With `rp_filter` on for all interfaces, a device receives only in loose mode and with an address.
         for (family, key, value) in [
             ("ipv4", "rp_filter", 2),
@@ -79,7 +90,7 @@ impl Device {
                 sysctl::write(&setting, value)?;
             }
         }
-        or_exists(kernel.add(&name, DUMMY).await)
+        Ok(())
     }
 
     /// Sets it up or down.

@@ -150,6 +150,8 @@ async fn devices(
         let mut outcome = Ok(());
         if link.is_none() || !known.contains(&device) {
             outcome = device.create(kernel).await;
+        } else if let Err(error) = device.configure() {
+            faults.warnings.push(format!("vips/{}: {}", vip.name, chain(&error)));
         }
         complete.extend(outcome.is_ok().then_some(device));
         if outcome.is_ok() && link.is_some_and(|link| link.up) != *claimed {
