@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 const THROUGH_A_GATEWAY: u32 = 2;
 
 /// The gateways of the default routes of the calling thread's network namespace that leave through that interface, IPv4 first, each once;
-/// none where the kernel does not say. Other tables than the main one are not looked at.
+/// none where the kernel does not say. Without any in the main table, policy routing is consulted.
 #[must_use]
 pub fn gateways(interface: &str) -> Vec<IpAddr> {
     let read = |name| std::fs::read_to_string(format!("/proc/thread-self/net/{name}"));
@@ -20,7 +20,11 @@ pub fn gateways(interface: &str) -> Vec<IpAddr> {
             found.push(gateway);
         }
     }
-    found
+    if found.is_empty() {
+        crate::interface::policy_gateways(interface).unwrap_or_default()
+    } else {
+        found
+    }
 }
 
 /// Where an interface leads by IPv4.

@@ -1,12 +1,15 @@
 //! Looks one interface up, blocking. Unlike getifaddrs(3), the cost does not grow with the machine's other interfaces and their addresses.
 
+use std::collections::BTreeMap;
 use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
-use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::address::{AddressAttribute, AddressMessage};
 use netlink_packet_route::link::{LinkAttribute, LinkMessage};
+use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
+use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_ROUTE;
 use nix::net::if_::if_nametoindex;
@@ -48,6 +51,62 @@ pub fn look_up(name: &str) -> io::Result<Interface> {
         }
     }
     Ok(interface)
+}
+
+/// The gateways on that interface through which packets from its own addresses leave for other networks.
+pub(crate) fn policy_gateways(name: &str) -> io::Result<Vec<IpAddr>> {
+    // Reserved addresses, which only a default route covers. Nothing is sent to them.
+    const REMOTE: (Ipv4Addr, Ipv6Addr) =
+        (Ipv4Addr::new(240, 0, 0, 1), Ipv6Addr::new(0x4000, 0, 0, 0, 0, 0, 0, 1));
+    let (Interface { index, addresses, .. }, socket) =
+        (look_up(name)?, Socket::new(NETLINK_ROUTE)?);
+    let gateway = |own: &IpNet| {
+        let mut request = RouteMessage::default();
+        let (family, from, to) = match own.addr() {
+            IpAddr::V4(own) => {
+                (AddressFamily::Inet, RouteAddress::Inet(own), RouteAddress::Inet(REMOTE.0))
+            }
+            IpAddr::V6(own) => {
+                (AddressFamily::Inet6, RouteAddress::Inet6(own), RouteAddress::Inet6(REMOTE.1))
+            }
+        };
+        request.header.address_family = family;
+        request.header.source_prefix_length = own.max_prefix_len();
+        request.header.destination_prefix_length = own.max_prefix_len();
+        request.attributes = vec![RouteAttribute::Source(from), RouteAttribute::Destination(to)];
+        let answer = ask(&socket, RouteNetlinkMessage::GetRoute(request), 0).ok()?.pop()?;
+        let RouteNetlinkMessage::NewRoute(route) = answer else { return None };
+        let gateway = route.attributes.iter().find_map(|attribute| {
+            if let RouteAttribute::Gateway(RouteAddress::Inet(hop)) = attribute {
+                Some(IpAddr::V4(*hop))
+            } else if let RouteAttribute::Gateway(RouteAddress::Inet6(hop)) = attribute {
+                Some(IpAddr::V6(*hop))
+            } else {
+                None
+            }
+        });
+        gateway.filter(|_| route.attributes.contains(&RouteAttribute::Oif(index)))
+    };
+    // VIPs are host addresses.
+    let first = |ipv6: bool| {
+        addresses
+            .iter()
+            .find(|it| it.addr().is_ipv6() == ipv6 && it.prefix_len() < it.max_prefix_len())
+    };
+    Ok([false, true].into_iter().filter_map(first).filter_map(gateway).collect())
+}
+
+/// How many packets each interface has received. This does not wait for the kernel's RTNL lock.
+///
+/// # Errors
+///
+/// If `/proc` cannot be read.
+pub fn received_packets() -> io::Result<BTreeMap<String, u64>> {
+    let counter = |line: &str| {
+        let (name, counters) = line.split_once(':')?;
+        Some((name.trim().to_owned(), counters.split_whitespace().nth(1)?.parse().ok()?))
+    };
+    Ok(std::fs::read_to_string("/proc/thread-self/net/dev")?.lines().filter_map(counter).collect())
 }
 
 fn hardware_address(link: &LinkMessage) -> Option<[u8; 6]> {
