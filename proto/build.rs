@@ -24,13 +24,17 @@ const FIELDS: [(&str, &str); 5] = [
     ),
     (
         r#"skip_serializing_if = "String::is_empty""#,
-        "Event.node Event.from Event.pool Event.real_server Event.service Event.reason Event.author Event.message Event.target Revision.from",
+        "Event.node Event.from Event.pool Event.real_server Event.service Event.reason Event.author Event.message \
+        Event.target Revision.from NodeStatus.sign_of_life NodeStatus.unready VipStatus.verdict",
     ),
     (
         r#"skip_serializing_if = "Option::is_none""#,
         "StatusResponse.trial VipStatus.routed ExplainResponse.routed PlanResponse.connections_cut",
     ),
-    (r#"skip_serializing_if = "Vec::is_empty""#, "RemoveNodeResponse.still_announced"),
+    (
+        r#"skip_serializing_if = "Vec::is_empty""#,
+        "RemoveNodeResponse.still_announced VipStatus.reasons",
+    ),
     (
         r#"serialize_with = "crate::or_default""#,
         "NodeStatus.stop_outage DirectorTraffic.traffic RealServerTraffic.traffic ServiceTraffic.traffic",

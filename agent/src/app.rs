@@ -4,6 +4,7 @@
 //! kernel, except what a lease that is given up takes with it.
 
 mod error;
+mod optional_listener;
 mod preflight;
 mod reload;
 mod systemd;
@@ -138,9 +139,9 @@ impl Parts {
     ) -> Result<Self, AppError> {
         // Ports first: another program may have them, and then nothing has to be undone.
         let api = Api::bind(config.listen.grpc).await?;
-        let page = Endpoint::bind(config.listen.metrics).await?;
+        let page = Endpoint::bind(config.listen.metrics).await;
         let front = match config.listen.page {
-            Some(address) => Some(crate::ui::UiListener::bind(address).await?),
+            Some(address) => Some(crate::ui::UiListener::bind(address).await),
             None => None,
         };
         let sessions = web_ui::sessions(config, &identity.fleet, credentials.is_some())?;

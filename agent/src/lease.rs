@@ -8,10 +8,12 @@
 //! | `thread.rs`, `thread/` | the loop, and the lease machine ([`lvsmesh_core::lease`]) with its effects |
 //! | `vip_group.rs`, `vip_group/` | one VIP group: claimed or not, beside foreign masters, without a quorum |
 //! | `sockets.rs`, `interface.rs`, `arp_responder.rs` | a group's sockets, and its packets |
+//! | `address_renewal.rs`, `report_inbox.rs` | addresses on interfaces; fitness reports that have arrived |
 //! | `egress_filter.rs` | the deadline in the packet path |
 //! | `failover_timing.rs` | the moments of a failover, for its trace |
 //! | `advert_schedule.rs`, `clock.rs`, `persisted_lease_promise.rs`, `realtime.rs` | when to send; time; promises on disk; scheduling priority |
 
+mod address_renewal;
 mod advert_mismatch;
 mod advert_schedule;
 mod arp_responder;
@@ -25,6 +27,7 @@ mod handle;
 mod interface;
 mod persisted_lease_promise;
 mod realtime;
+mod report_inbox;
 mod sockets;
 mod status;
 #[cfg(test)]

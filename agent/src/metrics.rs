@@ -16,6 +16,8 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 use std::time::SystemTime;
 
+use lvsmesh_core::service_health::Facts;
+use lvsmesh_core::state::State;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{AsyncInstrument, Meter};
 use tokio::sync::watch;
@@ -207,7 +209,13 @@ const MEASURES: &[Measure] = &[
     gauge("real_server.weight", "Weight that the real server has in this director's kernel", |s| s.traffic.real_servers(|it| it.weight)),
     gauge("real_server.up", "0 if health checks report the real server as down, else 1", |s| real_servers(&s.served.borrow().state)),
     gauge("service.sorry", "1 while a sorry pool serves instead of the service's own pool", |s| sorry(&s.served.borrow().state)),
-    gauge("service.verdict", "1 for the service's current health: serving, degraded, down or unknown; exported only by the holder and the leader", verdicts),
+    gauge("service.verdict",
+        "1 for the service's current health: serving, degraded, down or unknown; exported only by the holder and the \
+         leader",
+        |s| verdicts(s, services)),
+    gauge("vip.verdict", "1 for the VIP group's current health, with the same values and exporters as for a service",
+        |s| verdicts(s, fleet_state::groups)),
+    gauge("track.failing", "1 while that tracked item fails on this director, with or without a weight", tracked),
     gauge("single_points_of_failure", "Nodes whose failure would take VIPs down, in a fleet with several directors; only on the holder and the leader", |s| s.survival.borrow().single_points.map(count).unwrap_or_default()),
     gauge("takeover.obstacles", "Programs, files and kernel modules that this director lacks and would need as the holder", |s| { let found = s.survival.borrow(); count(found.lacks.len() + found.missing_modules.len()) }),
     Measure { unit: "s", ..gauge("raft.fsync_max", "Slowest Raft log write, including fsync, in the last one to two minutes", |s| seconds(s.raft.slowest_write())) },
@@ -294,13 +302,21 @@ fn authority(sources: &Sources) -> Vec<Sample> {
     kinds.into_iter().flat_map(sample).collect()
 }
 
-fn verdicts(sources: &Sources) -> Vec<Sample> {
+fn tracked(sources: &Sources) -> Vec<Sample> {
+    let items = &sources.observer.failover.borrow().tracked;
+    items
+        .iter()
+        .flat_map(|(item, failure)| labelled(&[("item", item)], f64::from(failure.is_some())))
+        .collect()
+}
+
+fn verdicts(sources: &Sources, samples: fn(&State, &Facts) -> Vec<Sample>) -> Vec<Sample> {
     let holds = matches!(*sources.lease.tenure.borrow(), Tenure::Holding { .. });
     if !holds && !status(sources).leading {
         return Vec::new();
     }
     let state = Arc::clone(&sources.served.borrow().state);
-    services(&state, &sources.observer.facts(&state))
+    samples(&state, &sources.observer.facts(&state))
 }
 
 fn seconds(span: Duration) -> Vec<Sample> {

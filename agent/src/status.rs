@@ -20,10 +20,10 @@ use std::collections::BTreeMap;
 use lvsmesh_core::command::{Drain, Override, Place, SourceStatus, Verdict};
 use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::document::advice_on_voters;
-use lvsmesh_core::fault_tolerance::Loss;
+use lvsmesh_core::failover::Loss;
 use lvsmesh_core::kernel_planner::{self, ServiceView};
 use lvsmesh_core::model::{Document, Member, NodeId, PoolSource};
-use lvsmesh_core::service_health::Facts;
+use lvsmesh_core::service_health::{Facts, Level, Reason};
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_proto::internal::v1::SelfResponse;
@@ -31,6 +31,7 @@ use lvsmesh_proto::v1;
 
 use crate::fleet::failure_impact::{Risks, indispensable};
 use crate::fleet::fleet_service_health::facts;
+use crate::fleet::fleet_view::sign_of_life;
 use crate::fleet::node_status::NodeError;
 use crate::fleet::node_status::{Answers, heard, holder, node_status};
 use crate::fleet::removal_detection::NonMember;
@@ -65,6 +66,7 @@ pub fn fleet_status(
             risks.outage(member.id, Loss::Stop).or(needed.remove(&member.name)).unwrap_or_default(),
         ),
         stop_warning: stop_warning(state, raft, member).unwrap_or_default(),
+        sign_of_life: sign_of_life(&risks.fleet, answers, member.id).unwrap_or_default().to_owned(),
         failure_outage: risks.outage(member.id, Loss::Crash).unwrap_or_default(),
         ..node(member, raft, answers.get(&member.id))
     };
@@ -73,7 +75,7 @@ pub fn fleet_status(
         leader: leader.map_or(String::new(), name),
         quorum: quorum.is_some(),
         revision: state.revision(),
-        vips: vips(state, answers),
+        vips: vips(state, answers).into_iter().map(|vip| with_verdict(vip, &facts)).collect(),
         services: services.iter().map(service).collect(),
         nodes: state.members().map(node).collect(),
         warnings: Vec::new(),
@@ -185,6 +187,8 @@ fn vips(state: &State, answers: &Answers) -> Vec<v1::VipStatus> {
             silent,
             disconnected: holder.is_some_and(|(_, answer)| cut_off(answer)),
             routed: None,
+            verdict: String::new(),
+            reasons: Vec::new(),
             authority: holder.map(|(_, answer)| authority(answer)).unwrap_or_default(),
             failback: holder.and_then(|(_, answer)| answer.failback.clone()),
             gated: holder.is_some_and(|(_, answer)| answer.gated.contains(&vip.name)),
@@ -195,6 +199,12 @@ fn vips(state: &State, answers: &Answers) -> Vec<v1::VipStatus> {
         }
     };
     state.document().vips.iter().map(status).collect()
+}
+
+fn with_verdict(vip: v1::VipStatus, facts: &Facts) -> v1::VipStatus {
+    let reason = facts.of_group(&vip.name);
+    let verdict = reason.as_ref().map_or(Level::Serving, Reason::level).name().to_owned();
+    v1::VipStatus { verdict, reasons: reason.iter().map(Into::into).collect(), ..vip }
 }
 
 /// Whether a holder has a lease, or by which policy it holds without one.
@@ -295,7 +305,15 @@ fn all_warnings(
         let dark = vip.holder.is_empty();
         let weight = if dark { Weight::Outage } else { Weight::Trouble };
         lines.follow(weight, "lvsctl vip status");
-        if dark {
+        if dark
+            && heard(answers).any(|(_, answer)| answer.hears_member)
+            && facts.of_group(&vip.name) == Some(Reason::HolderUnknown)
+        {
+            lines.push(format!(
+                "VIP group {} has no holder among the reachable nodes, but another one advertises",
+                vip.name
+            ));
+        } else if dark {
             lines.push(format!("VIP group {} has no holder", vip.name));
         } else if vip.authority != "lease" {
             lines.push(format!(
@@ -310,7 +328,7 @@ fn all_warnings(
             ));
         }
     }
-    directors::of_groups(&mut lines, state, answers, &status.vips);
+    directors::of_groups(&mut lines, state, answers, facts, &status.vips);
     routed_vips::warn(&mut lines, state, facts, &status.vips);
     for member in state.members() {
         let (name, address) = (&member.name, member.grpc);
@@ -320,6 +338,12 @@ fn all_warnings(
             Some(Ok(_)) => {}
             Some(Err(reason)) => {
                 lines.push(format!("node {name} ({address}) is unreachable: {reason}"));
+                lines.extend(sign_of_life(&risks.fleet, answers, member.id).map(|sign| {
+                    format!(
+                        "{name} {sign}, but TCP {} is unreachable: check the firewall",
+                        address.port()
+                    )
+                }));
                 lines.extend(demotion_warning(state, raft, member));
             }
             None => lines.push(format!("node {name} ({address}) was not queried")),
@@ -343,7 +367,7 @@ fn all_warnings(
             },
         ),
     );
-    directors::of_directors(&mut lines, state, answers);
+    directors::of_directors(&mut lines, state, answers, &risks.fleet);
     lines.follow(Weight::Trouble, "lvsctl ipvs list --all");
     lines.extend(differing(state, answers));
     lines.follow(Weight::Note, "lvsctl ca status");
@@ -385,7 +409,7 @@ fn all_warnings(
 }
 
 /// Whether a document's `no_quorum` fits the voters.
-pub(crate) fn on_voters(document: &Document, state: &State, raft: &RaftStatus) -> Option<String> {
+fn on_voters(document: &Document, state: &State, raft: &RaftStatus) -> Option<String> {
     let votes = |member: &&Member| member.is_director() && raft.voters.contains(&member.id);
     advice_on_voters(document, raft.voters.len(), state.members().filter(votes).count())
 }

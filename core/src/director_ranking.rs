@@ -31,6 +31,10 @@ pub struct Fitness {
     pub real_servers: HealthView,
     /// Why its log cannot be written.
     pub log: Option<String>,
+    /// VIP groups of which its kernel refuses some addresses, each with the reason.
+    pub incomplete: BTreeMap<String, String>,
+    /// An operator has drained it.
+    pub drained: bool,
 }
 
 /// The result of a director's tracked programs.
@@ -83,10 +87,14 @@ impl Score {
 pub enum Criterion {
     /// One serves no VIP group, and the other some.
     AnyGroup,
-    /// More tracked programs fail on one, or their weights put it behind the other.
+    /// More unweighted tracked items fail on one.
     Programs,
-    /// One serves fewer VIP groups.
+    /// One serves fewer VIP groups, or fewer of them completely.
     Groups,
+    /// One is drained.
+    Drained,
+    /// The weights of its tracked items put one behind the other.
+    Weights,
     /// One is cut off from at least half of the real servers.
     RealServers,
     /// One cannot write its log.
@@ -118,11 +126,17 @@ impl Fitness {
     /// Whether nothing is known against this director, so that only its peers' view of the real servers can show a better one.
     #[must_use]
     pub fn is_flawless(&self) -> bool {
-        self.unclaimable.is_empty()
-            && self.connected.values().all(|connected| *connected)
+        self.serves_all_groups()
+            && !self.drained
             && !matches!(self.programs, Programs::Fail(_))
             && self.score.lowered.is_none()
             && self.log.is_none()
+    }
+
+    pub(crate) fn serves_all_groups(&self) -> bool {
+        self.unclaimable.is_empty()
+            && self.incomplete.is_empty()
+            && self.connected.values().all(|connected| *connected)
     }
 
     /// Why this director is worse than `other`, in a fleet with that many VIP groups; `None` if it is as good or better.
@@ -139,11 +153,15 @@ impl Fitness {
             lacking.filter(|_| own.len() > others.len()).map(|(_, reason)| reason.clone());
         let failing = match (&self.programs, &other.programs) {
             (Programs::Fail(reason), Programs::Pass) => Some(reason.clone()),
+            // A drained director is the last resort only if nothing fails on it.
             (Programs::Fail(reason), Programs::Fail(_))
-                if (1..self.score.failing).contains(&other.score.failing) =>
+                if !other.drained && (1..self.score.failing).contains(&other.score.failing) =>
             {
                 Some(reason.clone())
             }
+            _ => None,
+        };
+        let outweighed = match (&self.programs, &other.programs) {
             (Programs::Pass, Programs::Pass) => self.score.behind(&other.score),
             (Programs::Fail(_), Programs::Fail(_)) if self.score.failing == other.score.failing => {
                 self.score.behind(&other.score)
@@ -159,10 +177,17 @@ impl Fitness {
             .connected
             .iter()
             .any(|(group, connected)| !connected && !own.contains_key(group.as_str()));
+        let less_complete =
+            own.len() == others.len() && self.incomplete.len() > other.incomplete.len();
+        let incomplete = self.incomplete.values().next().filter(|_| less_complete).cloned();
+        let relieved =
+            !other.drained && other.programs != Programs::Unknown && other.reach() >= self.reach();
         let deficits = [
             (Criterion::AnyGroup, lacking.clone().filter(|_| own.len() >= groups)),
             (Criterion::Programs, failing),
-            (Criterion::Groups, lacking),
+            (Criterion::Groups, lacking.or(incomplete)),
+            (Criterion::Drained, (self.drained && relieved).then(|| "it is drained".to_owned())),
+            (Criterion::Weights, outweighed),
             (Criterion::RealServers, cut_off),
             (Criterion::Log, self.log.clone().filter(|_| other.log.is_none())),
         ];
@@ -198,6 +223,7 @@ pub fn disconnected(group: &str) -> String {
 
 /// The best of the other directors, given by preference, that is better than the holder and could take over. `majority`: a majority of voters can
 /// write their logs. The lease needs no disk, but an election does.
+#[doc(hidden)]
 #[must_use]
 pub fn successor<T>(
     holder: &Fitness,

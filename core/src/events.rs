@@ -110,11 +110,15 @@ pub enum Kind {
     StateRepaired,
     /// A drain or override that was made without a quorum was not committed.
     LocalChangeDropped,
+    /// A tracked item fails on a director.
+    TrackingFailed,
+    /// All of them pass again.
+    TrackingRecovered,
 }
 
 impl Kind {
     /// All of them.
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 32] = [
         Self::VipsMoved,
         Self::VipsLost,
         Self::RealServerDown,
@@ -145,6 +149,8 @@ impl Kind {
         Self::StateDiverged,
         Self::StateRepaired,
         Self::LocalChangeDropped,
+        Self::TrackingFailed,
+        Self::TrackingRecovered,
     ];
 
     /// The word for it, which stays.
@@ -181,6 +187,8 @@ impl Kind {
             Self::StateDiverged => "state-diverged",
             Self::StateRepaired => "state-repaired",
             Self::LocalChangeDropped => "change-dropped",
+            Self::TrackingFailed => "tracking-failed",
+            Self::TrackingRecovered => "tracking-recovered",
         }
     }
 
@@ -247,6 +255,8 @@ impl fmt::Display for Event {
             Kind::LocalChangeDropped => format!(
                 "an uncommitted change to real server {real_server}{alone} was dropped{because}"
             ),
+            Kind::TrackingFailed => format!("director {node}{because}"),
+            Kind::TrackingRecovered => format!("the tracked items of director {node} pass again"),
             Kind::DirectorsDisagree => format!("director {node} {reason}"),
             Kind::DirectorsAgree => {
                 format!("director {node} reaches the same real servers as the leader again")

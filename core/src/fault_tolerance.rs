@@ -1,13 +1,12 @@
-//! Whether the VIPs would stay up if one node failed or were stopped.
-//!
-//! *In*: what each node can do, and which links between voters work. *Out*: the [`Outage`] that would follow.
+//! The interface of 0.2.0 to [`FleetView::outage`].
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
+use crate::failover::{FleetView, Hold, NodeView};
+pub use crate::failover::{Loss, Outage};
 use crate::model::NodeId;
 use crate::vrrp::no_quorum_fallback::Policy;
 
@@ -37,88 +36,25 @@ pub struct Fleet {
     pub no_calls: BTreeSet<(NodeId, NodeId)>,
 }
 
-/// How a node goes away.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Loss {
-    /// Without warning.
-    Crash,
-    /// Its agent is stopped, hands over, and in a pair gives up its vote.
-    Stop,
-}
-
-/// Why VIPs would go down.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Outage {
-    /// No other director can hold.
-    NoSuccessor,
-    /// Those that could take over cannot serve this VIP group.
-    Unserved(String),
-    /// No director has a majority of voters that it reaches and that can vote.
-    NoMajority,
-}
-
-impl fmt::Display for Outage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoSuccessor => f.write_str("no other director can hold the VIPs"),
-            Self::Unserved(group) => write!(f, "no other director can serve VIP group {group}"),
-            Self::NoMajority => f.write_str("no director would reach a majority of the voters"),
-        }
-    }
-}
-
 impl Fleet {
     /// What the loss of that node would do to VIPs that are served now.
     #[must_use]
     pub fn outage(&self, lost: NodeId, loss: Loss) -> Option<Outage> {
-        let holder = self.holder?;
-        if !self.nodes.contains_key(&lost) || (lost != holder && !self.voters.contains(&lost)) {
-            return None;
+        let (voters, groups) = (self.voters.clone(), vec![String::new()]);
+        let mut view = FleetView { voters, groups, policy: self.policy, ..FleetView::default() };
+        for (&id, Node { unserved, log_failed }) in &self.nodes {
+            let peers = |pairs: &BTreeSet<(NodeId, NodeId)>| {
+                pairs.iter().filter(|pair| pair.0 == id).map(|pair| pair.1).collect()
+            };
+            let node: &mut NodeView = view.nodes.entry(id).or_default();
+            node.hold = if self.holder == Some(id) { Hold::Leased } else { Hold::No };
+            (node.unreachable, node.unheard) = (peers(&self.no_calls), peers(&self.no_lease));
+            node.fitness.log = log_failed.then(String::new);
+            node.fitness.unclaimable =
+                unserved.iter().flatten().map(|it| (it.clone(), String::new())).collect();
+            view.groups.extend(unserved.iter().flatten().cloned());
+            view.directors.extend((unserved.is_some() && self.voters.contains(&id)).then_some(id));
         }
-        let resigns =
-            loss == Loss::Stop && self.voters.len() == 2 && self.is_elected(holder, None, 2);
-        let voters = self.voters.len() - usize::from(resigns);
-        if lost != holder {
-            // The lease needs neither a log nor calls.
-            let promising =
-                self.living(Some(lost)).filter(|(id, _)| !between(&self.no_lease, holder, *id));
-            if promising.count() > voters / 2 || self.policy != Policy::Strict {
-                return None;
-            }
-        }
-        let directors =
-            self.living(Some(lost)).filter_map(|(id, node)| Some((id, node.unserved.as_ref()?)));
-        let mut directors = directors.peekable();
-        if directors.peek().is_none() {
-            return Some(Outage::NoSuccessor);
-        }
-        let already =
-            self.nodes.get(&holder).and_then(|node| node.unserved.clone()).unwrap_or_default();
-        let successors = directors.filter(|(id, _)| {
-            self.policy == Policy::Vrrp || self.is_elected(*id, Some(lost), voters)
-        });
-        let best =
-            successors.map(|(_, unserved)| unserved.difference(&already).next().cloned()).min();
-        best.map_or(Some(Outage::NoMajority), |group| group.map(Outage::Unserved))
+        view.outage(lost, loss)
     }
-
-    fn living(&self, lost: Option<NodeId>) -> impl Iterator<Item = (NodeId, &Node)> {
-        let others = self.voters.iter().filter(move |id| Some(**id) != lost);
-        others.filter_map(|id| Some((*id, self.nodes.get(id)?)))
-    }
-
-    /// Whether the candidate gets the votes and the promises of a majority of so many voters.
-    fn is_elected(&self, candidate: NodeId, lost: Option<NodeId>, voters: usize) -> bool {
-        let voting = self
-            .living(lost)
-            .filter(|(id, node)| !node.log_failed && !between(&self.no_calls, candidate, *id));
-        let voting: Vec<NodeId> = voting.map(|(id, _)| id).collect();
-        let promising =
-            self.living(lost).filter(|(id, _)| !between(&self.no_lease, candidate, *id));
-        voting.contains(&candidate) && voting.len().min(promising.count()) > voters / 2
-    }
-}
-
-fn between(pairs: &BTreeSet<(NodeId, NodeId)>, one: NodeId, other: NodeId) -> bool {
-    pairs.contains(&(one, other)) || pairs.contains(&(other, one))
 }

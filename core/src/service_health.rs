@@ -9,8 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::command::{Announcement, Export, Route};
+use crate::director_ranking::{Fitness, Programs};
+use crate::failover::FleetView;
 use crate::kernel_planner::{RealServerView, ServiceView};
-use crate::model::Vip;
+use crate::model::{NodeId, Vip};
 use crate::routed_vips::directors;
 use crate::state::State;
 
@@ -98,6 +100,12 @@ pub enum Reason {
         /// Why not.
         why: String,
     },
+    /// An unweighted tracked item fails on the holder, for this reason.
+    TrackedItemFails(String),
+    /// The holder does not serve one of the group's addresses, for this reason.
+    AddressUnserved(String),
+    /// No standby receives the holder's adverts, and no gateway shows that it is connected.
+    AdvertsMissed,
 }
 
 impl Reason {
@@ -121,6 +129,9 @@ impl Reason {
             Self::BelowQuorum(_) => "below-quorum",
             Self::RealServersDown { .. } => "real-servers-down",
             Self::Unchecked { .. } => "check-cannot-run",
+            Self::TrackedItemFails(_) => "tracked-item-fails",
+            Self::AddressUnserved(_) => "address-unserved",
+            Self::AdvertsMissed => "adverts-missed",
         }
     }
 
@@ -139,6 +150,9 @@ impl Reason {
             | Self::Disconnected
             | Self::AnnouncementUnknown
             | Self::AllFailing
+            | Self::TrackedItemFails(_)
+            | Self::AddressUnserved(_)
+            | Self::AdvertsMissed
             | Self::Unchecked { all: true, .. } => Level::Unknown,
             Self::Unleased
             | Self::DirectorsNotReady { .. }
@@ -158,6 +172,9 @@ impl Reason {
                 | Self::Unclaimed(_)
                 | Self::Silent
                 | Self::Disconnected
+                | Self::TrackedItemFails(_)
+                | Self::AddressUnserved(_)
+                | Self::AdvertsMissed
                 | Self::Unleased
                 | Self::NotAnnounced
                 | Self::AnnouncementUnknown
@@ -203,6 +220,11 @@ impl fmt::Display for Reason {
             Self::DirectorsNotReady { ready, total } => {
                 write!(f, "{ready} of {total} directors are ready")
             }
+            Self::TrackedItemFails(why) => write!(f, "on the holder, {why}"),
+            Self::AddressUnserved(why) => {
+                write!(f, "the holder does not serve every address: {why}")
+            }
+            Self::AdvertsMissed => f.write_str("no standby receives the holder's VRRP adverts"),
             Self::NotInKernel => f.write_str("the director's kernel refuses the service"),
             Self::NoRealServer => f.write_str("no real server gets traffic"),
             Self::Sorry { pool, because } => write!(f, "on sorry pool {pool}: {because}"),
@@ -312,8 +334,45 @@ pub struct Holder {
     pub silent: BTreeSet<String>,
     /// VIP groups on whose network neither the gateway nor an arbiter answers.
     pub disconnected: BTreeSet<String>,
+    /// Why an unweighted tracked item fails.
+    pub failing: Option<String>,
+    /// VIP groups of which it does not serve every address, each with the reason.
+    pub incomplete: BTreeMap<String, String>,
+    /// VIP groups without a gateway whose adverts reach no standby.
+    pub unadvertised: BTreeSet<String>,
     /// IPVS services that its kernel refuses, as they are displayed.
     pub refused: BTreeSet<String>,
+}
+
+impl Holder {
+    /// What the view shows about that holder.
+    #[must_use]
+    pub fn of(view: &FleetView, id: NodeId, fitness: Fitness) -> Self {
+        let standbys: Vec<_> = view
+            .directors
+            .iter()
+            .filter(|it| **it != id)
+            .filter_map(|it| view.nodes.get(it))
+            .collect();
+        let missed = |group: &&String| {
+            !standbys.is_empty()
+                && !fitness.connected.contains_key(*group)
+                && standbys.iter().all(|standby| standby.unadvertised.contains(*group))
+        };
+        Self {
+            unadvertised: view.groups.iter().filter(missed).cloned().collect(),
+            disconnected: fitness
+                .connected
+                .into_iter()
+                .filter(|(_, up)| !up)
+                .map(|(group, _)| group)
+                .collect(),
+            unclaimable: fitness.unclaimable,
+            incomplete: fitness.incomplete,
+            failing: if let Programs::Fail(why) = fitness.programs { Some(why) } else { None },
+            ..Self::default()
+        }
+    }
 }
 
 impl Facts {
@@ -353,6 +412,9 @@ impl Facts {
         unclaimed
             .or(holder.silent.contains(group).then_some(Reason::Silent))
             .or(holder.disconnected.contains(group).then_some(Reason::Disconnected))
+            .or_else(|| holder.failing.clone().map(Reason::TrackedItemFails))
+            .or_else(|| holder.incomplete.get(group).cloned().map(Reason::AddressUnserved))
+            .or(holder.unadvertised.contains(group).then_some(Reason::AdvertsMissed))
             .or(holder.unleased.then_some(Reason::Unleased))
     }
 

@@ -66,11 +66,13 @@ pub enum Feature {
     DivergenceEvents,
     /// Expired and used join tokens make room for new ones.
     TokenEviction,
+    /// Fitness in lease datagrams and adverts, events for tracked items, and drains of holders.
+    FitnessReports,
 }
 
 impl Feature {
     /// All of them, oldest first.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 22] = [
         Self::Level3Keys,
         Self::Drains,
         Self::Overrides,
@@ -92,6 +94,7 @@ impl Feature {
         Self::JournalMerge,
         Self::DivergenceEvents,
         Self::TokenEviction,
+        Self::FitnessReports,
     ];
 
     /// The cluster version that it needs.
@@ -115,7 +118,11 @@ impl Feature {
             | Self::LinkProbes
             | Self::RenewalAtRotation
             | Self::RoutedVips => 4,
-            Self::FleetId | Self::JournalMerge | Self::DivergenceEvents | Self::TokenEviction => 5,
+            Self::FleetId
+            | Self::JournalMerge
+            | Self::DivergenceEvents
+            | Self::TokenEviction
+            | Self::FitnessReports => 5,
         }
     }
 
@@ -138,6 +145,9 @@ impl Feature {
             Self::JournalMerge => "drains and overrides made without a quorum lose to newer ones",
             Self::DivergenceEvents => "events for nodes whose replicated state differs",
             Self::TokenEviction => "expired and used join tokens do not count towards the limit",
+            Self::FitnessReports => {
+                "failover without gRPC or a disk; drain --director for all VIP groups"
+            }
             Self::LeaseKeyRotation => "rotation of the lease key when a node is removed",
             Self::Level4Keys => {
                 "url_file and format of webhooks; ca_file, cert_file and key_file for HTTPS; routes, rules, prefix lengths and virtual MACs of VIP groups; health checks for individual real servers"

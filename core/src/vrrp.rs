@@ -5,6 +5,7 @@
 //! IPv6), and what keepalived makes of version 2 over IPv6, which is only read; the order of routers and the timers of RFC 9568 §6. Not implemented, on purpose: the election (§6.4), because no node takes or
 //! gives an address by adverts, except without a majority where the fleet's policy allows it ([`no_quorum_fallback`]); virtual MACs (§7.3).
 
+pub mod address_conflicts;
 pub mod foreign_master_coexistence;
 pub mod no_quorum_fallback;
 pub mod packet;

@@ -8,7 +8,7 @@ vips:
     addresses: [192.168.3.100]
     interface: eth0
     preference: [lvs-1, lvs-2]
-    arbiters: [192.168.3.1]                               # the router; without this line, the interface's default gateways
+    arbiters: [192.168.3.1]                               # optional: without a quorum, hold only while this router answers
     vrrp:
       vrid: 51
       version: 3

@@ -91,6 +91,20 @@ groups:
         annotations:
           summary: "Service {{ $labels.service }} may be down"
           description: "`lvsctl status` shows the cause."
+      - alert: LvsmeshVipGroupNotServing
+        expr: max by (fleet, vip) (lvsmesh_vip_verdict{verdict=~"down|unknown"}) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "VIP group {{ $labels.vip }} is or may be down"
+          description: "`lvsctl status` shows the cause."
+      - alert: LvsmeshTrackedItemFails
+        expr: lvsmesh_track_failing == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Tracked item {{ $labels.item }} fails on {{ $labels.instance }}"
+          description: "`lvsctl doctor --all` shows its output."
       - alert: LvsmeshSinglePointOfFailure
         expr: max by (fleet) (lvsmesh_single_points_of_failure) > 0
         for: 10m

@@ -1,10 +1,12 @@
 //! Which director holds the VIPs after a fault.
 
 mod accidents;
+mod containment;
 mod degraded;
 mod failback;
 mod fault_sequences;
 pub(crate) mod holder;
+mod partial_faults;
 mod reach;
 mod survival;
 mod timing;

@@ -7,7 +7,7 @@
 //! end everybody has the newest revision and one director holds.
 //!
 //! Other runs check liveness: accidents to machines, disks and two client networks stay, under each `no_quorum` policy. See [`liveness`].
-//! Pairs with clean stops and restored disks are in [`restores`].
+//! Pairs with clean stops and restored disks are in [`restores`], and every pair of faults is in [`pairs`].
 //!
 //! ```text
 //! LVSMESH_SEED=7 cargo test -p lvsmesh-tests --test sim -- --nocapture     one seed, with what happens in it
@@ -42,7 +42,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use lvsmesh_core::lease::Faults;
 use lvsmesh_tests::split_brain::MARKER;
 use node::Forgets;
-use world::{Broken, MS, Plan, Summary, Violation, liveness, restores, run};
+use world::{Broken, MS, Plan, Summary, Violation, liveness, pairs, restores, run};
 
 /// What a test run goes through.
 const SEEDS: Range<u64> = 0..5000;
@@ -319,4 +319,44 @@ fn a_sole_voter_that_trusts_its_disk_is_found() {
     };
     let found = search_from(RESTORE_SPLITS).find(|seed| violation(*seed).contains(MARKER));
     println!("seed {} has two holders", found.expect("no seed shows two holders"));
+}
+
+/// With fewer than 100 seeds, each pair of kinds is placed on one choice of nodes. `LVSMESH_CASE` traces one case.
+fn survives_every_pair_of_faults(directors: usize, voters: usize) {
+    let ((seeds, _), traced) = (seeds(), std::env::var("LVSMESH_CASE").ok());
+    let cases = pairs::cases(directors, voters, seeds.start, seeds.end - seeds.start >= 100);
+    let (mut stops, mut failures) = (0, Vec::new());
+    for (seed, case) in (seeds.start..)
+        .zip(&cases)
+        .filter(|(seed, _)| traced.iter().all(|it| *it == seed.to_string()))
+    {
+        match pairs::run(Plan { trace: traced.is_some(), ..plan(seed) }, case, None) {
+            Ok(approved) => stops += approved,
+            Err(violation) => failures.push(format!("LVSMESH_CASE={seed}: {violation}")),
+        }
+    }
+    println!("{} cases, {stops} approved stops", cases.len());
+    assert!(failures.is_empty(), "LVSMESH_SEEDS={seeds:?}\n{}", failures.join("\n"));
+    assert!(traced.is_some() || stops * 4 > cases.len(), "can-stop hardly ever approves");
+}
+
+#[test]
+fn every_pair_of_faults_in_a_pair() {
+    survives_every_pair_of_faults(2, 2);
+}
+
+#[test]
+fn every_pair_of_faults_with_a_witness() {
+    survives_every_pair_of_faults(2, 3);
+}
+
+#[test]
+fn every_pair_of_faults_with_three_directors() {
+    survives_every_pair_of_faults(3, 3);
+}
+
+#[test]
+fn a_pair_without_preemption_is_found() {
+    let fails = |case: &pairs::Case| pairs::run(plan(0), case, Some(Broken::Preemption)).is_err();
+    assert!(pairs::cases(2, 2, 0, true).iter().any(fails));
 }

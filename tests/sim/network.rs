@@ -28,6 +28,10 @@ impl Network {
         *count = if on { *count + 1 } else { *count - 1 };
     }
 
+    pub(crate) const fn passes(&self, plane: Plane, from: usize, to: usize) -> bool {
+        self.cuts[plane as usize][from][to] == 0
+    }
+
     /// Whether two nodes can call each other.
     pub(crate) const fn connects(&self, one: usize, other: usize) -> bool {
         let cuts = &self.cuts[Plane::Raft as usize];

@@ -39,6 +39,31 @@ pub(crate) enum Accident {
         node: usize,
         fault: DiskFault,
     },
+    /// A firewall drops what arrives at its gRPC port.
+    TcpBlocked {
+        node: usize,
+    },
+    /// The same for its lease port.
+    UdpBlocked {
+        node: usize,
+    },
+    /// The same for VRRP adverts.
+    AdvertsBlocked {
+        node: usize,
+    },
+    /// Two nodes cannot reach each other on the management network.
+    Apart {
+        node: usize,
+        other: usize,
+    },
+    /// It sends on the first client network, but receives nothing.
+    Deaf {
+        node: usize,
+    },
+    /// The reverse.
+    Mute {
+        node: usize,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -121,7 +146,13 @@ impl Site {
             Accident::Off { .. }
             | Accident::Isolated { .. }
             | Accident::Program { .. }
-            | Accident::Disk { .. } => None,
+            | Accident::Disk { .. }
+            | Accident::TcpBlocked { .. }
+            | Accident::UdpBlocked { .. }
+            | Accident::AdvertsBlocked { .. }
+            | Accident::Apart { .. }
+            | Accident::Deaf { .. }
+            | Accident::Mute { .. } => None,
         };
         let hides = |old: &Accident| {
             network(*old)
@@ -158,7 +189,19 @@ impl Site {
         node < self.directors && !self.has(Accident::NoCarrier { node, network })
     }
 
+    pub(crate) fn sends(&self, node: usize, network: usize) -> bool {
+        self.is_attached(node, network) && (network > 0 || !self.has(Accident::Mute { node }))
+    }
+
+    pub(crate) fn receives(&self, node: usize, network: usize) -> bool {
+        self.is_attached(node, network) && (network > 0 || !self.has(Accident::Deaf { node }))
+    }
+
     pub(crate) fn reaches_clients(&self, node: usize, network: usize) -> bool {
+        self.sends(node, network) && self.receives(node, network)
+    }
+
+    fn is_attached(&self, node: usize, network: usize) -> bool {
         self.has_carrier(node, network)
             && !self.has(Accident::Off { node })
             && !self.has(Accident::CutOff { node, network })
@@ -174,7 +217,13 @@ impl Site {
         (networks > 0, !self.has(Accident::Program { node }), networks, self.writes(node))
     }
 
-    fn is_majority(&self, counts: impl Fn(usize) -> bool) -> bool {
+    /// The part of its merit that clients notice.
+    fn quality(&self, node: usize) -> (bool, bool, usize) {
+        let (any, programs, networks, _) = self.merit(node);
+        (any, programs, networks)
+    }
+
+    pub(crate) fn is_majority(&self, counts: impl Fn(usize) -> bool) -> bool {
         (0..self.voters).filter(|node| counts(*node)).count() > self.voters / 2
     }
 
@@ -188,7 +237,13 @@ impl Site {
         let best = electable.max_by_key(|node| self.merit(*node)).filter(|it| self.merit(*it).0);
         if let Some(best) = best {
             let good = now.holder.is_some_and(|holder| self.merit(holder) >= self.merit(best));
-            return (!good).then(|| format!("node {best} would serve better"));
+            // A director that cannot be elected may have preempted it.
+            let serves = |node: &usize| now.answering.iter().flatten().any(|it| it == node);
+            let preempted = self.policy == Policy::Vrrp
+                && (0..self.directors)
+                    .filter(serves)
+                    .any(|it| !votes(it) && self.quality(it) >= self.quality(best));
+            return (!good && !preempted).then(|| format!("node {best} would serve better"));
         }
         // A lease needs no disk.
         let renewed =
@@ -198,10 +253,10 @@ impl Site {
             (Some(holder), _) => self.reaches_clients(holder, *network),
             (None, Policy::Strict) => false,
             (None, Policy::Sticky) => {
-                before.answering[*network].iter().any(|it| self.reaches_gateway(*it, *network))
+                before.answering[*network].iter().any(|it| self.reaches_clients(*it, *network))
             }
             (None, Policy::Vrrp) => {
-                (0..self.directors).any(|it| self.reaches_gateway(it, *network))
+                (0..self.directors).any(|it| self.reaches_clients(it, *network))
             }
         };
         let dark = (0..NETWORKS).filter(owed).find(|network| now.answering[*network].is_empty());

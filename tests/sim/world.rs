@@ -1,11 +1,14 @@
 //! The simulated world: one true time, five machines, a network between them, and whatever goes wrong.
 
 mod asking;
+mod controllers;
 mod duties;
 pub(crate) mod liveness;
 mod mishaps;
 mod moves;
+pub(crate) mod pairs;
 pub(crate) mod restores;
+mod segments;
 mod threads;
 
 use std::cmp::Reverse;

@@ -124,6 +124,36 @@ impl Cluster {
         }
     }
 
+    /// Makes a director's tracked item `app` pass or fail. It is tracked if this is first called before [`Self::boot`].
+    pub fn set_application(&self, name: &str, works: bool) {
+        let (draft, file) =
+            (self.lab.directory(name).join("app.new"), self.lab.directory(name).join("app"));
+        std::fs::write(&draft, if works { "0" } else { "1" })
+            .expect("the lab's directory is writable");
+        std::fs::rename(draft, file).expect("it was just written");
+    }
+
+    /// Has a machine drop the incoming packets that match.
+    pub fn firewall(&self, name: &str, matches: &str) {
+        let chain = format!("chain input {{ type filter hook input priority 0; {matches} drop; }}");
+        self.lab.on(name, &format!("echo 'table inet lab {{ {chain}; }}' | nft -f -"));
+    }
+
+    /// Waits until a command on that machine exits with `code` and prints `text`.
+    ///
+    /// # Panics
+    ///
+    /// If it does not within 40 s (scaled); shows its last output.
+    #[track_caller]
+    pub fn await_output(&self, name: &str, command: &str, code: i32, text: &str) {
+        let run = || self.ctl(name).run(&command.split(' ').collect::<Vec<_>>());
+        let found = pace::within(Duration::from_secs(40), || {
+            Some(run())
+                .filter(|it| it.code == code && (it.out.contains(text) || it.err.contains(text)))
+        });
+        assert!(found.is_some(), "`{command}`: expected {code} and {text:?}, got {:#?}", run());
+    }
+
     /// Whether [`Self::balance`] was called.
     #[must_use]
     pub fn balances(&self) -> bool {
@@ -223,6 +253,10 @@ pools:
         }
         if let Some(interface) = self.renamed.get(name) {
             config = format!("interfaces.eth0 = {interface:?}\n{config}");
+        }
+        let application = self.lab.directory(name).join("app");
+        if application.exists() {
+            config += &format!("[track.file.app]\npath = {application:?}\n");
         }
         std::fs::write(agent.config(), config).expect("the lab's directory is writable");
         self.agents.insert(name.to_owned(), agent);

@@ -10,7 +10,8 @@ use source::{Files, Imports, imports};
 #[rustfmt::skip]
 const ROOMS: [(&str, &[&str]); 6] = [
     ("core", &[
-        "lib", "doctor", "notify", "change_trace", "auto_rollback", "change_preview", "service_registration", "service_health", "fault_tolerance", "routed_vips", "kernel_planner", "plan", "discovery",
+        "lib", "doctor", "notify", "change_trace", "auto_rollback", "change_preview", "service_registration",
+        "service_health", "fault_tolerance", "failover", "routed_vips", "kernel_planner", "plan", "discovery",
         "director_ranking", "health_probes", "failback", "peer_identity", "sole_voter", "state", "membership",
         "command", "fleet_id", "events", "pki", "document", "health", "lease", "vrrp", "packet", "model",
         "time", "version",

@@ -19,7 +19,6 @@ use crate::fleet::call_error::CallError;
 use crate::fleet::cluster_version;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
-use crate::status::on_voters;
 
 /// Of a revision's message, in bytes.
 const LONGEST_MESSAGE: usize = 1000;
@@ -295,7 +294,7 @@ async fn propose(
 /// What a document will not do, though its author may expect it.
 pub(super) async fn remarks(fleet: &FleetHandle, document: &Document) -> Vec<String> {
     let mut warnings = vip_interface_check::missing(fleet, document).await;
-    warnings.extend(document::advice(document));
+    warnings.extend(document::advice_on_change(fleet.applied().document(), document));
     warnings.extend(lvsmesh_core::auto_rollback::lockout_warnings(&fleet.applied(), document));
     warnings.extend(document::attach_changes(document, fleet.applied().document()));
     warnings.extend(still_announced(&fleet.applied(), document));
@@ -303,7 +302,11 @@ pub(super) async fn remarks(fleet: &FleetHandle, document: &Document) -> Vec<Str
     for (name, why) in implied_sysctls(document).into_iter().filter(|it| !before.contains(it)) {
         warnings.push(format!("fleet.ipvs.sysctls: {name} is set to 1 {why}. This sysctl affects every IPVS service on the directors; set it to 0 under `values` to keep it disabled"));
     }
-    warnings.extend(on_voters(document, &fleet.applied(), &fleet.raft.status.borrow()));
+    // A node that has only just joined does not vote yet.
+    let state = fleet.applied();
+    let voters = lvsmesh_core::membership::voters(state.members());
+    let directors = state.members().filter(|it| it.is_director() && voters.contains(&it.id));
+    warnings.extend(document::advice_on_voters(document, voters.len(), directors.count()));
     warnings
 }
 

@@ -222,7 +222,7 @@ impl Control for ControlService {
         &self,
         request: Request<v1::RemoveNodeRequest>,
     ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
-        Ok(Response::new(remove_node::remove(&self.handles.handover, request).await?))
+        Ok(Response::new(remove_node::remove(&self.handles.handover, request, false).await?))
     }
 
     async fn force_remove_node(

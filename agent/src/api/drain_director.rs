@@ -1,14 +1,16 @@
-//! `lvsctl drain --director`: a director hands the traffic of its routed VIP groups to the others.
+//! `lvsctl drain --director`: a director leaves its VIP groups to the others.
 
 use lvsmesh_core::command::{Command, Drain};
 use lvsmesh_core::model::Vip;
 use lvsmesh_core::routed_vips::{is_last, is_relieved};
+use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
 
 use super::apply::check_message;
 use crate::fleet::call_error::CallError;
+use crate::fleet::fleet_view::of_answers;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 
@@ -44,8 +46,10 @@ async fn drain_here(
         state.member_by_name(name).ok_or_else(|| CallError::UnknownNode { name: name.clone() })?;
     let groups: Vec<&Vip> =
         state.document().routed().filter(|vip| vip.routed.includes(member)).collect();
+    let holds = member.is_director() && state.allows(Feature::FitnessReports);
+    let held = || state.document().held().filter(|_| holds);
     let mut answer = v1::DrainDirectorResponse {
-        vips: groups.iter().map(|vip| vip.name.clone()).collect(),
+        vips: groups.iter().copied().chain(held()).map(|vip| vip.name.clone()).collect(),
         warnings: Vec::new(),
     };
     if *undo {
@@ -55,10 +59,10 @@ async fn drain_here(
         }
         return Ok(answer);
     }
-    if groups.is_empty() {
+    if answer.vips.is_empty() {
         return Err(CallError::NotThere {
-            what: format!("{name} is not a director of any routed VIP group"),
-            hint: "to move non-routed VIP groups to another director, run `lvsctl failover`"
+            what: format!("{name} is not a director of any VIP group that can be drained"),
+            hint: "groups that are not routed need cluster version 5: see `lvsctl upgrade status`"
                 .to_owned(),
         });
     }
@@ -73,7 +77,14 @@ async fn drain_here(
             ));
         }
     }
-    if fleet.identity.id == member.id && !state.document().is_all_routed() {
+    if held().next().is_some() {
+        let (voters, answers) = fleet.voters_answers().await;
+        if !of_answers(&state, &voters, &answers).has_substitute(member.id) {
+            answer
+                .warnings
+                .push(format!("no other director is ready; {name} holds the VIPs until one is"));
+        }
+    } else if fleet.identity.id == member.id && !state.document().is_all_routed() {
         answer.warnings.push(format!(
             "{name} still holds the VIP groups that are not routed; `lvsctl failover` moves them"
         ));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, Outcome};
+use lvsmesh_core::failover::{Loss, Outage};
 use lvsmesh_core::model::{Member, NodeId, Pool};
 use lvsmesh_core::routed_vips::is_last;
 use lvsmesh_core::state::State;
@@ -14,6 +15,7 @@ use tonic::{Request, Response};
 use crate::controllers::vip_handover;
 use crate::controllers::vip_handover::Handover;
 use crate::fleet::call_error::CallError;
+use crate::fleet::fleet_view::of_answers;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
 use crate::fleet::removal_detection::whoever_answers;
@@ -27,6 +29,7 @@ const HANDOVER: Duration = Duration::from_secs(4);
 pub(super) async fn remove(
     handover: &Handover,
     request: Request<v1::RemoveNodeRequest>,
+    forced: bool,
 ) -> Result<v1::RemoveNodeResponse, CallError> {
     let context = CallContext::from_call(&request, "", false);
     let message = request.into_inner();
@@ -38,6 +41,9 @@ pub(super) async fn remove(
             &context,
             || async {
                 refuse_last_director(&handover.fleet, &name).await?;
+                if !forced {
+                    refuse_indispensable_holder(&handover.fleet, &name).await?;
+                }
                 before_removal(handover, &name, context.deadline).await?;
                 let pools = pools_with(&handover.fleet.applied(), &name);
                 let still_announced = still_announced(&handover.fleet, &name).await;
@@ -58,17 +64,22 @@ pub(super) async fn remove(
                 })
             },
             async |channels, address| {
-                channels
-                    .control_client(address)
-                    .remove_node(context.request(message.clone()))
-                    .await
-                    .map(Response::into_inner)
+                let (mut leader, request) =
+                    (channels.control_client(address), context.request(message.clone()));
+                // An older leader refuses no holder, and may not know the other call.
+                let forced = forced && handover.fleet.applied().allows(Feature::FitnessReports);
+                let response = if forced {
+                    leader.force_remove_node(request).await
+                } else {
+                    leader.remove_node(request).await
+                };
+                response.map(Response::into_inner)
             },
         )
         .await
 }
 
-/// As [`remove`], also of the dead node of a pair.
+/// As [`remove`], also of the dead node of a pair, and of a holder without a successor.
 pub(super) async fn force(
     handover: &Handover,
     request: Request<v1::RemoveNodeRequest>,
@@ -95,7 +106,7 @@ pub(super) async fn force(
             return Err(CallError::Field { field: "name", reason });
         }
     }
-    remove(handover, request).await
+    remove(handover, request, true).await
 }
 
 /// Takes the vote from that member if it is the other of two voters and does not answer. Returns whether it did.
@@ -123,6 +134,22 @@ async fn refuse_last_director(fleet: &FleetHandle, name: &str) -> Result<(), Cal
             Err(CallError::LastDirector { name: name.to_owned(), group: vip.name.clone() })
         }
         _ => Ok(()),
+    }
+}
+
+/// Refuses to remove the holder while its standbys could not serve. The only director can be removed.
+async fn refuse_indispensable_holder(fleet: &FleetHandle, name: &str) -> Result<(), CallError> {
+    if name != fleet.identity.name {
+        return Ok(());
+    }
+    let (voters, answers) = fleet.voters_answers().await;
+    let view = of_answers(&fleet.applied(), &voters, &answers);
+    match view.outage(fleet.identity.id, Loss::Stop).filter(|_| view.directors.len() > 1) {
+        // `before_removal` counts the voters that remain.
+        None | Some(Outage::NoMajority) => Ok(()),
+        Some(outage) => {
+            Err(CallError::Indispensable { name: name.to_owned(), reason: outage.to_string() })
+        }
     }
 }
 

@@ -7,6 +7,7 @@ use lvsmesh_kernel::Linux;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::optional_listener::bound;
 use super::preflight::open_files;
 use super::tasks::Spawner;
 use crate::api::Api;
@@ -26,7 +27,7 @@ use crate::fleet::handle::FleetHandle;
 use crate::fleet::removal_detection::{self, MembershipCheck};
 use crate::fleet::status_reports;
 use crate::health::{self, slow_start};
-use crate::metrics::endpoint::Endpoint;
+use crate::metrics::endpoint::{Endpoint, EndpointError};
 use crate::metrics::{self, Sources, Traffic};
 use crate::node::owned_kernel_objects::OwnerRecord;
 use crate::notify::{delivery, hooks};
@@ -38,8 +39,8 @@ use crate::status::ipvs_table::KernelReader;
 use crate::status::local_node::LocalNode;
 use crate::telemetry::Telemetry;
 use crate::transport::rate_limit::RateLimiter;
-use crate::ui::WebUi;
 use crate::ui::sessions::Sessions;
+use crate::ui::{ListenError, UiListener, WebUi};
 use crate::{discovery, routed_vips, service_registration};
 
 pub(super) struct Wiring {
@@ -98,6 +99,8 @@ impl Wiring {
                 report: local.report.clone(),
                 tracked: local.tracked.clone(),
                 failback: local.failback.clone(),
+                observer: local.observer.clone(),
+                survival: local.survival.clone(),
             },
             hash_order: hash_scheduler_sync::HashOrder {
                 fleet: fleet.clone(),
@@ -404,6 +407,7 @@ impl Wiring {
             undelivered: self.local.undelivered.clone(),
             unpublished: self.local.unpublished.clone(),
             faults: observer.faults.subscribe(),
+            failover: observer.failover.subscribe(),
         };
         spawn.part("event monitor", self.once_needed(cluster_event_recorder::run(monitor, stop())));
         spawn.part("failback", self.once_needed(failback::run(handles.handover.clone(), stop())));
@@ -440,8 +444,8 @@ impl Wiring {
         &self,
         spawn: &mut Spawner<'_>,
         api: Api,
-        endpoint: Endpoint,
-        ui: Option<crate::ui::UiListener>,
+        endpoint: Result<Endpoint, EndpointError>,
+        ui: Option<Result<UiListener, ListenError>>,
         telemetry: &Telemetry,
     ) {
         let sources = || self.metrics.clone();
@@ -449,10 +453,23 @@ impl Wiring {
             metrics::export(&meter, &self.metrics);
             spawn.part("IPVS counters", sources().keep_counting(self.stop()));
         }
-        if let Some(ui) = ui {
-            spawn.part("web UI", ui.serve(self.handles.ui.clone()));
+        let (listen, faults) = (&self.local.config.listen, &self.local.observer.faults);
+        if let Some((first, address)) = ui.zip(listen.page) {
+            let listener = bound("page", first, move || UiListener::bind(address), faults.clone());
+            let (ui, stop) = (self.handles.ui.clone(), self.stop());
+            spawn.part("web UI", async move {
+                if let Some(listener) = stop.run_until_cancelled(listener).await {
+                    listener.serve(ui).await;
+                }
+            });
         }
-        spawn.part("metrics endpoint", endpoint.serve(sources(), self.stop()));
+        let (address, metrics, stop) = (listen.metrics, sources(), self.stop());
+        let endpoint = bound("metrics", endpoint, move || Endpoint::bind(address), faults.clone());
+        spawn.part("metrics endpoint", async move {
+            if let Some(endpoint) = stop.run_until_cancelled(endpoint).await {
+                endpoint.serve(metrics, stop).await;
+            }
+        });
         let targets = metrics::scrape_targets::router(self.handles.fleet.raft.clone());
         let routes = metrics::endpoint::router(sources()).merge(targets);
         spawn.fallible("gRPC server", api.serve(self.handles.clone(), routes));

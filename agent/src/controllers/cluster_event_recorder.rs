@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lvsmesh_core::command::{Command, SourceStatus};
+use lvsmesh_core::director_ranking::{Fitness, Programs};
 use lvsmesh_core::events::{Fact, Leads, Look, NodeMonitor, Partner, Partners};
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::model::{Member, NodeId, redacted};
@@ -20,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::external_clients::delivery_failures::DeliveryFailures;
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::local_service_health::FailoverState;
 use crate::fleet::node_faults::NodeFaults;
 use crate::lease::Tenure;
 use crate::raft::RaftStatus;
@@ -35,6 +37,7 @@ pub struct EventMonitor {
     pub(crate) undelivered: DeliveryFailures,
     pub(crate) unpublished: DeliveryFailures,
     pub(crate) faults: watch::Receiver<NodeFaults>,
+    pub(crate) failover: watch::Receiver<FailoverState>,
 }
 
 /// Runs until `shutdown` is cancelled.
@@ -158,7 +161,31 @@ fn failing(monitor: &EventMonitor, state: &State) -> BTreeMap<Partner, String> {
     let replicas = diverged
         .filter(|_| state.allows(Feature::DivergenceEvents))
         .map(|(node, how)| (Partner::Replica(node), how));
-    sources.chain(registries).chain(targets).chain(replicas).collect()
+    sources
+        .chain(registries)
+        .chain(targets)
+        .chain(replicas)
+        .chain(failing_directors(monitor, state))
+        .collect()
+}
+
+/// The directors on which a tracked item fails. One that sends no reports keeps its recorded state.
+fn failing_directors(monitor: &EventMonitor, state: &State) -> Vec<(Partner, String)> {
+    let view = &monitor.failover.borrow().view;
+    let failure = |id: &NodeId| {
+        let partner = Partner::Tracked(state.member(*id)?.name.clone());
+        let why = match view.nodes.get(id).map(|node| &node.fitness) {
+            Some(Fitness { programs: Programs::Fail(why), .. }) => why.clone(),
+            Some(fitness) => fitness.score.lowered.clone()?,
+            None => state.events().known().failing.contains(&partner).then(String::new)?,
+        };
+        Some((partner, why))
+    };
+    view.directors
+        .iter()
+        .filter(|_| state.allows(Feature::FitnessReports))
+        .filter_map(failure)
+        .collect()
 }
 
 fn opinion(answer: &SelfResponse) -> HealthView {

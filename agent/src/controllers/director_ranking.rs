@@ -1,100 +1,197 @@
-//! Hands the VIPs over to a better director. Runs on the holder.
+//! Drives the failover [`Controller`] on every director and voter.
 //!
-//! *In*: the fitness of this node and of the other voters. *Out*: planned moves. [`lvsmesh_core::director_ranking`] decides.
+//! *In*: this node's fitness, and the other voters' reports. *Out*: its own reports, the lease thread's posture, and
+//! planned moves.
 
 use std::time::Duration;
 
-use lvsmesh_core::director_ranking::{Criterion, Damping, Deficit, Fitness, successor};
-use lvsmesh_core::model::Member;
-use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
+use lvsmesh_core::failover::{
+    Controller, FleetView, Hold, Local, Move, NodeView, Posture, Reports, TICK,
+};
+use lvsmesh_core::model::NodeId;
+use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::chain;
 use lvsmesh_kernel::clock::raw_now;
-use tokio::time::{Instant, sleep};
+use lvsmesh_proto::internal::v1::FitnessReport;
+use prost::Message as _;
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use super::vip_handover::Handover;
-use super::vip_handover::{self, Trigger};
-use crate::fleet::call_error::CallError;
-use crate::fleet::handle::FleetHandle;
-use crate::fleet::node_status::heard;
-use crate::lease::Tenure;
+use super::vip_handover::{self, Handover};
+use crate::fleet::fitness_report::{decode, encode};
+use crate::fleet::fleet_view::{hold, ids, node_view};
+use crate::fleet::local_service_health::FailoverState;
+use crate::lease::{Order, Tenure};
 
-/// Between two looks at this node's own fitness, and while it has a fault, at the others'.
-const LOOK: Duration = Duration::from_millis(250);
+/// Between two status requests of a flawless holder, below cluster version 5.
+const POLL: Duration = Duration::from_secs(1);
 
-/// Between two looks at the others while this node knows of no fault.
-const ROUTINE: Duration = Duration::from_secs(10);
-
-/// A move that takes longer has failed.
-const MOVE: Duration = Duration::from_secs(20);
-
-/// Runs until `shutdown` is cancelled.
+/// Runs until `shutdown` is cancelled. `interval`: between two runs of a tracked item.
 pub async fn run(handover: Handover, interval: Duration, shutdown: CancellationToken) {
-    shutdown.run_until_cancelled(keep(&handover, interval)).await;
+    let driver = Driver {
+        controller: Controller::new(handover.fleet.identity.id, interval, raw_now()),
+        handover,
+        reports: Reports::default(),
+        posture: Posture::default(),
+        moves: JoinSet::new(),
+        polls: JoinSet::new(),
+        polled: Mono(0),
+    };
+    shutdown.run_until_cancelled(driver.run()).await;
 }
 
-async fn keep(handover: &Handover, interval: Duration) {
-    let mut damping = Damping::new(interval);
-    let mut tenure = handover.fleet.lease.tenure.clone();
-    let mut asked = Instant::now();
-    while tenure.wait_for(|tenure| matches!(tenure, Tenure::Holding { .. })).await.is_ok() {
-        sleep(LOOK).await;
-        let holds = matches!(*tenure.borrow(), Tenure::Holding { .. });
-        if !holds || handover.fleet.lease.outlook.borrow().unleased.is_some() {
-            damping.released();
-            continue;
+struct Driver {
+    handover: Handover,
+    controller: Controller,
+    reports: Reports<FitnessReport>,
+    posture: Posture,
+    moves: JoinSet<()>,
+    polls: JoinSet<Option<FitnessReport>>,
+    polled: Mono,
+}
+
+impl Driver {
+    async fn run(mut self) {
+        let (mut ticks, mut tenure) = (interval(TICK), self.handover.fleet.lease.tenure.clone());
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                _ = ticks.tick() => {}
+                changed = tenure.changed() => if changed.is_err() { return },
+                Some(_) = self.moves.join_next() => self.controller.move_ended(),
+            }
+            self.step(raw_now());
         }
-        let own = handover.fleet.local.fitness();
-        let mut better = None;
-        if !own.is_flawless() || asked.elapsed() >= ROUTINE {
-            better = better_than(&handover.fleet, &own).await;
-            asked = Instant::now();
+    }
+
+    fn step(&mut self, now: Mono) {
+        self.receive(now);
+        let (view, mut node) = self.view();
+        let Handover { fleet, observer, tracked, .. } = &self.handover;
+        let (own, leader) = (fleet.identity.id, fleet.raft.status.borrow().leader);
+        let rival = fleet.lease.outlook.borrow().rival;
+        let decision = self.controller.step(
+            now,
+            &view,
+            Local { leader, rival, deaf: *observer.deaf.borrow() },
+        );
+        if decision.posture != self.posture {
+            self.posture = decision.posture;
+            fleet.lease.inputs.order(Order::Posture(self.posture.clone()));
         }
-        let choice = better.as_ref().map(|(member, deficit)| (member.id, deficit.criterion));
-        if damping.look(raw_now(), choice)
-            && let Some((to, deficit)) = better
+        let (receiving, since) = observer.received.borrow().clone();
+        if !receiving.is_empty() {
+            fleet.lease.inputs.order(Order::Received(receiving, since));
+        }
+        if let Some(planned) = decision.start {
+            self.moves.spawn(hand_over(self.handover.clone(), planned));
+        }
+        let tracked = tracked.borrow().failures();
+        node.lowered = self.posture.is_lowered();
+        if view.preemptive && view.voters.contains(&own) {
+            self.send(&encode(own, now.0, &node, &view.groups), &view);
+        } else if node.hold == Hold::Leased
+            && (!node.fitness.is_flawless() || now.since(self.polled) >= POLL)
         {
-            give(handover, &to, &deficit).await;
-            damping.released();
+            self.poll(now, &view);
+        }
+        self.handover.observer.failover.send_replace(FailoverState {
+            own,
+            view,
+            lagging: decision.lagging,
+            tracked,
+        });
+    }
+
+    fn receive(&mut self, now: Mono) {
+        let fleet = &self.handover.fleet;
+        let datagrams = fleet.lease.counters.reports.take().into_iter();
+        let datagrams = datagrams.filter_map(|bytes| FitnessReport::decode(bytes.as_slice()).ok());
+        let polled = std::iter::from_fn(|| self.polls.try_join_next()).flatten().flatten();
+        self.reports.expire(now);
+        for report in datagrams.chain(polled) {
+            let from = NodeId(report.node);
+            if from != fleet.identity.id && fleet.raft.status.borrow().voters.contains(&from) {
+                self.reports.insert(now, from, report.sequence, report.relayed, report);
+            }
+        }
+    }
+
+    /// The fleet, and this node in it.
+    fn view(&self) -> (FleetView, NodeView) {
+        let Handover { fleet, report, survival, .. } = &self.handover;
+        let (voters, commit) = {
+            let status = fleet.raft.status.borrow();
+            (status.voters.clone(), status.commit)
+        };
+        let mut own = NodeView { fitness: fleet.local.fitness(), commit, ..NodeView::default() };
+        own.ineligible = report
+            .borrow()
+            .ineligible
+            .clone()
+            .or_else(|| fleet.raft.is_stopping().then(String::new));
+        own.unreachable =
+            survival.borrow().links.as_ref().map(|links| ids(&links.uncalled)).unwrap_or_default();
+        own.unheard = self.reports.unheard(fleet.identity.id, &voters);
+        let holding = matches!(*fleet.lease.tenure.borrow(), Tenure::Holding { .. });
+        {
+            let outlook = fleet.lease.outlook.borrow();
+            (own.hold, own.yielding) =
+                (hold(holding, outlook.unleased.is_none()), outlook.yielding);
+            own.unadvertised.clone_from(&outlook.unadvertised);
+        }
+        let mut view =
+            FleetView::new(&fleet.applied(), &voters, [(fleet.identity.id, own.clone())].into());
+        let uncommitted = fleet.serving.net();
+        for (id, report) in self.reports.iter() {
+            let mut node = decode(report, &view.groups, &own.fitness);
+            // Standbys compare their health checks with the log, which may be behind this node.
+            node.fitness.real_servers.discount(&uncommitted);
+            view.nodes.insert(id, node);
+        }
+        (view, own)
+    }
+
+    fn send(&self, own: &FitnessReport, view: &FleetView) {
+        for &to in view.voters.iter().filter(|id| id.0 != own.node) {
+            let relayed = self
+                .reports
+                .missed_by(to, view)
+                .map(|it| FitnessReport { relayed: true, ..it.clone() });
+            for report in relayed.chain([own.clone()]) {
+                self.handover.fleet.lease.inputs.order(Order::Report(to, report.encode_to_vec()));
+            }
+        }
+    }
+
+    /// Agents before 0.3.0 report their fitness only by gRPC.
+    fn poll(&mut self, now: Mono, view: &FleetView) {
+        self.polled = now;
+        let (fleet, state) = (&self.handover.fleet, self.handover.fleet.applied());
+        for member in view
+            .voters
+            .iter()
+            .filter(|id| **id != fleet.identity.id)
+            .filter_map(|id| state.member(*id))
+        {
+            let (fleet, member, groups) = (fleet.clone(), member.clone(), view.groups.clone());
+            self.polls.spawn(async move {
+                let answer = fleet.ask(&member).await.ok()?;
+                Some(encode(member.id, now.0, &node_view(&answer), &groups))
+            });
         }
     }
 }
 
-/// The best other director, if it is better than this one and could be elected.
-async fn better_than(fleet: &FleetHandle, own: &Fitness) -> Option<(Member, Deficit)> {
-    let (state, voters) = (fleet.applied(), fleet.raft.status.borrow().voters.clone());
-    let answers = fleet.answers_of(voters.iter().filter_map(|id| state.member(*id).cloned())).await;
-    let answers: Vec<_> =
-        heard(&answers).filter_map(|(id, answer)| Some((state.member(id)?, answer))).collect();
-    let others =
-        answers.iter().filter(|(member, answer)| answer.eligible && member.id != fleet.identity.id);
-    let ranked = crate::fleet::node_status::ranked(&state, others.copied());
-    let voting = answers.iter().filter(|(_, answer)| Fitness::from(*answer).log.is_none());
-    let majority = voting.count() > voters.len() / 2;
-    let (member, deficit) =
-        successor(own, ranked, state.document().held().count(), majority, policy(fleet))?;
-    Some((member.clone(), deficit))
-}
-
-fn policy(fleet: &FleetHandle) -> Policy {
-    let (state, status) = (fleet.applied(), fleet.raft.status.borrow());
-    let directors = state.members().filter(|it| it.is_director() && status.voters.contains(&it.id));
-    Policy::of(state.document().fleet.no_quorum, directors.count())
-}
-
-async fn give(handover: &Handover, to: &Member, deficit: &Deficit) {
-    let Deficit { criterion, reason, .. } = deficit;
-    tracing::warn!(to = to.name, reason, "handing the VIPs over to a higher-ranked director");
-    let why = format!("on {} {reason}", handover.fleet.identity.name);
-    let wish =
-        if *criterion == Criterion::RealServers { Trigger::Reach } else { Trigger::Ranking(&why) };
-    match vip_handover::to(handover, &to.name, Instant::now() + MOVE, wish).await {
-        Ok(_) => {}
-        Err(CallError::Unfit { .. }) if deficit.outweighs_lease(policy(&handover.fleet)) => {
-            vip_handover::stand_down(&handover.fleet, to.id).await;
-        }
-        Err(error) => {
-            tracing::warn!(to = to.name, error = chain(&error), "cannot hand over the VIPs");
-        }
+async fn hand_over(handover: Handover, planned: Move) {
+    let Some(to) = handover.fleet.applied().member(planned.to).cloned() else { return };
+    tracing::warn!(
+        to = to.name,
+        reason = planned.deficit.reason,
+        "handing the VIPs over to a higher-ranked director"
+    );
+    if let Err(error) = vip_handover::to_better(&handover, &to, &planned).await {
+        tracing::warn!(to = to.name, error = chain(&error), "cannot hand over the VIPs");
     }
 }

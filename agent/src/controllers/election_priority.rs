@@ -6,11 +6,11 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use lvsmesh_core::failover::{is_drained, policy};
 use lvsmesh_core::kernel_planner::{Interfaces, standing};
 use lvsmesh_core::lease::{Input, Standing};
 use lvsmesh_core::model::{Member, NodeId, Vip};
 use lvsmesh_core::state::State;
-use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -25,6 +25,8 @@ const MOST_PREFERRED: i64 = 100;
 /// Above every other: a node that holds without a quorum keeps the VIPs when the quorum is back.
 const HOLDS: i64 = 1000;
 
+/// Added to the rank of a drained director, which puts it behind the other voters that can hold.
+const DRAINED: u8 = 5;
 /// A witness: below every director.
 const WITNESS: i64 = -10;
 
@@ -134,13 +136,17 @@ fn view(state: &State, own: NodeId, report: &NodeReport, voters: &BTreeSet<NodeI
     // The last report counts even if it is about an older revision. Otherwise each `apply` would make every director ineligible for a moment.
     let director = state.member(own).is_some_and(Member::is_director);
     let eligible = director && report.ineligible.is_none();
-    let standing = Standing { eligible, rank, witness };
+    let standing = Standing {
+        eligible,
+        rank: rank.saturating_add(if is_drained(state, own) { DRAINED } else { 0 }),
+        witness,
+    };
     let mut directors: BTreeSet<NodeId> = state
         .members()
         .filter(|member| member.is_director() && voters.contains(&member.id))
         .map(|member| member.id)
         .collect();
-    let policy = Policy::of(state.document().fleet.no_quorum, directors.len());
+    let policy = policy(state, voters);
     directors.remove(&own);
     View {
         without: WithoutQuorum { policy, rank, directors },
@@ -170,6 +176,7 @@ fn addresses(state: &State, own: NodeId) -> [Order; 2] {
 
 #[cfg(test)]
 mod tests {
+    use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
     use std::cell::RefCell;
 
     use super::*;

@@ -42,6 +42,7 @@ pub async fn run(task: Prober, shutdown: CancellationToken) {
         biased;
         () = shutdown.cancelled() => {}
         () = test_links(&task) => {}
+        () = test_disk(&task.fleet) => {}
         () = look_at_machine(&task) => {}
         () = verify_scripts(&task) => {}
         () = count_single_points(&task) => {}
@@ -57,6 +58,17 @@ async fn test_links(task: &Prober) {
             task.survival.send_modify(|found| found.links = links);
         }
         task.survival.send_modify(|found| found.links = None);
+    }
+    std::future::pending::<()>().await;
+}
+
+/// An idle fleet writes nothing, so a failed disk would show only in the next election.
+async fn test_disk(fleet: &FleetHandle) {
+    let mut status = fleet.raft.status.clone();
+    while status.wait_for(|status| status.votes() && status.voters.len() > 1).await.is_ok() {
+        sleep(lvsmesh_core::failover::DISK_TEST_INTERVAL).await;
+        // A failure or a hang shows in the log's status.
+        fleet.raft.sync().await;
     }
     std::future::pending::<()>().await;
 }
@@ -111,12 +123,8 @@ async fn count_single_points(task: &Prober) {
         sleep(LOOK).await;
         let mut count = None;
         if task.fleet.serving.is_in_charge() {
-            let (state, voters) =
-                (task.fleet.applied(), task.fleet.raft.status.borrow().voters.clone());
-            let answers = task
-                .fleet
-                .answers_of(voters.iter().filter_map(|id| state.member(*id).cloned()))
-                .await;
+            let (state, (voters, answers)) =
+                (task.fleet.applied(), task.fleet.voters_answers().await);
             count = Some(
                 Risks::of(&state, &voters, &answers).single_points().values().map(Vec::len).sum(),
             );

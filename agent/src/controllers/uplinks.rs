@@ -4,6 +4,7 @@
 //! whether any of those answers. [`lvsmesh_core::director_ranking`] compares that with the other directors.
 
 mod probe;
+mod reception;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -11,14 +12,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lvsmesh_core::kernel_planner::Interfaces;
-use lvsmesh_core::model::Vip;
+use lvsmesh_core::model::{NoQuorum, Vip};
 use lvsmesh_kernel::gateway::gateways;
+use lvsmesh_kernel::interface::look_up;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use crate::fleet::local_service_health::Observer;
 use crate::raft::RaftHandle;
 use probe::{Probe, Target};
+use reception::Reception;
 
 /// Between two requests. Shorter than [`lvsmesh_core::director_ranking::CONFIRM`], so that all directors notice a dead gateway before one of them acts.
 const INTERVAL: Duration = Duration::from_millis(400);
@@ -39,7 +42,8 @@ pub async fn run(
 async fn keep(raft: &RaftHandle, interfaces: &Interfaces, observer: &Observer) {
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut uplinks = Uplinks::default();
+    let (mut uplinks, mut reception, mut groups) =
+        (Uplinks::default(), Reception::default(), Vec::new());
     let (mut document, mut resolved) = (Arc::default(), Instant::now());
     loop {
         ticks.tick().await;
@@ -48,10 +52,21 @@ async fn keep(raft: &RaftHandle, interfaces: &Interfaces, observer: &Observer) {
             (document, resolved) = (Arc::clone(state.document()), Instant::now());
             // A lone director has nobody to be compared with.
             let compared = state.members().filter(|member| member.is_director()).count() > 1;
-            let groups: Vec<Vip> = document.held().filter(|_| compared).cloned().collect();
-            uplinks.resolve(&interfaces.vips(&groups));
+            groups =
+                interfaces.vips(&document.held().filter(|_| compared).cloned().collect::<Vec<_>>());
+            uplinks.resolve(&groups);
         }
-        let connected = uplinks.step();
+        let mut connected = uplinks.step();
+        // A default route that no director has any more was removed on purpose.
+        let lost =
+            uplinks.lost_routes.iter().filter(|group| observer.is_connected_elsewhere(group));
+        connected.extend(lost.map(|group| (group.clone(), false)));
+        let needed: &[Vip] =
+            if document.fleet.no_quorum == NoQuorum::Strict { &[] } else { &groups };
+        observer.received.send_replace(reception.read(needed));
+        observer
+            .deaf
+            .send_replace(connected.iter().any(|(group, up)| !up && reception.is_silent(group)));
         observer.connected.send_if_modified(|known| {
             *known != connected && {
                 *known = connected;
@@ -66,6 +81,10 @@ async fn keep(raft: &RaftHandle, interfaces: &Interfaces, observer: &Observer) {
 struct Uplinks {
     groups: BTreeMap<String, Target>,
     probes: BTreeMap<Target, Probe>,
+    /// Interfaces that have had a default gateway since the agent started.
+    routed: BTreeSet<String>,
+    /// Groups whose interface has none any more.
+    lost_routes: BTreeSet<String>,
 }
 
 impl Uplinks {
@@ -73,6 +92,7 @@ impl Uplinks {
         let vips: BTreeSet<IpAddr> = groups.iter().flat_map(|vip| vip.addresses.clone()).collect();
         let mut targets: BTreeMap<(&str, &[IpAddr]), Option<Target>> = BTreeMap::new();
         self.groups.clear();
+        self.lost_routes.clear();
         for vip in groups {
             let target = targets.entry((&vip.interface, &vip.arbiters)).or_insert_with(|| {
                 let listed = Some(vip.arbiters.clone()).filter(|listed| !listed.is_empty());
@@ -83,6 +103,16 @@ impl Uplinks {
                 )
             });
             self.groups.extend(target.clone().map(|target| (vip.name.clone(), target)));
+            // Routes and rules of the document exist only on the holder.
+            if vip.arbiters.is_empty()
+                && groups.iter().all(|vip| vip.routes.is_empty() && vip.rules.is_empty())
+            {
+                if target.is_some() {
+                    self.routed.insert(vip.interface.clone());
+                } else if self.routed.contains(&vip.interface) && look_up(&vip.interface).is_ok() {
+                    self.lost_routes.insert(vip.name.clone());
+                }
+            }
         }
         let mut before = std::mem::take(&mut self.probes);
         for target in targets.into_values().flatten() {

@@ -6,37 +6,35 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
-use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use lvsmesh_core::command::Command;
-use lvsmesh_core::director_ranking::{Criterion, Deficit, Fitness};
+use lvsmesh_core::director_ranking::{Criterion, Fitness};
 use lvsmesh_core::events::Fact;
+use lvsmesh_core::failover::{self, FleetView, Move, Progress, Route, Step};
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::version::Feature;
+use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_proto::internal::v1::{AnnounceRequest, SelfResponse, SyncLogRequest};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tonic::Code;
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::failback_handle::FailbackHandle;
+use crate::fleet::failover_readiness::FailoverReadiness;
+use crate::fleet::fleet_view;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::leader_forwarding::CallContext;
-use crate::fleet::node_status::heard;
-use crate::fleet::node_status::ranked;
+use crate::fleet::local_service_health::Observer;
+use crate::fleet::node_status::{Answers, NodeError, heard};
 use crate::health::track::results::Tracked;
 use crate::lease::Tenure;
 use crate::reconcile::NodeReport;
 use crate::transport::channels::one_line;
 
-/// The target may take this long to catch up with the log: it cannot be elected before.
-const CATCH_UP: Duration = Duration::from_secs(2);
-/// An entry takes milliseconds.
-const EXPLANATION: Duration = Duration::from_millis(500);
-/// Voters may take this long for a write to their logs.
-const SYNC: Duration = Duration::from_secs(4);
-
+/// A link that has just been repaired is still reported as broken for up to this long.
+const LINK_TEST: Duration = Duration::from_secs(3);
 /// The lease thread answers within milliseconds.
 const ABDICATION: Duration = Duration::from_secs(2);
 /// How often the target is asked whether it holds.
@@ -54,6 +52,8 @@ pub struct Handover {
     pub(crate) report: watch::Receiver<NodeReport>,
     pub(crate) tracked: watch::Sender<Tracked>,
     pub(crate) failback: FailbackHandle,
+    pub(crate) observer: Observer,
+    pub(crate) survival: watch::Sender<FailoverReadiness>,
 }
 
 /// What was moved.
@@ -114,37 +114,87 @@ pub async fn to(
         Tenure::None => String::new(),
     };
     let target = match name {
-        "" => named(handover, &best(&handover.fleet).await?.name).await?,
-        name => named(handover, name).await?,
+        "" => named(&handover.fleet, &best(&handover.fleet).await?.name).await?,
+        name => named(&handover.fleet, name).await?,
     };
     if let Trigger::Operator(context) = wish {
         handover.fleet.remember(context, format!("failover --to {}", target.name)).await?;
     }
-    if target.name == from {
+    if target.id == handover.fleet.identity.id {
+        // The lease and the VIPs follow by themselves, if they are not here yet.
         announce(handover, &target, wish).await;
-        // It may have the lease and not the VIPs yet.
-        return arrived(&handover.fleet, from, &target, started, deadline).await;
+    } else {
+        let machine = begin(&handover.fleet, target.id, Route::Direct);
+        let machine = if from.is_empty() { machine.without_disk_test() } else { machine };
+        let late = |_| CallError::Unfit {
+            name: target.name.clone(),
+            reason: "it did not become ready in time".to_owned(),
+        };
+        let next = timeout_at(deadline, prepare(&handover.fleet, machine, &target, wish))
+            .await
+            .map_err(late)??;
+        announce(handover, &target, wish).await;
+        stand_down(&handover.fleet, next).await;
     }
-    let mut explained = pin!(explain(&handover.fleet, wish.why(&target.name)));
-    let mut slow = Duration::ZERO;
-    let finished = timeout(EXPLANATION, &mut explained).await.is_ok();
-    if !from.is_empty() {
-        let asked = Instant::now();
-        electable(&handover.fleet, &target, deadline.min(asked + SYNC)).await?;
-        // Raft does not hand over while the entry is on its way to a slow disk.
-        slow = asked.elapsed() * 2;
-        if !finished {
-            let _committed = timeout(slow, explained).await;
+    arrived(&handover.fleet, from, &target, started, deadline).await
+}
+
+/// Carries out a move that the failover controller has planned. The target need not be reachable from here.
+pub(super) async fn to_better(
+    handover: &Handover,
+    target: &Member,
+    planned: &Move,
+) -> Result<(), CallError> {
+    let fleet = &handover.fleet;
+    let why = format!("on {} {}", fleet.identity.name, planned.deficit.reason);
+    let wish = if planned.deficit.criterion == Criterion::RealServers {
+        Trigger::Reach
+    } else {
+        Trigger::Ranking(&why)
+    };
+    let next = prepare(fleet, begin(fleet, target.id, planned.route), target, wish).await?;
+    announce(handover, target, wish).await;
+    stand_down(fleet, next).await;
+    Ok(())
+}
+
+fn begin(fleet: &FleetHandle, to: NodeId, route: Route) -> failover::Handover {
+    failover::Handover::new(raw_now(), to, route, fleet.raft.status.borrow().voters.len())
+}
+
+/// Drives the state machine until this node may stand down. Returns who is to lead next.
+async fn prepare(
+    fleet: &FleetHandle,
+    mut machine: failover::Handover,
+    target: &Member,
+    wish: Trigger<'_>,
+) -> Result<NodeId, CallError> {
+    let (mut statuses, mut progress) = (fleet.raft.status.clone(), Progress::default());
+    let (mut explained, mut writes) =
+        (pin!(explain(fleet, wish.why(&target.name))), FuturesUnordered::new());
+    loop {
+        let status = statuses.borrow_and_update().clone();
+        (progress.commit, progress.matched) = (status.commit, status.matched);
+        progress.log_failed = fleet.raft.fault().is_some();
+        match machine.step(raw_now(), &progress) {
+            Step::Abdicate(next) => return Ok(next),
+            Step::Refuse(why) => {
+                return Err(CallError::Unfit {
+                    name: target.name.clone(),
+                    reason: why.to_string(),
+                });
+            }
+            Step::SyncLogs => {
+                status.voters.into_iter().for_each(|voter| writes.push(test_write(fleet, voter)));
+            }
+            Step::Wait(until) => tokio::select! {
+                () = &mut explained, if !progress.explained => progress.explained = true,
+                Some((voter, written)) = writes.next() => drop(progress.synced.insert(voter, written)),
+                changed = statuses.changed() => changed.map_err(|_| CallError::Stopping)?,
+                () = sleep(until.remaining(raw_now())) => {}
+            },
         }
     }
-    catch_up(&handover.fleet, &target, deadline.min(Instant::now() + CATCH_UP + slow)).await?;
-    announce(handover, &target, wish).await;
-    if target.id == handover.fleet.identity.id {
-        // This node leads and does not hold yet: the lease follows by itself.
-        return arrived(&handover.fleet, from, &target, started, deadline).await;
-    }
-    stand_down(&handover.fleet, target.id).await;
-    arrived(&handover.fleet, from, &target, started, deadline).await
 }
 
 /// Hands leadership and lease over before this agent stops. Gives up at `deadline`: the process ends in either case, and the lease runs out by itself.
@@ -160,11 +210,10 @@ pub async fn before_stop(handover: &Handover, deadline: Instant) {
     let Some(successor) = successor else { return };
     tracing::info!(to = successor.name, "handing over leadership before stopping");
     let held = !handover.report.borrow().vips_attached.is_empty();
-    let name = &handover.fleet.identity.name;
-    let explained = explain(&handover.fleet, format!("the agent of {name} was stopped"));
-    let _committed = timeout_at(deadline.min(Instant::now() + EXPLANATION), explained).await;
+    let why = format!("the agent of {} was stopped", handover.fleet.identity.name);
+    let machine = begin(&handover.fleet, successor.id, Route::Direct).without_disk_test();
     let handover = async {
-        if catch_up(&handover.fleet, &successor, deadline).await.is_ok() {
+        if prepare(&handover.fleet, machine, &successor, Trigger::Ranking(&why)).await.is_ok() {
             stand_down(&handover.fleet, successor.id).await;
             let mut status = handover.fleet.raft.status.clone();
             // An error says that the raft thread is gone, and leads no more.
@@ -180,8 +229,8 @@ pub async fn before_stop(handover: &Handover, deadline: Instant) {
     }
 }
 
-/// The other one of a pair needs this node's promise for its first lease. Once it has claimed, `no_quorum` lets it go on; before, it would have to
-/// wait for two missed adverts.
+/// The other one of a pair needs this node's promise for its first lease. Once it has claimed, `no_quorum` lets it
+/// go on; before, it would have to wait for a promise and its probes.
 async fn until_serving(fleet: &FleetHandle, successor: &Member) {
     loop {
         let answers = fleet.answers_of([successor.clone()]).await;
@@ -190,43 +239,31 @@ async fn until_serving(fleet: &FleetHandle, successor: &Member) {
         {
             return;
         }
-        tokio::time::sleep(Duration::from_millis(10)).await;
+        sleep(Duration::from_millis(10)).await;
     }
 }
 
-/// Says in the log why this node is about to give the VIPs away, for everybody to be told. Returns whether the entry was committed.
-async fn explain(fleet: &FleetHandle, why: String) -> bool {
+/// Records why this node is about to give the VIPs away, for the event.
+async fn explain(fleet: &FleetHandle, why: String) {
     let holds = *fleet.lease.tenure.borrow() != Tenure::None;
-    holds && fleet.applied().allows(Feature::Events) && {
-        fleet.raft.propose(Command::Seen(vec![Fact::Yields { why }])).await.is_ok()
+    if holds && fleet.applied().allows(Feature::Events) {
+        let _committed = fleet.raft.propose(Command::Seen(vec![Fact::Yields { why }])).await;
     }
 }
 
-/// Has the voters write to their logs, until the target and a majority have. A frozen or full disk shows no fault before that.
-async fn electable(fleet: &FleetHandle, target: &Member, until: Instant) -> Result<(), CallError> {
-    let (state, voters) = (fleet.applied(), fleet.raft.status.borrow().voters.clone());
-    let writes = async |member: &Member| {
-        if member.id == fleet.identity.id {
-            return fleet.raft.sync().await;
+async fn test_write(fleet: &FleetHandle, voter: NodeId) -> (NodeId, bool) {
+    let written = match fleet.applied().member(voter) {
+        _ if voter == fleet.identity.id => fleet.raft.sync().await,
+        Some(member) => {
+            match fleet.channels.peer_client(member).sync_log(SyncLogRequest {}).await {
+                Ok(answer) => answer.into_inner().written,
+                // An older agent cannot be asked.
+                Err(status) => status.code() == Code::Unimplemented,
+            }
         }
-        match fleet.channels.peer_client(member).sync_log(SyncLogRequest {}).await {
-            Ok(answer) => answer.into_inner().written,
-            // An older agent cannot be asked.
-            Err(status) => status.code() == Code::Unimplemented,
-        }
+        None => false,
     };
-    let members = voters.iter().filter_map(|id| state.member(*id));
-    let mut results: FuturesUnordered<_> =
-        members.map(async |member| writes(member).await.then_some(member.id)).collect();
-    let mut able = Vec::new();
-    while let Ok(Some(result)) = timeout_at(until, results.next()).await {
-        able.extend(result);
-        if able.contains(&target.id) && able.len() > voters.len() / 2 {
-            return Ok(());
-        }
-    }
-    let reason = "it cannot win an election: it and a majority of the voters must be able to write their Raft logs; check their disks with `lvsctl doctor`";
-    Err(CallError::Unfit { name: target.name.clone(), reason: reason.to_owned() })
+    (voter, written)
 }
 
 /// Gives up the lease, and hands Raft's leadership to that voter. The lease thread does both, in this order: it stops emitting, sends RELINQUISH, and
@@ -263,57 +300,71 @@ async fn announce(handover: &Handover, target: &Member, wish: Trigger<'_>) {
     );
 }
 
+/// The view from these answers. Voters that were not asked count as healthy, because the handover tests them.
+fn partial_view(fleet: &FleetHandle, answers: &Answers) -> FleetView {
+    let voters = fleet.raft.status.borrow().voters.clone();
+    let mut view = fleet_view::of_answers(&fleet.applied(), &voters, answers);
+    view.nodes.extend(
+        voters
+            .into_iter()
+            .filter(|id| !answers.contains_key(id))
+            .map(|id| (id, Default::default())),
+    );
+    view
+}
+
 /// The director of that name, if it could hold.
-async fn named(handover: &Handover, name: &str) -> Result<Member, CallError> {
-    let member = handover
-        .fleet
-        .raft
-        .state
-        .borrow()
-        .state
-        .member_by_name(name)
-        .cloned()
-        .ok_or_else(|| CallError::UnknownNode { name: name.to_owned() })?;
-    let unfit = |reason| CallError::Unfit { name: name.to_owned(), reason };
-    let answer = fit(&handover.fleet, &member).await.map_err(unfit)?;
-    // It would give them back at once.
-    if !answer.doubt.is_empty() && handover.tracked.borrow().doubt().is_none() {
-        return Err(unfit(answer.doubt));
-    }
-    match deficit(&handover.fleet, &answer) {
-        // An operator may know that the real servers are about to be reachable from there.
-        Some(it) if it.criterion != Criterion::RealServers => Err(unfit(it.reason)),
-        Some(_) | None => Ok(member),
+async fn named(fleet: &FleetHandle, name: &str) -> Result<Member, CallError> {
+    let member = fleet.applied().member_by_name(name).cloned();
+    let member = member.ok_or_else(|| CallError::UnknownNode { name: name.to_owned() })?;
+    let unfit = |reason: String| CallError::Unfit { name: name.to_owned(), reason };
+    let (own, started) = (fleet.identity.id, Instant::now());
+    loop {
+        let answer = fit(fleet, &member).await.map_err(unfit)?;
+        let target = fleet_view::node_view(&answer);
+        let mut view =
+            partial_view(fleet, &[(member.id, Ok(answer)), (own, Ok(fleet.local.status()))].into());
+        view.nodes.insert(member.id, target);
+        if let Some(objection) = view.objection(own, member.id) {
+            return Err(unfit(objection));
+        }
+        if member.id == own || view.is_electable(member.id) {
+            return Ok(member);
+        }
+        if started.elapsed() >= LINK_TEST {
+            return Err(unfit(
+                "it cannot win an election: `lvsctl status` names the broken links and disks"
+                    .to_owned(),
+            ));
+        }
+        sleep(POLL).await;
     }
 }
 
 /// The best other director that could hold.
 async fn best(fleet: &FleetHandle) -> Result<Member, CallError> {
-    let state = fleet.applied();
-    let others =
-        state.members().filter(|member| member.is_director() && member.id != fleet.identity.id);
-    let answers = join_all(others.map(async |member| (member, fit(fleet, member).await))).await;
-    let able = answers.iter().filter_map(|(member, answer)| Some((*member, answer.as_ref().ok()?)));
-    if let Some((member, _)) = ranked(&state, able).first() {
-        return Ok((*member).clone());
+    let (state, own, answers) =
+        (fleet.applied(), fleet.identity.id, fleet.directors_answers().await);
+    if let Some(member) =
+        partial_view(fleet, &answers).best_other(own).and_then(|id| state.member(id))
+    {
+        return Ok(member.clone());
     }
-    let reasons = answers.iter().filter_map(|(member, answer)| {
-        Some(format!("{}: {}", member.name, answer.as_ref().err()?))
-    });
-    let reasons: Vec<String> = reasons.collect();
+    let reason = |(id, answer): (NodeId, Result<SelfResponse, NodeError>)| {
+        let member = state.member(id).filter(|_| id != own)?;
+        Some(format!(
+            "{}: {}",
+            member.name,
+            voting_director(fleet, member).and(eligible(answer)).err()?
+        ))
+    };
+    let reasons: Vec<String> = answers.into_iter().filter_map(reason).collect();
     let reason = if reasons.is_empty() {
         "there is no other director".to_owned()
     } else {
         reasons.join("; ")
     };
     Err(CallError::NobodyFit { reason })
-}
-
-/// Why that director is worse than this node, if this node holds.
-fn deficit(fleet: &FleetHandle, answer: &SelfResponse) -> Option<Deficit> {
-    let holds = *fleet.lease.tenure.borrow() != Tenure::None;
-    let groups = fleet.applied().document().held().count();
-    Fitness::from(answer).deficit(&fleet.local.fitness(), groups).filter(|_| holds)
 }
 
 /// A voter with the newest log, whether it may hold or not.
@@ -333,14 +384,22 @@ fn voter(fleet: &FleetHandle) -> Option<Member> {
 ///
 /// Why it could not.
 pub(crate) async fn fit(fleet: &FleetHandle, member: &Member) -> Result<SelfResponse, String> {
+    voting_director(fleet, member)?;
+    eligible(fleet.ask(member).await)
+}
+
+fn voting_director(fleet: &FleetHandle, member: &Member) -> Result<(), String> {
     if !member.is_director() {
         return Err("it is not a director".to_owned());
     }
     if !fleet.raft.status.borrow().voters.contains(&member.id) {
         return Err("it is not a voter (yet)".to_owned());
     }
-    let answer =
-        fleet.ask(member).await.map_err(|reason| format!("it is unreachable: {reason}"))?;
+    Ok(())
+}
+
+fn eligible(answer: Result<SelfResponse, NodeError>) -> Result<SelfResponse, String> {
+    let answer = answer.map_err(|reason| format!("it is unreachable: {reason}"))?;
     match answer {
         SelfResponse { eligible: true, .. } => Ok(answer),
         SelfResponse { ineligible_reason, .. } => Err(ineligible_reason),
@@ -356,28 +415,9 @@ pub(crate) fn sound(fleet: &FleetHandle, answer: &SelfResponse) -> Result<(), St
     if !answer.doubt.is_empty() {
         return Err(answer.doubt.clone());
     }
-    deficit(fleet, answer).map_or(Ok(()), |deficit| Err(deficit.reason))
-}
-
-/// Waits until the target's log has everything that is committed. It could not be elected before, and nobody would hold meanwhile.
-async fn catch_up(fleet: &FleetHandle, target: &Member, until: Instant) -> Result<(), CallError> {
-    if fleet.raft.fault().is_some() {
-        // This node sends no entries, and what it knows of the target's log is old.
-        return Ok(());
-    }
-    let mut status = fleet.raft.status.clone();
-    let goal = status.borrow().commit;
-    let caught_up = status.wait_for(|status| {
-        status.id == target.id || status.matched.get(&target.id).is_some_and(|at| *at >= goal)
-    });
-    match timeout_at(until, caught_up).await {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(_)) => Err(CallError::Stopping),
-        Err(_) => Err(CallError::Unfit {
-            name: target.name.clone(),
-            reason: format!("its Raft log has not caught up to entry {goal}"),
-        }),
-    }
+    Fitness::from(answer)
+        .deficit(&fleet.local.fitness(), fleet.applied().document().held().count())
+        .map_or(Ok(()), |deficit| Err(deficit.reason))
 }
 
 /// Until when the target is asked whether it holds, in a call that was made at `started` and ends at `deadline`.

@@ -1,10 +1,12 @@
 //! The running agent examines its own machine.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use futures_util::future::join_all;
 use lvsmesh_core::director_ranking::disconnected;
 use lvsmesh_core::doctor::clocks::{Drift, Offset};
 use lvsmesh_core::doctor::modules::{IPVS, needed};
@@ -14,15 +16,19 @@ use lvsmesh_core::document::STRICT_PAIR;
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::model::{Document, Member, NoQuorum};
 use lvsmesh_core::state::State;
+use lvsmesh_kernel::icmp_echo::EchoSocket;
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::SockaddrStorage;
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 use super::{read, routes, state_consistency};
 use crate::config::Config;
 use crate::fleet::failover_readiness::FailoverReadiness;
 use crate::fleet::failure_impact::Risks;
+use crate::fleet::fleet_view::{LAGGING, ids};
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local_service_health::Observer;
 use crate::lease::{LeaseStatus, Ungated};
@@ -97,6 +103,8 @@ impl Doctor {
         findings.extend(self.uplinks(known));
         findings.extend(self.strict_pair(&state));
         findings.extend(self.unready());
+        findings.extend(self.failover_faults(&outlook));
+        findings.extend(self.blocked_ports(&state).await);
         findings.extend(routes::examine(&state, &self.config.name, &self.observer.routes.borrow()));
         findings.extend(self.risks(&state).await);
         findings.extend(member.map(missing_addresses).unwrap_or_default());
@@ -113,14 +121,73 @@ impl Doctor {
         lines.into_iter().map(|what| Finding::warning(Check::Configuration, what, remedy)).collect()
     }
 
+    /// Failing tracked items, a lagging log, unserved addresses and unbound listeners.
+    fn failover_faults(&self, outlook: &LeaseStatus) -> Vec<Finding> {
+        let failover = self.observer.failover.borrow().clone();
+        let remedy =
+            "repair it, or correct `[track]` in agent.toml; a healthier director takes the VIPs";
+        let mut findings: Vec<Finding> = failover
+            .tracked
+            .values()
+            .flatten()
+            .map(|why| Finding::warning(Check::Tracking, why, remedy))
+            .collect();
+        findings.extend(failover.lagging.then(|| {
+            Finding::warning(Check::Log, LAGGING, "stop no other voter until it has caught up")
+        }));
+        let remedy =
+            "free the address, or remove it from the group; the other addresses are served";
+        findings.extend(outlook.unserved_addresses.iter().map(|(group, why)| {
+            Finding::fault(Check::Vip, format!("vips/{group}: {why}"), remedy)
+        }));
+        let remedy = "free the port, or change it in agent.toml; the agent retries every second";
+        findings.extend(
+            self.observer
+                .faults
+                .borrow()
+                .listeners
+                .values()
+                .map(|why| Finding::warning(Check::Port, why, remedy)),
+        );
+        findings
+    }
+
+    /// Voters whose machines answer ping, while connections to their agents are neither accepted nor refused.
+    async fn blocked_ports(&self, state: &State) -> Vec<Finding> {
+        let uncalled = self.survival.borrow().links.clone().unwrap_or_default().uncalled;
+        let limit = self.fleet.timeouts.answer;
+        let check = |Member { name, grpc, lease, .. }: Member| async move {
+            let (socket, number) = (EchoSocket::open(grpc.is_ipv6()).ok()?, getrandom::u32().ok()?);
+            let ping = timeout(limit, socket.ask(grpc.ip(), number));
+            let (ping, connection) = tokio::join!(ping, timeout(limit, TcpStream::connect(grpc)));
+            ping.ok()?.ok()?;
+            let open = connection.is_ok_and(|it| {
+                it.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused)
+            });
+            let remedy = format!(
+                "open TCP {} and UDP {} in the firewall of {name}",
+                grpc.port(),
+                lease.port()
+            );
+            (!open).then(|| {
+                Finding::fault(
+                    Check::Port,
+                    format!("{name} answers ping, but TCP {grpc} is blocked"),
+                    remedy,
+                )
+            })
+        };
+        let members: Vec<Member> =
+            ids(&uncalled).into_iter().filter_map(|id| state.member(id).cloned()).collect();
+        join_all(members.into_iter().map(check)).await.into_iter().flatten().collect()
+    }
+
     /// On the holder: broken links between voters, and nodes whose failure would take the VIPs down.
     async fn risks(&self, state: &State) -> Vec<Finding> {
         if !self.fleet.serving.is_in_charge() {
             return Vec::new();
         }
-        let voters = self.fleet.raft.status.borrow().voters.clone();
-        let answers =
-            self.fleet.answers_of(voters.iter().filter_map(|id| state.member(*id).cloned())).await;
+        let (voters, answers) = self.fleet.voters_answers().await;
         let risks = Risks::of(state, &voters, &answers);
         let links = risks.broken_links().into_iter().map(|what| {
             Finding::warning(
@@ -172,7 +239,7 @@ impl Doctor {
                 )
             });
         let silent = fitness.connected.iter().filter(|(_, connected)| !**connected).map(|(group, _)| {
-            let remedy = "check the switch port and its VLAN; if no director reaches the gateway, the VIPs do not move";
+            let remedy = "check the default route, the switch port and its VLAN; a gateway that is down moves no VIP";
             Finding::warning(Check::Interface, disconnected(group), remedy)
         });
         unclaimable.chain(silent).collect()
@@ -258,7 +325,7 @@ fn ahead(asked: u64, took: Duration, said: u64) -> i64 {
 fn foreign(document: &Document, outlook: &LeaseStatus) -> Vec<Foreign> {
     let groups: BTreeMap<&str, _> =
         document.vips.iter().map(|vip| (vip.name.as_str(), vip)).collect();
-    let heard = outlook.foreign.iter().filter_map(|foreign| {
+    let heard = outlook.foreign.iter().chain(&outlook.neighbours).filter_map(|foreign| {
         let group = groups.get(foreign.vip.as_str())?;
         Some(Foreign {
             group: group.name.clone(),

@@ -76,6 +76,9 @@ pub enum CallError {
     /// A drain or a removal would leave a routed VIP group without a director.
     #[error("{name} is the last director of VIP group {group} that is not drained")]
     LastDirector { name: String, group: String },
+    /// The holder has no successor that could serve.
+    #[error("removing {name} would cause an outage: {reason}")]
+    Indispensable { name: String, reason: String },
     /// A machine that asks for itself would undo what an operator did.
     #[error("{what} was {drain}")]
     DrainedByOthers {
@@ -312,6 +315,7 @@ impl CallError {
             Self::Unfit { .. }
             | Self::Needed { .. }
             | Self::LastDirector { .. }
+            | Self::Indispensable { .. }
             | Self::TooNew { .. }
             | Self::Outdated { .. }
             | Self::NobodyFit { .. }
@@ -382,6 +386,7 @@ impl CallError {
             ),
             Self::Outdated { .. } => Some("install the same version as on the fleet's nodes; `lvsctl version` shows it".to_owned()),
             Self::LastDirector { .. } => Some("first undrain another director, add one to the group, or delete the group; nothing was changed".to_owned()),
+            Self::Indispensable { .. } => Some("repair the standby, or use --force; nothing was changed".to_owned()),
             Self::Needed { .. } => Some(
                 "restart the agents of the unreachable voters, remove their nodes first, or add other nodes; nothing was changed".to_owned(),
             ),
@@ -508,6 +513,7 @@ impl CallError {
             | Self::Unfit { .. }
             | Self::Needed { .. }
             | Self::LastDirector { .. }
+            | Self::Indispensable { .. }
             | Self::TooNew { .. }
             | Self::Outdated { .. }
             | Self::NobodyFit { .. }

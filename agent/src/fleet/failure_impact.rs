@@ -1,56 +1,29 @@
-//! What would follow the loss of each node, from the nodes' answers. [`lvsmesh_core::fault_tolerance`] decides for the VIPs.
+//! What would follow the loss of each node, from the nodes' answers. [`lvsmesh_core::failover`] decides for the VIPs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::command::Announcement;
-use lvsmesh_core::director_ranking::Fitness;
-use lvsmesh_core::fault_tolerance::{Fleet, Loss, Node};
+use lvsmesh_core::failover::{FleetView, Loss};
 use lvsmesh_core::kernel_planner::ServiceView;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::routed_vips::{Director, route_without};
 use lvsmesh_core::state::State;
-use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
-use lvsmesh_proto::internal::v1::{Links, SelfResponse};
 
-use super::node_status::{Answers, heard, holder};
+use super::fleet_view;
+use super::node_status::Answers;
 use super::route_announcement_status::routes;
 
 /// The fleet, for asking what a loss would do.
 pub(crate) struct Risks<'a> {
     state: &'a State,
-    fleet: Fleet,
+    pub(crate) fleet: FleetView,
     /// The directors of each routed VIP group.
     routed: BTreeMap<&'a str, Vec<Director<'a>>>,
 }
 
 impl<'a> Risks<'a> {
     pub(crate) fn of(state: &'a State, voters: &BTreeSet<NodeId>, answers: &Answers) -> Self {
-        let holder = holder(answers).filter(|_| state.document().held().next().is_some());
-        let directors = state.members().filter(|it| it.is_director() && voters.contains(&it.id));
-        let mut fleet = Fleet {
-            voters: voters.clone(),
-            holder: holder.map(|(id, _)| id),
-            policy: Policy::of(state.document().fleet.no_quorum, directors.count()),
-            ..Fleet::default()
-        };
-        // What a node says of one that has just started is about the time before.
-        let has_tested =
-            |id: &NodeId| matches!(answers.get(id), Some(Ok(said)) if said.links.is_some());
-        for (id, answer) in heard(answers) {
-            fleet.nodes.insert(id, node(answer, holder.map(|(_, answer)| answer)));
-            let Some(Links { uncalled, unheard }) = &answer.links else { continue };
-            let pairs = |others: &[u64]| {
-                others
-                    .iter()
-                    .copied()
-                    .map(NodeId)
-                    .filter(has_tested)
-                    .map(|other| (other, id))
-                    .collect::<Vec<_>>()
-            };
-            fleet.no_calls.extend(pairs(uncalled));
-            fleet.no_lease.extend(pairs(unheard));
-        }
+        let fleet = fleet_view::of_answers(state, voters, answers);
         let routed =
             state.document().routed().map(|vip| {
                 let directors = routes(state, vip, answers).into_iter().map(|(member, it)| {
@@ -63,20 +36,22 @@ impl<'a> Risks<'a> {
 
     /// Links between voters that do not work, one line each.
     pub(crate) fn broken_links(&self) -> Vec<String> {
-        let members = |(one, other): &(NodeId, NodeId)| {
-            self.state.member(*one).zip(self.state.member(*other))
-        };
-        let calls =
-            self.fleet.no_calls.iter().filter_map(members).map(|(to, from)| {
-                format!("{} cannot reach {} at TCP {}", from.name, to.name, to.grpc)
-            });
-        let leases = self.fleet.no_lease.iter().filter_map(members).map(|(from, to)| {
-            format!(
-                "lease heartbeats from {} do not reach {} at UDP {}",
-                from.name, to.name, to.lease
-            )
-        });
-        calls.chain(leases).collect()
+        let member = |id: &NodeId| self.state.member(*id);
+        let mut lines = Vec::new();
+        for (own, node) in
+            self.fleet.nodes.iter().filter_map(|(id, node)| Some((member(id)?, node)))
+        {
+            for to in node.unreachable.iter().filter_map(member) {
+                lines.push(format!("{} cannot reach {} at TCP {}", own.name, to.name, to.grpc));
+            }
+            for from in node.unheard.iter().filter_map(member) {
+                lines.push(format!(
+                    "lease heartbeats from {} do not reach {} at UDP {}",
+                    from.name, own.name, own.lease
+                ));
+            }
+        }
+        lines
     }
 
     /// Why that loss would take VIPs down.
@@ -110,23 +85,6 @@ impl<'a> Risks<'a> {
             format!("a failure of {} would cause an outage: {why}", nodes.join(" or "))
         };
         self.single_points().into_iter().map(line).collect()
-    }
-}
-
-fn node(answer: &SelfResponse, holder: Option<&SelfResponse>) -> Node {
-    let Fitness { unclaimable, connected, log, .. } = Fitness::from(answer);
-    let held = holder.map(Fitness::from).unwrap_or_default();
-    // A gateway that is silent for the holder too may be down itself.
-    let cut_off = connected
-        .into_iter()
-        .filter(|(group, connected)| !connected && held.connected.get(group) != Some(&false));
-    let unserved = unclaimable.into_keys().chain(cut_off.map(|(group, _)| group)).collect();
-    let forwards = answer.missing_modules.is_empty()
-        && holder
-            .is_none_or(|holder| answer.refused.iter().all(|key| holder.refused.contains(key)));
-    Node {
-        unserved: (answer.holding || (answer.eligible && forwards)).then_some(unserved),
-        log_failed: log.is_some(),
     }
 }
 

@@ -1,12 +1,14 @@
 //! What a verdict needs beside the replicated state, as the nodes' answers tell it.
 
 use lvsmesh_core::director_ranking::Fitness;
+use lvsmesh_core::membership;
 use lvsmesh_core::model::Vip;
 use lvsmesh_core::service_health::{Announced, Facts, Holder, Holding};
 use lvsmesh_core::state::State;
 use lvsmesh_proto::internal::v1::SelfResponse;
 
-use super::local_service_health::{disconnected, silent};
+use super::fleet_view;
+use super::local_service_health::silent;
 use super::node_status::{Answers, heard, holder};
 use super::route_announcement_status::{carriers, routes};
 
@@ -16,15 +18,14 @@ pub(crate) fn facts(state: &State, answers: &Answers, quorum: bool) -> Facts {
         state.members().any(|it| it.is_director() && !matches!(answers.get(&it.id), Some(Ok(_))))
     };
     let holding = match holder(answers) {
-        Some((_, answer)) => {
-            let Fitness { unclaimable, connected, .. } = Fitness::from(answer);
-            Holding::By(Holder {
-                unleased: !answer.unleased.is_empty(),
-                unclaimable,
-                silent: silent(state, &answer.vips_attached),
-                disconnected: disconnected(&connected),
-                refused: answer.refused.iter().cloned().collect(),
-            })
+        Some((id, answer)) => {
+            let view = fleet_view::of_answers(state, &membership::voters(state.members()), answers);
+            let mut holder = Holder::of(&view, id, Fitness::from(answer));
+            (holder.unleased, holder.silent) =
+                (!answer.unleased.is_empty(), silent(state, &answer.vips_attached));
+            holder.incomplete.extend(answer.unserved_addresses.clone());
+            holder.refused = answer.refused.iter().cloned().collect();
+            Holding::By(holder)
         }
         None if !quorum && silent_director() => Holding::Unknown,
         None => Holding::Nobody,

@@ -2,9 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lvsmesh_core::failover::FleetView;
 use lvsmesh_core::health_probes::RoutedResults;
+use lvsmesh_core::model::NodeId;
 use lvsmesh_core::service_health::{Facts, Holder, Holding, Reason};
 use lvsmesh_core::state::State;
+use lvsmesh_core::time::Mono;
 use lvsmesh_proto::internal::v1 as internal;
 use tokio::sync::watch;
 
@@ -52,6 +55,16 @@ impl CheckProgress {
     }
 }
 
+/// What the failover controller saw at its last step.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FailoverState {
+    pub(crate) own: NodeId,
+    pub(crate) view: FleetView,
+    pub(crate) lagging: bool,
+    /// This node's tracked items by name, each with the reason if it fails.
+    pub(crate) tracked: BTreeMap<String, Option<String>>,
+}
+
 /// This node's own knowledge. Clones share everything.
 #[derive(Clone, Debug)]
 pub struct Observer {
@@ -60,6 +73,11 @@ pub struct Observer {
     report: watch::Receiver<NodeReport>,
     /// By VIP group, whether the gateway or an arbiter answers on its interface.
     pub(crate) connected: watch::Sender<BTreeMap<String, bool>>,
+    /// An interface with a silent gateway receives nothing at all.
+    pub(crate) deaf: watch::Sender<bool>,
+    /// The VIP groups whose interfaces have received frames, and since when.
+    pub(crate) received: watch::Sender<(BTreeSet<String>, Mono)>,
+    pub(crate) failover: watch::Sender<FailoverState>,
     pub(crate) checks: watch::Sender<CheckProgress>,
     pub(crate) routes: watch::Sender<OwnRoutes>,
     pub(crate) faults: watch::Sender<NodeFaults>,
@@ -74,6 +92,14 @@ impl Observer {
             report,
             ..Self::default()
         }
+    }
+
+    /// Whether the gateway of that group answers another director.
+    pub(crate) fn is_connected_elsewhere(&self, group: &str) -> bool {
+        let FailoverState { own, view, .. } = &*self.failover.borrow();
+        view.nodes
+            .iter()
+            .any(|(id, node)| id != own && node.fitness.connected.get(group) == Some(&true))
     }
 
     /// The holder and the leader know all of it. Another node knows what the events tell.
@@ -91,24 +117,21 @@ impl Observer {
         if !matches!(*self.tenure.borrow(), Tenure::Holding { .. }) {
             return facts;
         }
-        let (unleased, attached) = {
-            let outlook = self.outlook.borrow();
-            (
-                outlook.unleased.is_some(),
-                outlook.attached.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        let mut holder = {
+            let FailoverState { own, view, .. } = &*self.failover.borrow();
+            Holder::of(
+                view,
+                *own,
+                view.nodes.get(own).map(|node| node.fitness.clone()).unwrap_or_default(),
             )
         };
-        let disconnected = disconnected(&self.connected.borrow());
-        let report = self.report.borrow();
-        let (unclaimable, refused) =
-            (report.unclaimable.clone(), report.refused.iter().map(ToString::to_string).collect());
-        let holder = Holder {
-            unleased,
-            unclaimable,
-            silent: silent(state, &attached),
-            disconnected,
-            refused,
-        };
+        let outlook = self.outlook.borrow().clone();
+        let claimed: Vec<String> =
+            outlook.attached.union(&outlook.answering).map(ToString::to_string).collect();
+        (holder.unleased, holder.silent) = (outlook.unleased.is_some(), silent(state, &claimed));
+        holder.incomplete.extend(outlook.unserved_addresses);
+        holder.unclaimable.clone_from(&self.report.borrow().unclaimable);
+        holder.refused = self.report.borrow().refused.iter().map(ToString::to_string).collect();
         Facts { holding: Holding::By(holder), ..facts }
     }
 }
@@ -121,6 +144,9 @@ impl Default for Observer {
             outlook: watch::channel(LeaseStatus::default()).1,
             report: watch::channel(NodeReport::default()).1,
             connected: watch::Sender::default(),
+            deaf: watch::Sender::default(),
+            received: watch::Sender::default(),
+            failover: watch::Sender::default(),
             checks: watch::Sender::default(),
             routes: watch::Sender::default(),
             faults: watch::Sender::default(),
@@ -135,8 +161,4 @@ pub(super) fn silent(state: &State, attached: &[String]) -> BTreeSet<String> {
     let silent =
         groups.filter(|vip| !vip.addresses.iter().any(|it| attached.contains(&it.to_string())));
     silent.map(|vip| vip.name.clone()).collect()
-}
-
-pub(super) fn disconnected(connected: &BTreeMap<String, bool>) -> BTreeSet<String> {
-    connected.iter().filter(|(_, connected)| !**connected).map(|(group, _)| group.clone()).collect()
 }

@@ -10,6 +10,8 @@ pub(crate) struct NodeFaults {
     pub(crate) diverged: BTreeMap<String, String>,
     /// The unconfirmed revision whose routes and rules this director has reverted.
     pub(crate) reverted: Option<u64>,
+    /// By key in `agent.toml`: why an optional listener is not bound. These are only warnings.
+    pub(crate) listeners: BTreeMap<&'static str, String>,
 }
 
 /// The fault of a pair whose only voter has lost entries that the other director has.

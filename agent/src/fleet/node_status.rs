@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use lvsmesh_core::director_ranking::{self, Fitness};
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::kernel_planner::ListenAddress;
 use lvsmesh_core::model::{Member, NodeId, Role};
 use lvsmesh_core::peer_identity::Mismatch;
 use lvsmesh_core::plan::ServiceKey;
-use lvsmesh_core::{kernel_planner, state::State};
 use lvsmesh_proto::convert::{Entry, decode_entry};
 use lvsmesh_proto::internal::v1::{SelfRequest, SelfResponse};
 use lvsmesh_proto::v1;
@@ -185,16 +183,4 @@ pub(crate) fn listing(key: &ServiceKey) -> String {
 pub(crate) fn door(door: &ListenAddress) -> String {
     let ListenAddress { protocol, at } = *door;
     listing(&ServiceKey::Address { protocol, address: at.ip(), port: at.port() })
-}
-
-/// Directors by fitness, the best first; equally good ones by preference.
-pub(crate) fn ranked<'a, 'b>(
-    state: &State,
-    answers: impl Iterator<Item = (&'a Member, &'b SelfResponse)>,
-) -> Vec<(&'a Member, Fitness)> {
-    let mut directors: Vec<_> =
-        answers.map(|(member, answer)| (member, Fitness::from(answer))).collect();
-    directors.sort_by_key(|(member, _)| kernel_planner::standing(state, member.id).0);
-    director_ranking::rank(&mut directors, state.document().held().count());
-    directors
 }

@@ -72,6 +72,11 @@ impl Schedule {
         *self = Self::new(now, self.advert_interval, self.garp, self.refreshing);
     }
 
+    /// Makes the next advert due, without announcements.
+    pub(super) const fn advertise(&mut self, now: Mono) {
+        self.advert_at = now;
+    }
+
     /// The next moment at which something is due. `announcing`: an announcement is under way, and the next one waits for its end.
     pub(super) fn deadline(&self, announcing: bool) -> Mono {
         let next = self.refresh_at.min(self.advert_at);

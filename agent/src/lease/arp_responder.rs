@@ -10,6 +10,7 @@ use std::os::fd::{AsFd as _, BorrowedFd};
 
 use lvsmesh_core::model::{Attach, Vip};
 use lvsmesh_core::packet::{arp, ndp};
+use lvsmesh_core::vrrp::address_conflicts::AddressConflicts;
 use lvsmesh_kernel::raw::QuestionSocket;
 use lvsmesh_kernel::{Errno, KernelError};
 
@@ -78,7 +79,12 @@ impl Responder {
     }
 
     /// The answer to the next question that deserves one; `None` when there are no more, or when `budget` questions were looked at.
-    pub(super) fn next(&self, budget: &mut usize) -> Result<Option<Answer>, Errno> {
+    pub(super) fn next(
+        &self,
+        budget: &mut usize,
+        conflicts: &AddressConflicts,
+    ) -> Result<Option<Answer>, Errno> {
+        let serves = |vip: IpAddr| self.vips.contains(&vip) && !conflicts.contains(vip);
         let mut buffer = [0; LONGEST];
         while let Some(left) = budget.checked_sub(1) {
             *budget = left;
@@ -86,7 +92,7 @@ impl Responder {
                 && let Some(frame) = socket.receive(&mut buffer)?
             {
                 let asked = arp::Packet::decode(frame).ok();
-                let asked = asked.filter(|asked| self.vips.contains(&asked.target.into()));
+                let asked = asked.filter(|asked| serves(asked.target.into()));
                 let Some(asked) = asked else { continue };
                 let Some(mac) = socket.hardware_address()? else { continue };
                 if let Some(answer) = asked.answer(self.virtual_mac.unwrap_or(mac)) {
@@ -97,7 +103,7 @@ impl Responder {
             let Some(socket) = &self.ndp else { return Ok(None) };
             let Some(frame) = socket.receive(&mut buffer)? else { return Ok(None) };
             let asked = ndp::Solicitation::decode(frame).ok();
-            let asked = asked.filter(|asked| self.vips.contains(&asked.target.into()));
+            let asked = asked.filter(|asked| serves(asked.target.into()));
             let Some(asked) = asked else { continue };
             if let Some(mac) = socket.hardware_address()? {
                 return Ok(Some(Answer::Ndp(

@@ -5,8 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::mpsc;
 
+use lvsmesh_core::failover::Posture;
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::{NodeId, Vip};
+use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
@@ -57,6 +59,12 @@ pub enum Order {
     Refresh,
     /// Show the other voters that the way to their lease port is open.
     Probe,
+    /// Send an encoded fitness report to that voter.
+    Report(NodeId, Vec<u8>),
+    /// What the failover controller has decided.
+    Posture(Posture),
+    /// The interfaces of these VIP groups have received frames since that time.
+    Received(BTreeSet<String>, Mono),
     /// Release the VIPs and end the thread.
     Stop,
 }

@@ -63,6 +63,8 @@ pub struct Counters {
     pub lag: Peak,
     /// Whose probes have arrived.
     pub(crate) probes: Senders,
+    /// Fitness reports that have arrived.
+    pub(crate) reports: super::report_inbox::ReportInbox,
 }
 
 impl Counters {

@@ -44,18 +44,36 @@ impl Interface {
     }
 }
 
+/// Why a group has no interface.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Unresolved {
+    #[error("{0}")]
+    Unusable(String),
+    /// The lookup itself failed, as it does without free descriptors. Open sockets still work.
+    #[error("{0}")]
+    Unknown(String),
+}
+
+impl From<String> for Unresolved {
+    fn from(fault: String) -> Self {
+        Self::Unusable(fault)
+    }
+}
+
 /// Looks the group's interface up. `vips`: all VIPs of the fleet, which do not count as an interface's own addresses.
 pub(super) fn resolve(
     vip: &Vip,
     vips: &BTreeSet<IpAddr>,
     policy: Policy,
-) -> Result<Interface, String> {
+) -> Result<Interface, Unresolved> {
     let (group, name) = (&vip.name, vip.interface.as_str());
     let found = look_up(name).map_err(|error| {
         if error.raw_os_error() == Some(Errno::ENODEV as i32) {
-            format!("vips/{group}: this machine has no interface {name}")
+            Unresolved::Unusable(format!("vips/{group}: this machine has no interface {name}"))
         } else {
-            format!("vips/{group}: cannot list the addresses of {name}: {error}")
+            Unresolved::Unknown(format!(
+                "vips/{group}: cannot list the addresses of {name}: {error}"
+            ))
         }
     })?;
     let (index, mac) = (found.index, found.mac);

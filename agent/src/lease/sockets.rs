@@ -202,10 +202,10 @@ impl Segment {
         };
     }
 
-    /// Sets the priority in adverts.
-    pub(super) fn speak_as(&mut self, vip: &Vip, priority: u8) {
+    /// Sets the priority in adverts. Returns whether it has changed.
+    pub(super) fn speak_as(&mut self, vip: &Vip, priority: u8) -> bool {
         if self.priority == priority {
-            return;
+            return false;
         }
         self.priority = priority;
         let (advert, source) = (Advert { priority, ..Advert::of(vip) }, self.interface.source);
@@ -216,6 +216,7 @@ impl Segment {
                 *old = frame(mac, source, &letter.advert);
             }
         }
+        true
     }
 
     /// Whether there is nobody to send adverts to.
@@ -296,14 +297,16 @@ impl Segment {
 
     /// Takes the next thing that another machine has said about the group's addresses, or an arbiter about its own; `None`: nothing more at the
     /// moment. What cannot be read is passed over.
-    pub(super) fn sighted(&self) -> Option<Transmission> {
+    pub(super) fn sighted(&self, claimed: bool) -> Option<Transmission> {
+        // A switch port may reflect this machine's frames.
+        let is_own = |mac: Mac| mac == self.mac() || (claimed && Some(mac) == self.virtual_mac);
         let mut buffer = [0; 128];
         let is = |address: IpAddr| self.addresses.iter().any(|own| own.address() == address);
         let vouches = |address: IpAddr| self.interface.arbiters.contains(&address);
         while let Ok(Some(frame)) = self.arp.receive(&mut buffer) {
             let Ok(packet) = arp::Packet::decode(frame) else { continue };
             let address = packet.sender.into();
-            if packet.sender_mac == self.mac() {
+            if is_own(packet.sender_mac) {
                 continue;
             }
             if is(address) {
@@ -317,7 +320,7 @@ impl Segment {
         while let Ok(Some(frame)) = neighbours.receive(&mut buffer) {
             let Ok(said) = ndp::Advertisement::decode(frame) else { continue };
             let address = said.target.into();
-            if said.mac == self.mac() {
+            if is_own(said.mac) {
                 continue;
             }
             if is(address) {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use lvsmesh_core::failover::Rival;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
 /// By which policy a node holds without a lease.
@@ -79,6 +80,16 @@ pub struct LeaseStatus {
     pub gate_faults: BTreeSet<Ungated>,
     /// By which policy this node holds without a lease, if it does.
     pub unleased: Option<Unleased>,
+    /// Routers that share a group's VRID but none of its addresses.
+    pub neighbours: Vec<Foreign>,
+    /// The strongest member that advertises below a group's priority.
+    pub rival: Option<Rival>,
+    /// Another member's adverts arrive.
+    pub hears_member: bool,
+    /// This node has the lease, but another machine has the addresses of a group.
+    pub yielding: bool,
+    /// By claimed group: why one of its addresses is not served.
+    pub unserved_addresses: BTreeMap<String, String>,
 }
 
 /// Why a VIP group has no deadline in the packet path.

@@ -21,7 +21,6 @@ use std::sync::mpsc::TryRecvError;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use lvsmesh_core::lease::wire::MAX_LEN;
 use lvsmesh_core::lease::{Input, Message};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::no_quorum_fallback::Input as FallbackInput;
@@ -40,6 +39,8 @@ use crate::transport::lease_hmac::Refusal;
 
 /// Datagrams that are read at one go, so that a flood of them cannot keep the thread from what is due.
 const AT_ONCE: usize = 64;
+/// Longer than any lease message or fitness report.
+const LONGEST: usize = 1500;
 
 /// A pause after two rounds without anything to do. Without it a faulty deadline would keep this thread running, and at real-time priority stop the machine.
 const BREATH: Duration = Duration::from_millis(1);
@@ -134,7 +135,9 @@ impl Thread {
         self.listen();
         // After everything that could show that another node holds by now.
         self.with_groups(Group::answer);
-        if self.lease.lease_until().is_some() {
+        if self.hold.leased {
+            self.with_groups(|group, tools| group.step_fallback(FallbackInput::Lease, tools));
+        } else if self.lease.lease_until().is_some() {
             self.leader_heard();
         }
         self.look();
@@ -147,7 +150,7 @@ impl Thread {
     }
 
     fn receive(&mut self) {
-        let mut buffer = [0; MAX_LEN + 1];
+        let mut buffer = [0; LONGEST];
         for _ in 0..AT_ONCE {
             let length = match self.wire.socket.recv_from(&mut buffer) {
                 Ok((length, _)) => length,
@@ -155,6 +158,10 @@ impl Thread {
                 // ICMP's answers to earlier sends come as errors of later calls.
                 Err(_) => continue,
             };
+            if let Some(report) = self.wire.seal.read_report(&buffer[..length]) {
+                self.shown.counters.reports.push(report);
+                continue;
+            }
             match self.wire.seal.read(&buffer[..length]) {
                 Ok((from, message)) => {
                     self.shown.counters.datagrams_received.add();

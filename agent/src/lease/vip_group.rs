@@ -9,9 +9,11 @@
 //! | `send.rs` | adverts, announcements and answers of a claimed group |
 //! | `claim_and_release.rs` | adding and removing the VIPs |
 //! | `vrrp_coexistence.rs` | with a lease, beside foreign masters |
+//! | `address_conflicts.rs` | single addresses that other hosts use |
 //! | `hold_without_quorum.rs` | without a lease |
 //! | `local_vip_conflicts.rs`, `receive.rs`, `warnings.rs` | other programs on this machine; what is heard; what an operator is told |
 
+mod address_conflicts;
 mod claim_and_release;
 mod hold_without_quorum;
 mod local_vip_conflicts;
@@ -38,15 +40,18 @@ impl Group {
     /// Does what is due by now. Returns whether the group's state has changed.
     pub(super) fn wake(&mut self, tools: &mut Resources<'_>) -> bool {
         let now = tools.clock.now();
-        let before = self.coexist.state();
+        let (before, occupied) = (self.coexist.state(), self.coexist.is_occupied());
         if self.coexist.deadline().is_some_and(|deadline| deadline <= now) {
             let effect = self.coexist.step(now, Input::Timer);
             self.perform(effect, tools);
         }
         let held = self.fallback.state();
         self.step_fallback(FallbackInput::Timer, tools);
+        self.recheck_conflicts(tools);
         self.emit(tools);
-        self.coexist.state() != before || self.fallback.state() != held
+        // An occupied group is probed again five times a second, and stays reported as occupied.
+        let rechecks = occupied && self.is_checking();
+        (self.coexist.state() != before && !rechecks) || self.fallback.state() != held
     }
 
     /// The lease was not renewed in time, and nobody else can have one yet. Returns whether the group is held without a lease from now on.
@@ -87,6 +92,7 @@ impl Group {
                 // The present holder's adverts do not show who has the new addresses.
                 self.coexist.doubt();
             }
+            self.conflicts = std::mem::take(&mut old.conflicts);
             self.kin = std::mem::take(&mut old.kin);
             self.logged = std::mem::take(&mut old.logged);
             self.oddities = std::mem::take(&mut old.oddities);

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use lvsmesh_core::command::SourceStatus;
-use lvsmesh_core::kernel_planner::{ServiceView, explain, on_sorry};
+use lvsmesh_core::kernel_planner::{explain, on_sorry};
 use lvsmesh_core::model::PoolSource;
 use lvsmesh_core::service_health::{Facts, Level};
 use lvsmesh_core::state::State;
@@ -38,17 +38,27 @@ pub(super) fn sorry(state: &State) -> Vec<Sample> {
 
 /// One sample for each service and verdict.
 pub(super) fn services(state: &State, facts: &Facts) -> Vec<Sample> {
-    let samples = |view: &ServiceView| {
-        let found = facts.verdict(view).level();
-        let sample = |level: Level| {
-            labelled(
-                &[("service", &view.name), ("verdict", level.name())],
-                f64::from(u8::from(level == found)),
-            )
-        };
-        Level::ALL.map(sample).concat()
-    };
-    explain(state).iter().flat_map(samples).collect()
+    explain(state)
+        .iter()
+        .flat_map(|view| verdict(("service", &view.name), facts.verdict(view).level()))
+        .collect()
+}
+
+/// One sample for each VIP group and verdict.
+pub(super) fn groups(state: &State, facts: &Facts) -> Vec<Sample> {
+    let level = |group: &str| facts.of_group(group).map_or(Level::Serving, |reason| reason.level());
+    state
+        .document()
+        .vips
+        .iter()
+        .flat_map(|vip| verdict(("vip", &vip.name), level(&vip.name)))
+        .collect()
+}
+
+fn verdict(object: (&'static str, &str), found: Level) -> Vec<Sample> {
+    Level::ALL
+        .map(|level| labelled(&[object, ("verdict", level.name())], f64::from(level == found)))
+        .concat()
 }
 
 /// Only pools whose discovery source has been asked.

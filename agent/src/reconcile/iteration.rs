@@ -13,7 +13,7 @@ use lvsmesh_core::model::{Member, NodeId, Vip, text};
 use lvsmesh_core::plan::hash_schedulers::Resting;
 use lvsmesh_core::plan::{
     Action, Destination, Extent, HostAction, NodePlan, Observed, Op, Owned, Plan, ServiceKey,
-    Sysctl, TableAction, diff_within, director_fault, real_server_fault,
+    Sysctl, TableAction, arp_fault, diff_within, real_server_fault,
 };
 use lvsmesh_core::routed_vips::{self, GroupTable};
 use lvsmesh_kernel::{Kernel, Scope, chain, ipvs_missing};
@@ -427,7 +427,7 @@ impl<K: Kernel> Rounds<K> {
         let ipvs = no_ipvs.then(|| explain(&ipvs_missing()));
         report.warnings.extend(ipvs.clone());
         report.ineligible = if member.is_director() {
-            ipvs.or_else(|| director_fault(&observed, &plan.director))
+            ipvs.or_else(|| arp_fault(&observed, &plan.director))
         } else {
             Some("this node is not a director".to_owned())
         };
@@ -435,7 +435,7 @@ impl<K: Kernel> Rounds<K> {
             .vips
             .iter()
             .filter_map(|vip| Some((vip.name.clone(), interface_fault(vip, links)?)));
-        report.unclaimable.clear();
+        report.look_at_addresses(&observed, plan);
         report.cannot_claim(down, plan.vips.len());
         self.memory.keep(observed);
         self.pending = Change::none();

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use lvsmesh_core::doctor::Finding;
 use lvsmesh_core::plan::hash_schedulers::digest;
-use lvsmesh_core::plan::{Extent, NodePlan, Observed, ServiceKey};
+use lvsmesh_core::plan::{Extent, NodePlan, Observed, ServiceKey, address_fault};
 use lvsmesh_core::routed_vips::GroupTable;
 use lvsmesh_core::state::{ReadinessReports, State};
 
@@ -42,6 +42,8 @@ pub struct NodeReport {
     pub ineligible: Option<String>,
     /// VIP groups that this node cannot claim, each with the reason. It is ineligible only if that is all of them.
     pub unclaimable: BTreeMap<String, String>,
+    /// VIP groups of which the kernel refuses only some addresses, each with the reason.
+    pub incomplete: BTreeMap<String, String>,
     /// Services that the kernel refuses, or all of whose real servers it refuses.
     pub refused: BTreeSet<ServiceKey>,
     /// Services in the kernel that are not ours.
@@ -77,6 +79,7 @@ impl Default for NodeReport {
             items: BTreeMap::new(),
             ineligible: Some(why.to_owned()),
             unclaimable: BTreeMap::new(),
+            incomplete: BTreeMap::new(),
             refused: BTreeSet::new(),
             foreign: vec![],
             vips_attached: vec![],
@@ -100,6 +103,23 @@ impl NodeReport {
         self.converged
             && self.revision == state.revision()
             && self.readiness == *state.all_readiness()
+    }
+
+    /// Notes the VIPs that are missing from `lo`. A group is unclaimable only if all of its addresses are.
+    pub(super) fn look_at_addresses(&mut self, observed: &Observed, plan: &NodePlan) {
+        self.unclaimable.clear();
+        self.incomplete.clear();
+        for vip in &plan.vips {
+            let mut faults =
+                vip.addresses.iter().filter_map(|it| address_fault(observed, &plan.director, *it));
+            let Some(first) = faults.next() else { continue };
+            let groups = if faults.count() + 1 == vip.addresses.len() {
+                &mut self.unclaimable
+            } else {
+                &mut self.incomplete
+            };
+            groups.insert(vip.name.clone(), format!("vips/{}: {first}", vip.name));
+        }
     }
 
     /// Adds VIP groups that cannot be claimed, of so many in all.

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::director_ranking::{Fitness, Programs, disconnected};
+use lvsmesh_core::failover::is_drained;
 use lvsmesh_core::health_probes::HealthView;
 use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::state::State;
 use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::convert::encode_entry_at;
-use lvsmesh_proto::internal::v1::{self as internal, Ends, HashedService, SelfResponse};
+use lvsmesh_proto::internal::v1::{Ends, HashedService, SelfResponse};
 use lvsmesh_proto::v1;
 use nix::net::if_::{Interface, if_nameindex};
 use tokio::sync::watch;
@@ -22,6 +23,7 @@ use crate::external_clients::delivery_failures::DeliveryFailures;
 use crate::fleet::clone_detection::CloneDetector;
 use crate::fleet::failback_handle::FailbackHandle;
 use crate::fleet::failover_readiness::FailoverReadiness;
+use crate::fleet::fleet_view::LAGGING;
 use crate::fleet::handle::LocalStatus;
 use crate::fleet::local_service_health::Observer;
 use crate::fleet::node_status::{door, listing, node_status};
@@ -94,7 +96,18 @@ impl LocalStatus for LocalNode {
         let unheard: Vec<String> = unheard.iter().map(door).collect();
         let faults = self.observer.faults.borrow().lines();
         let stopping = self.raft.is_stopping().then(|| "its agent is stopping".to_owned());
+        let lagging = self.observer.failover.borrow().lagging;
+        let reporting = self.observer.failover.borrow().view.nodes.keys().map(|id| id.0).collect();
+        let listeners = self.observer.faults.borrow().listeners.values().cloned().collect();
+        let unready = report
+            .ineligible
+            .clone()
+            .or(tracked.fault())
+            .or_else(|| fitness.drained.then(|| "it is drained".to_owned()));
         let node = v1::NodeStatus {
+            unready: unready
+                .filter(|_| member.is_some_and(|own| own.is_director()))
+                .unwrap_or_default(),
             reachable: true,
             revision: applied.revision(),
             converged: report.converged_on(&applied),
@@ -104,6 +117,8 @@ impl LocalStatus for LocalNode {
                 log.iter().map(|fault| failed_log(fault)).collect(),
                 local.into_iter().collect(),
                 unserved,
+                listeners,
+                lagging.then(|| LAGGING.to_owned()).into_iter().collect(),
                 report.warnings,
                 tracked.warnings(),
                 routes.warnings(),
@@ -147,6 +162,7 @@ impl LocalStatus for LocalNode {
                 .collect(),
             raft_term: status.term,
             raft_leader: status.leader.map_or(0, |id| id.0),
+            eligible_without_log: report.ineligible.is_none() && stopping.is_none(),
             eligible: report.ineligible.is_none() && log.is_none() && stopping.is_none(),
             ineligible_reason: log.or(report.ineligible).or(stopping).unwrap_or_default(),
             commit: status.commit,
@@ -171,16 +187,12 @@ impl LocalStatus for LocalNode {
                 .map(|command| encode_entry_at(0, command, "", 0, 0))
                 .collect(),
             unadvertised: outlook.unadvertised.into_iter().collect(),
-            fitness: Some(internal::Fitness {
-                unclaimable: fitness.unclaimable.into_iter().collect(),
-                connected: fitness.connected.into_iter().collect(),
-                starting: fitness.programs == Programs::Unknown,
-                log: fitness.log,
-                failing: fitness.score.failing,
-                priority: fitness.score.priority.map_or(0, u32::from),
-                adjustment: fitness.score.adjustment,
-                lowered: fitness.score.lowered,
-            }),
+            fitness: Some(fitness.into()),
+            lagging,
+            reporting,
+            yielding: outlook.yielding,
+            hears_member: outlook.hears_member,
+            unserved_addresses: outlook.unserved_addresses.into_iter().collect(),
             routes: routes.written().collect(),
             doubt: tracked.doubt().unwrap_or_default(),
             interfaces: member
@@ -200,7 +212,18 @@ impl LocalStatus for LocalNode {
         };
         let real_servers = self.own_probes().unwrap_or_default();
         let score = tracked.score(self.config.track.priority);
-        Fitness { unclaimable, connected, programs, score, real_servers, log: self.raft.fault() }
+        let incomplete = self.report.borrow().incomplete.clone();
+        let drained = is_drained(&self.raft.state.borrow().state, self.identity.id);
+        Fitness {
+            unclaimable,
+            incomplete,
+            drained,
+            connected,
+            programs,
+            score,
+            real_servers,
+            log: self.raft.fault(),
+        }
     }
 }
 

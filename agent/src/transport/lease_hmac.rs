@@ -11,6 +11,8 @@ use sha2::Sha256;
 /// How a probe begins; no message of the lease does.
 const PROBE: [u8; 2] = *b"LP";
 
+/// How a fitness report begins.
+const REPORT: [u8; 2] = *b"LF";
 const PROBE_LEN: usize = PROBE.len() + size_of::<u64>() + AUTHENTICATOR_LEN;
 
 /// The fleet's lease key. Its bytes are in no log and no `Debug` output.
@@ -74,25 +76,45 @@ impl Authenticator {
         Some(length)
     }
 
-    /// A datagram that only shows that the way is open: [`PROBE`], the sender, and the code. It has no effect on the lease.
+    fn seal(&self, magic: [u8; 2], body: &[u8]) -> Option<Vec<u8>> {
+        let code = self
+            .keyed
+            .first()?
+            .1
+            .clone()
+            .chain_update(magic)
+            .chain_update(body)
+            .finalize()
+            .into_bytes();
+        Some([&magic, body, &code[..AUTHENTICATOR_LEN]].concat())
+    }
+
+    fn unseal<'a>(&self, magic: [u8; 2], datagram: &'a [u8]) -> Option<&'a [u8]> {
+        let (covered, code) = datagram.split_last_chunk::<AUTHENTICATOR_LEN>()?;
+        let fits = |keyed: &Hmac<Sha256>| {
+            keyed.clone().chain_update(covered).verify_truncated_left(code).is_ok()
+        };
+        covered.strip_prefix(&magic).filter(|_| self.keyed.iter().any(|(_, keyed)| fits(keyed)))
+    }
+
+    /// A datagram that only shows that the port is open. It has no effect on the lease.
     pub(crate) fn probe(&self) -> Option<[u8; PROBE_LEN]> {
-        let mut datagram = [0; PROBE_LEN];
-        let (covered, code) = datagram.split_at_mut(PROBE_LEN - AUTHENTICATOR_LEN);
-        covered[..PROBE.len()].copy_from_slice(&PROBE);
-        covered[PROBE.len()..].copy_from_slice(&self.header.sender.0.to_be_bytes());
-        let sum = self.keyed.first()?.1.clone().chain_update(&*covered).finalize().into_bytes();
-        code.copy_from_slice(&sum[..AUTHENTICATOR_LEN]);
-        Some(datagram)
+        self.seal(PROBE, &self.header.sender.0.to_be_bytes())?.try_into().ok()
     }
 
     /// Who sent the datagram, if it is a member's probe.
     pub(crate) fn prober(&self, datagram: &[u8]) -> Option<NodeId> {
-        let (covered, code) = datagram.split_last_chunk::<AUTHENTICATOR_LEN>()?;
-        let sender = u64::from_be_bytes(covered.strip_prefix(&PROBE)?.try_into().ok()?);
-        let fits = |keyed: &Hmac<Sha256>| {
-            keyed.clone().chain_update(covered).verify_truncated_left(code).is_ok()
-        };
-        self.keyed.iter().any(|(_, keyed)| fits(keyed)).then_some(NodeId(sender))
+        Some(NodeId(u64::from_be_bytes(self.unseal(PROBE, datagram)?.try_into().ok()?)))
+    }
+
+    /// The datagram for an encoded fitness report.
+    pub(crate) fn write_report(&self, report: &[u8]) -> Option<Vec<u8>> {
+        self.seal(REPORT, report)
+    }
+
+    /// The encoded fitness report in a member's datagram.
+    pub(crate) fn read_report<'a>(&self, datagram: &'a [u8]) -> Option<&'a [u8]> {
+        self.unseal(REPORT, datagram)
     }
 
     /// Reads a datagram, if a member made it.
@@ -195,5 +217,16 @@ mod tests {
         let datagram = written(&seal("blue", 7, 1));
         let code: String = datagram[52..].iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(code, "58f69bac857f4d232cc40af8a1d57029");
+    }
+
+    #[test]
+    fn a_fitness_report_needs_the_key_and_is_no_other_kind_of_datagram() {
+        let with = |byte: u8| {
+            Authenticator::new("blue", NodeId(1), 1, &[LeaseKey { id: 1, secret: [byte; 32] }])
+        };
+        let datagram = with(1).write_report(b"12345678").unwrap();
+        assert_eq!(with(1).read_report(&datagram), Some(&b"12345678"[..]));
+        assert_eq!((with(2).read_report(&datagram), with(1).prober(&datagram)), (None, None));
+        assert_eq!(with(1).read(&datagram), Err(Refusal::Malformed));
     }
 }

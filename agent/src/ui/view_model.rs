@@ -25,6 +25,9 @@ pub(super) fn fleet(
         .map(|it| json!({ "weight": it.weight, "what": it.what, "command": it.command }));
     let vips = status.vips.iter().map(|it| {
         let mut vip = json!({ "name": it.name, "addresses": it.addresses, "holder": it.holder });
+        if matches!(it.verdict.as_str(), "down" | "unknown") {
+            vip["failing"] = true.into();
+        }
         if let Some(routed) = &it.routed {
             let state =
                 |it: &DirectorRoute| it.route().map_or("unknown", |route| route.effective().name());
@@ -38,7 +41,11 @@ pub(super) fn fleet(
     });
     let nodes = status.nodes.iter().map(|it| {
         let director = it.roles.iter().any(|role| role == "director");
-        json!({ "name": it.name, "director": director, "reachable": it.reachable })
+        let mut node = json!({ "name": it.name, "director": director, "reachable": it.reachable });
+        if !it.unready.is_empty() {
+            node["unready"] = it.unready.clone().into();
+        }
+        node
     });
     let revision = revision.map_or_else(
         || json!({ "number": 0 }),

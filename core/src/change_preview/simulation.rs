@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::command::{Apply, Candidate, Command, HealthChange, Readiness};
-use crate::kernel_planner::{ServiceView, explain, place, standing};
+use crate::failover::{FleetView, Hold, NodeView};
+use crate::kernel_planner::{ServiceView, explain, place};
 use crate::membership::voters;
 use crate::model::{Document, Member, Unserved, Vip};
 use crate::state::State;
@@ -16,7 +17,7 @@ const DEAD: &str = "its machine is dead";
 /// What would be.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Simulation {
-    /// Name of the director that would hold the VIPs by a lease; `None`: nobody could.
+    /// Name of the director that would hold the VIPs; `None`: nobody could.
     pub holder: Option<String>,
     /// How many nodes vote.
     pub voters: usize,
@@ -76,9 +77,13 @@ pub fn simulate(
     let voters = voters(state.members());
     let lives = |member: &&Member| !dead.contains(&member.name);
     let living = state.members().filter(lives).filter(|member| voters.contains(&member.id)).count();
-    let directors = state.members().filter(lives).filter(|member| member.is_director());
-    let best = directors.min_by_key(|member| standing(&state, member.id).0);
-    let holder = best.filter(|_| living > voters.len() / 2).map(|member| member.name.clone());
+    let nodes = state.members().filter(lives).map(|member| (member.id, NodeView::default()));
+    let mut view = FleetView::new(&state, &voters, nodes.collect());
+    if let Some(preferred) = view.directors.first().and_then(|id| view.nodes.get_mut(id)) {
+        preferred.hold = Hold::Leased;
+    }
+    let holder =
+        view.next_holder().and_then(|id| state.member(id)).map(|member| member.name.clone());
     let services = explain(&state);
     let carriers = |vip: &Vip| {
         let serves = |view: &ServiceView| {

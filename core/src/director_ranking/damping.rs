@@ -1,5 +1,7 @@
-//! Delays a move to a better director until the difference has lasted, and longer after each recent move.
+//! Delays a move to a better director until the difference has lasted. After recent moves, a director that has just
+//! recovered or has failed to take over waits longer. One that has stayed healthy never does.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Criterion;
@@ -15,10 +17,12 @@ const SETTLED: Duration = Duration::from_secs(60);
 /// Between two moves because of real servers. Each director may reach a different half.
 const REAL_SERVERS_PAUSE: Duration = Duration::from_secs(300);
 
-/// Added to the delay after a move, and doubled with each further one.
+/// The penalty after one move. It doubles with each further one.
 const FIRST_PENALTY: Duration = Duration::from_secs(2);
 const LONGEST_PENALTY: Duration = Duration::from_secs(32);
 
+/// The longest that a recovered director must have been healthy. Clients may be failing meanwhile.
+const LONGEST_PROBATION: Duration = Duration::from_secs(8);
 /// The penalty ends when this node has made no move for so long.
 const CALM: Duration = Duration::from_secs(120);
 
@@ -32,13 +36,33 @@ pub struct Damping {
     better: Option<(NodeId, Criterion, Mono)>,
     /// When this node last tried to move, and the penalty for the next try.
     moved: Option<(Mono, Duration)>,
+    /// The target of the last move, until it is seen to hold.
+    awaited: Option<NodeId>,
+    /// When each director last recovered from a fault.
+    recoveries: BTreeMap<NodeId, Mono>,
 }
 
 impl Damping {
     /// For a director whose tracked programs run at that interval.
     #[must_use]
     pub const fn new(track_interval: Duration) -> Self {
-        Self { track_interval, holding_since: None, better: None, moved: None }
+        Self {
+            track_interval,
+            holding_since: None,
+            better: None,
+            moved: None,
+            awaited: None,
+            recoveries: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn recovered(&mut self, now: Mono, node: NodeId) {
+        self.recoveries.insert(node, now);
+    }
+
+    /// That director holds the lease.
+    pub(crate) fn arrived(&mut self, node: NodeId) {
+        self.awaited.take_if(|awaited| *awaited == node);
     }
 
     /// This node does not hold under a lease.
@@ -55,13 +79,21 @@ impl Damping {
         let since = same.map_or(now, |(.., since)| since);
         let calm = self.moved.map_or(Duration::MAX, |(at, _)| now.since(at));
         let penalty = self.moved.filter(|_| calm < CALM).map_or(Duration::ZERO, |(_, it)| it);
-        let lasted = |delay: Duration| now.since(since) >= delay + penalty;
+        let backoff = if self.awaited == Some(node) { penalty } else { Duration::ZERO };
+        let proven = self
+            .recoveries
+            .get(&node)
+            .is_none_or(|at| now.since(*at) >= penalty.min(LONGEST_PROBATION));
+        let lasted = |delay: Duration| proven && now.since(since) >= delay + backoff;
         let due = match criterion {
-            Criterion::AnyGroup | Criterion::Groups | Criterion::Log => lasted(CONFIRM),
-            Criterion::Programs => lasted(CONFIRM + self.track_interval),
+            Criterion::AnyGroup | Criterion::Groups | Criterion::Drained | Criterion::Log => {
+                lasted(CONFIRM)
+            }
+            Criterion::Programs | Criterion::Weights => lasted(CONFIRM + self.track_interval),
             Criterion::RealServers => held >= SETTLED && calm >= REAL_SERVERS_PAUSE,
         };
         if due {
+            self.awaited = Some(node);
             self.moved = Some((now, (penalty * 2).clamp(FIRST_PENALTY, LONGEST_PENALTY)));
         } else {
             self.better = Some((node, criterion, since));

@@ -19,6 +19,9 @@ fn fitness(words: &str) -> Fitness {
             ("misses", _) => fitness.real_servers.missed = differing(2),
             ("reaches", _) => fitness.real_servers.reached = differing(3),
             ("reaches-one", _) => fitness.real_servers.reached = differing(1),
+            ("drained", _) => fitness.drained = true,
+            ("lowered", _) => fitness.score.adjustment = -20,
+            ("partial", _) => fitness.incomplete = [("a".into(), "no IPv6".into())].into(),
             ("disk", _) => fitness.log = Some("no space".into()),
             (_, ("-", group)) => {
                 drop(fitness.unclaimable.insert(group.into(), "no carrier".into()));
@@ -52,6 +55,12 @@ fn the_first_criterion_that_differs_decides() {
         ("cut off from real servers",           "",             "reaches",      Some(RealServers)),
         ("from one of four",                    "",             "reaches-one",  None),
         ("groups outweigh real servers",        "",             "reaches -b",   None),
+        ("weights",                             "lowered",      "",             Some(Weights)),
+        ("groups outweigh weights",             "lowered",      "-b",           None),
+        ("an address is missing",               "partial",      "",             Some(Groups)),
+        ("a group outweighs an address",        "partial",      "-b",           None),
+        ("a drain outweighs weights",           "drained",      "lowered",      Some(Drained)),
+        ("only the drained one can serve",      "fails",        "drained",      Some(Programs)),
         ("a failed log",                        "disk",         "",             Some(Log)),
         ("serving outweighs the log",           "disk",         "misses",       None),
     ];
@@ -90,7 +99,7 @@ fn delay(damping: &mut Damping, from: u64, criterion: Criterion) -> u64 {
 }
 
 #[test]
-fn each_recent_move_delays_the_next_one_longer() {
+fn each_failed_move_delays_the_next_attempt_longer() {
     let mut damping = Damping::new(Duration::from_secs(1));
     let delays = [0, 1, 2, 3, 4, 5, 6, 10]
         .map(|minute| delay(&mut damping, minute * 60_000, Criterion::Groups));
@@ -169,4 +178,20 @@ fn weights_must_outweigh_a_lead_in_priority() {
             "{own:?} {other:?}"
         );
     }
+}
+
+#[test]
+fn damping_delays_only_the_return_to_a_recovered_director() {
+    let delays = |recovers: bool| {
+        let mut damping = Damping::new(Duration::ZERO);
+        [0, 1, 2, 3, 4].map(|minute: u64| {
+            damping.arrived(NodeId(2));
+            if recovers {
+                damping.recovered(Mono(minute * 60_000_000_000), NodeId(2));
+            }
+            delay(&mut damping, minute * 60_000, Criterion::Groups)
+        })
+    };
+    assert_eq!(delays(false), [700; 5]);
+    assert_eq!(delays(true), [700, 2000, 4000, 8000, 8000]);
 }

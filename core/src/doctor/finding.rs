@@ -102,6 +102,8 @@ checks! {
     Redundancy "redundancy",
     /// The routing daemon that announces routed VIP groups.
     Bgp "bgp",
+    /// A tracked item fails.
+    Tracking "tracking",
 }
 
 /// One thing that is wrong.

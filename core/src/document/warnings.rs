@@ -10,6 +10,7 @@ use crate::model::{
 pub fn advice(document: &Document) -> Vec<String> {
     let mut lines = [without_quorum(document), connections(document)].concat();
     lines.extend(failback(document));
+    lines.extend(conflicting_preferences(document));
     lines.extend(brief(hashing(document)));
     lines.extend(brief(counted_per_director(document)));
     lines.extend(brief(checks_for_nobody(document)));
@@ -69,7 +70,7 @@ fn without_quorum(document: &Document) -> Vec<String> {
     let bare = document.held().filter(|vip| vip.arbiters.is_empty());
     let bare: Vec<_> = bare.map(|vip| vip.name.as_str()).collect();
     let mut lines = vec![format!(
-        "fleet.no_quorum: `{}` allows a split brain if quorum is lost and the client network is also partitioned; `strict` prevents it",
+        "fleet.no_quorum: `{}` allows a split brain if the client network is partitioned; `strict` prevents it",
         policy.name()
     )];
     if !bare.is_empty() {
@@ -79,6 +80,25 @@ fn without_quorum(document: &Document) -> Vec<String> {
         ));
     }
     lines
+}
+
+/// Like [`advice`], without repeating what a `no_quorum` policy that is in force already implies.
+#[must_use]
+pub fn advice_on_change(before: &Document, document: &Document) -> Vec<String> {
+    let chosen =
+        before.fleet.no_quorum == document.fleet.no_quorum && before.held().next().is_some();
+    let known = if chosen { without_quorum(document) } else { Vec::new() };
+    advice(document).into_iter().filter(|line| !known.contains(line)).collect()
+}
+
+fn conflicting_preferences(document: &Document) -> Option<String> {
+    let mut firsts = document.held().filter_map(|vip| Some((&vip.name, vip.preference.first()?)));
+    let (group, director) = firsts.next()?;
+    let (other, its) = firsts.find(|(_, first)| *first != director)?;
+    Some(format!(
+        "vips[].preference: `{group}` prefers {director} and `{other}` prefers {its}, but all VIP groups have one \
+         holder; elections prefer {director}, and there is no failback between them"
+    ))
 }
 
 /// What a move back does not do, or does not wait for.
@@ -446,5 +466,19 @@ mod tests {
                 Some(part) => assert!(lines.len() == 1 && lines[0].contains(part), "{why}"),
             }
         }
+    }
+
+    #[test]
+    fn a_policy_is_explained_once_and_conflicting_preferences_always() {
+        let group = |name: &str, vrid: u8| Vip {
+            preference: vec![format!("lvs-{vrid}")],
+            ..Vip::new(name, "eth0", vrid, vec![[192, 0, 2, vrid].into()])
+        };
+        let mut document =
+            Document { vips: vec![group("web", 1), group("mail", 2)], ..Document::default() };
+        document.fleet.no_quorum = NoQuorum::Auto;
+        assert_eq!(advice_on_change(&Document::default(), &document).len(), 3);
+        let again = advice_on_change(&document, &document);
+        assert!(matches!(&again[..], [line] if line.contains("`mail` prefers lvs-2")), "{again:?}");
     }
 }

@@ -112,6 +112,8 @@ pub enum Partner {
     Target(String),
     /// That node's copy of the replicated state.
     Replica(String),
+    /// The tracked items of that director.
+    Tracked(String),
 }
 
 impl Partner {
@@ -119,6 +121,7 @@ impl Partner {
     pub(crate) const fn level(&self) -> u32 {
         match self {
             Self::Source(_) | Self::Registry(_) | Self::Target(_) => Feature::FailureEvents.level(),
+            Self::Tracked(_) => Feature::FitnessReports.level(),
             Self::Replica(_) => Feature::DivergenceEvents.level(),
         }
     }
@@ -126,6 +129,11 @@ impl Partner {
     /// That it fails for that reason, or works again.
     pub(crate) fn event(self, why: Option<String>) -> Event {
         let (kinds, pool, target) = match self {
+            Self::Tracked(node) => {
+                let kind =
+                    if why.is_some() { Kind::TrackingFailed } else { Kind::TrackingRecovered };
+                return Event { node, reason: why.unwrap_or_default(), ..Event::new(kind) };
+            }
             Self::Replica(node) => {
                 let kind = if why.is_some() { Kind::StateDiverged } else { Kind::StateRepaired };
                 return Event { node, reason: why.unwrap_or_default(), ..Event::new(kind) };

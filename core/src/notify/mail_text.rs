@@ -99,6 +99,10 @@ fn headlines(
             Kind::RouteSpare => _ = routes.insert((&event.node, &event.target), "is spare"),
             Kind::RouteWithdrawn => _ = routes.insert((&event.node, &event.target), "is withdrawn"),
             Kind::StateDiverged => _ = rest.insert(format!("{} has DIVERGED", event.node)),
+            Kind::TrackingFailed => _ = rest.insert(format!("tracking FAILS on {}", event.node)),
+            Kind::TrackingRecovered => {
+                rest.insert(format!("tracking passes on {}", event.node));
+            }
             Kind::StateRepaired => _ = rest.insert(format!("{} was repaired", event.node)),
             Kind::LocalChangeDropped => _ = rest.insert("a local change was dropped".to_owned()),
             Kind::DirectorsDisagree => {

@@ -72,9 +72,17 @@ impl Events {
     #[must_use]
     pub fn readable_at(mut self, level: u32) -> Self {
         if level < Feature::DivergenceEvents.level() {
-            let newer = [Kind::StateDiverged, Kind::StateRepaired, Kind::LocalChangeDropped];
+            let newer = [
+                Kind::StateDiverged,
+                Kind::StateRepaired,
+                Kind::LocalChangeDropped,
+                Kind::TrackingFailed,
+                Kind::TrackingRecovered,
+            ];
             Arc::make_mut(&mut self.kept).retain(|event| !newer.contains(&event.kind));
-            self.known.failing.retain(|partner| !matches!(partner, Partner::Replica(_)));
+            self.known
+                .failing
+                .retain(|partner| !matches!(partner, Partner::Replica(_) | Partner::Tracked(_)));
         }
         self
     }

@@ -212,6 +212,20 @@ impl Coexist {
         }
     }
 
+    /// Sets the priority that this node advertises under a lease.
+    pub const fn set_priority(&mut self, priority: u8) {
+        self.priority = priority;
+    }
+
+    /// The member with that address has stopped advertising, or is back at the group's priority.
+    pub fn forget_member(&mut self, now: Mono, source: IpAddr) {
+        if let Some(known) =
+            self.foreign.as_mut().filter(|it| it.says.member && it.says.source == source)
+        {
+            known.until = known.until.min(now);
+        }
+    }
+
     /// An advert was heard that a member may have sent, or a foreign router that says the same.
     pub fn doubt(&mut self) {
         self.sure_until = Mono(0);
@@ -509,8 +523,9 @@ impl Coexist {
         }
     }
 
-    /// RFC 9568 §6.4.3: higher priority, then higher address.
-    fn outranked(&self, now: Mono) -> bool {
+    /// Whether another master wins by RFC 9568 §6.4.3: higher priority, then higher address.
+    #[must_use]
+    pub fn outranked(&self, now: Mono) -> bool {
         self.foreign(now).is_some_and(|foreign| rank(foreign) > (self.priority, self.source))
     }
 

@@ -1,19 +1,20 @@
-//! What a director does with a VIP group while the fleet has no majority, and so nobody has a lease.
+//! When a director holds a VIP group without a lease. Under [`Policy::Strict`] it never does.
 //!
-//! *In*: signs that there is a majority, the end of this node's own lease, adverts, who answers for the addresses, whether arbiters answer,
-//! the clock. *Out*: whether this node holds the group without a lease. Under [`Policy::Strict`] it never does.
+//! *In*: heartbeats, the end of this node's lease, adverts, replies to probes, the clock. *Out*: claims, releases and
+//! probes.
 //!
-//! Two ways lead there. A holder whose lease runs out because nobody renews it goes on as long as nobody contests it (`sticky`). A director that
-//! has heard of no majority, of no holder and of nobody who answers for the addresses takes them (`vrrp-fallback`), within VRRP's time
-//! (RFC 9568 §6.1) and, which VRRP does not do, after asking: the addresses (RFC 5227 §2.1.1), so that a holder on the same segment is
-//! never doubled however its adverts or its control plane fare, and an arbiter, so that a machine that is cut off takes nothing.
-//!
-//! Whoever holds like this gives way at once: before it promises anything to a leader, to a higher advert, to an arbiter's silence. What
-//! remains is a segment that is itself split, with clients on both sides: there each side can have one.
+//! A holder whose lease expires keeps the group (`sticky`). Under `vrrp-fallback` a standby also takes a group that
+//! nobody serves, and preempts an unfit holder. Unlike VRRP it first probes the addresses (RFC 5227 §2.1.1), so it
+//! never claims beside a holder that it can reach. `docs/adr/0009-without-a-quorum.md` has the rules and reasons.
+
+mod probe_test;
+mod stance;
 
 use std::net::IpAddr;
 use std::time::Duration;
 
+use self::probe_test::ProbeTest;
+pub use self::stance::{Stance, Takeover};
 use crate::model::NoQuorum;
 use crate::time::Mono;
 
@@ -33,6 +34,14 @@ pub const DEFEND_INTERVAL: Duration = Duration::from_secs(10);
 pub const FRESH: Duration = Duration::from_millis(50);
 /// No majority was heard of for so long at least before anything is taken.
 pub const PATIENCE: Duration = Duration::from_secs(2);
+/// While there is a leader, a group is taken after at least this much silence, so that a handover comes first.
+const ABANDONED: Duration = Duration::from_secs(3);
+/// A received frame shows for this long that the interface works.
+pub const EVIDENCE: Duration = Duration::from_secs(3);
+/// Between two probes while the holder is releasing.
+const PREEMPT_EVERY: Duration = Duration::from_millis(20);
+/// How long it may take to release. A preemption is retried after five times as long.
+const PREEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The fleet's policy, with `auto` resolved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -140,6 +149,19 @@ pub enum Input {
     Suspended,
     /// The moment named by [`Fallback::deadline`] has come; others are harmless.
     Timer,
+    /// Like [`Self::Heard`], from a member that has lowered its priority.
+    HeardUnfit {
+        /// Its priority.
+        priority: u8,
+        /// Its address.
+        source: IpAddr,
+    },
+    /// An advert with priority 0.
+    Goodbye,
+    /// The interface has received some frame since this time.
+    Received(Mono),
+    /// What the view of the fleet allows.
+    Stance(Stance),
 }
 
 /// What to do now.
@@ -157,6 +179,23 @@ pub enum Effect {
         /// Before a claim; a holder asks its arbiters alone.
         addresses: bool,
     },
+    /// Send an advert, so that the holder releases the group, and probe as for [`Self::Ask`].
+    Preempt,
+}
+
+/// Why a standby probes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Attempt {
+    /// The holder has sent priority 0.
+    Goodbye,
+    /// Its heartbeats have stopped.
+    Early,
+    /// There is no quorum, and two adverts are missing.
+    NoQuorum,
+    /// There may be a leader, but nobody advertises.
+    Abandoned,
+    /// The holder is unfit.
+    Preempt,
 }
 
 /// Where the group stands.
@@ -198,6 +237,19 @@ pub struct Fallback {
     defended: Option<Mono>,
     /// Nothing is emitted from here on, unless the segment is listened to.
     fresh_until: Mono,
+    stance: Stance,
+    /// The current or last attempt, and when it began.
+    attempt: (Attempt, Mono),
+    probe_test: ProbeTest,
+    /// The last heartbeat, while the end of heartbeats would justify an early attempt.
+    heartbeat: Option<Mono>,
+    /// The last advert had priority 0.
+    goodbye: bool,
+    /// The last advert, unless adverts have turned out not to arrive.
+    advert: Option<Mono>,
+    /// That advert came from an unfit member.
+    unfit: bool,
+    received: Option<Mono>,
 }
 
 impl Fallback {
@@ -214,6 +266,14 @@ impl Fallback {
             arbiter: now,
             defended: None,
             fresh_until: Mono(0),
+            stance: Stance::default(),
+            attempt: (Attempt::NoQuorum, now),
+            probe_test: ProbeTest::default(),
+            heartbeat: None,
+            goodbye: false,
+            advert: None,
+            unfit: false,
+            received: None,
         }
     }
 
@@ -228,7 +288,9 @@ impl Fallback {
     pub fn change(&mut self, now: Mono, terms: Terms) -> Option<Effect> {
         let before = std::mem::replace(&mut self.terms, terms);
         let State::Master { sticky } = self.state else {
-            self.state = State::Idle;
+            if before != terms {
+                self.state = State::Idle;
+            }
             return None;
         };
         let allowed = match terms.policy {
@@ -281,11 +343,19 @@ impl Fallback {
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
         match self.state {
-            State::Idle if self.terms.policy == Policy::Vrrp && self.fit => Some(self.claim_at()),
+            State::Idle if self.terms.policy == Policy::Vrrp && self.fit => {
+                Some(self.next_attempt().0)
+            }
             State::Idle => None,
-            State::Master { .. } if !self.terms.arbiters => None,
+            State::Master { .. } if !self.needs_arbiter() => None,
             State::Probing { .. } | State::Master { .. } => Some(self.wake),
         }
+    }
+
+    /// Whether a reply is due to a probe that only tests the holder.
+    #[must_use]
+    pub fn is_testing(&self, now: Mono) -> bool {
+        self.probe_test.is_pending(now)
     }
 
     /// Advances the machine by one input.
@@ -293,20 +363,13 @@ impl Fallback {
     pub fn step(&mut self, now: Mono, input: Input) -> Option<Effect> {
         match input {
             Input::Contact => {
-                self.contact = now;
-                // A holder goes on until a leader asks for its promise: the leader may be one that cannot hold.
-                if matches!(self.state, State::Probing { .. }) {
-                    self.state = State::Idle;
-                }
+                self.note_leader(now);
                 None
             }
-            Input::Asked => {
-                self.contact = now;
-                self.leave(now)
-            }
+            Input::Asked => self.asked(now),
             Input::Lease => {
-                self.contact = now;
-                self.state = State::Idle;
+                (self.contact, self.sign, self.state) = (now, now, State::Idle);
+                self.forget_holder();
                 None
             }
             Input::Expired => self.expired(now),
@@ -314,7 +377,26 @@ impl Fallback {
                 self.fit = fit;
                 if fit { None } else { self.leave(now) }
             }
-            Input::Heard { priority, source } => self.heard(now, (priority, source)),
+            Input::Heard { priority, source } => self.heard(now, (priority, source), false),
+            Input::HeardUnfit { priority, source } => self.heard(now, (priority, source), true),
+            // RFC 9568 §6.4.3: other backups must not take over.
+            Input::Goodbye if self.is_master() => Some(Effect::Reassert),
+            Input::Goodbye => {
+                (self.goodbye, self.sign) = (true, now);
+                None
+            }
+            Input::Received(since) => {
+                self.received = Some(since);
+                None
+            }
+            Input::Stance(stance) => {
+                if std::mem::replace(&mut self.stance, stance).gateway_optional
+                    && !stance.gateway_optional
+                {
+                    self.arbiter = now;
+                }
+                None
+            }
             Input::Sighted => self.sighted(now),
             Input::Arbiter => {
                 self.arbiter = now;
@@ -359,18 +441,103 @@ impl Fallback {
         self.arbiter = now;
         self.wake = now;
         self.defended = None;
+        self.forget_holder();
     }
 
-    fn heard(&mut self, now: Mono, other: (u8, IpAddr)) -> Option<Effect> {
-        if self.is_master() && other <= (self.terms.priority, self.terms.source) {
+    fn forget_holder(&mut self) {
+        (self.probe_test, self.heartbeat, self.goodbye) = (ProbeTest::default(), None, false);
+        self.attempt.0 = Attempt::NoQuorum;
+    }
+
+    fn is_probing(&self, attempt: Attempt) -> bool {
+        matches!(self.state, State::Probing { .. }) && self.attempt.0 == attempt
+    }
+
+    const fn needs_arbiter(&self) -> bool {
+        self.terms.arbiters && !self.stance.gateway_optional
+    }
+
+    fn hears_unfit_member(&self, now: Mono) -> bool {
+        self.unfit && self.advert.is_some_and(|at| now.since(at) < self.abandoned_after())
+    }
+
+    fn abandoned_after(&self) -> Duration {
+        ABANDONED.max(3 * self.terms.interval)
+    }
+
+    const fn overrides_leader(&self) -> bool {
+        match self.stance.takeover {
+            Takeover::Forbidden => false,
+            Takeover::IfAdvertsStop => self.advert.is_some(),
+            Takeover::Allowed => true,
+        }
+    }
+
+    /// A holder is not affected: the leader may be one that cannot hold.
+    fn note_leader(&mut self, now: Mono) {
+        self.contact = now;
+        if [Attempt::Goodbye, Attempt::Early, Attempt::NoQuorum]
+            .into_iter()
+            .any(|it| self.is_probing(it))
+        {
+            self.state = State::Idle;
+        }
+    }
+
+    fn asked(&mut self, now: Mono) -> Option<Effect> {
+        self.note_leader(now);
+        if !self.overrides_leader() && !self.hears_unfit_member(now) && self.state != State::Idle {
+            return self.leave(now);
+        }
+        if self.advert.is_none() && !self.overrides_leader() {
+            // Heartbeats stand in for adverts that do not arrive.
+            self.sign = now;
+        }
+        let standby = self.stance.pair
+            && self.terms.policy == Policy::Vrrp
+            && self.fit
+            && self.state == State::Idle;
+        self.heartbeat = (standby && self.probe_test.has_passed()).then_some(now);
+        let timeout = self.probe_interval(Attempt::Early);
+        (standby && self.probe_test.start(now, timeout)).then_some(Effect::Ask { addresses: true })
+    }
+
+    fn heard(&mut self, now: Mono, other: (u8, IpAddr), unfit: bool) -> Option<Effect> {
+        (self.advert, self.unfit, self.goodbye) = (Some(now), unfit, false);
+        // The holder has outlived its heartbeats.
+        self.heartbeat.take_if(|last| now.since(*last) > self.terms.patience / 2);
+        let lower = other <= (self.terms.priority, self.terms.source);
+        if lower && self.is_master() {
             // RFC 9568 §6.4.3: it gives way when it hears of this one.
             return Some(Effect::Reassert);
+        }
+        if lower && self.is_probing(Attempt::Preempt) {
+            return None;
+        }
+        let backs_off =
+            self.attempt.0 == Attempt::Preempt && now.since(self.attempt.1) < 5 * PREEMPT_TIMEOUT;
+        let may_preempt = self.fit && self.terms.policy == Policy::Vrrp && !backs_off;
+        if lower && unfit && may_preempt && other.0 < self.stance.preempts_below {
+            return self.begin(now, Attempt::Preempt);
         }
         self.leave(now)
     }
 
     fn sighted(&mut self, now: Mono) -> Option<Effect> {
-        let again = self.defended.is_some_and(|at| now < at.after(DEFEND_INTERVAL));
+        self.probe_test.answered(now);
+        // The holder may still be removing its addresses.
+        if let (State::Probing { asked, .. }, Attempt::Preempt | Attempt::Goodbye) =
+            (&mut self.state, self.attempt.0)
+        {
+            *asked = 0;
+            return None;
+        }
+        if self.is_probing(Attempt::Abandoned) {
+            self.advert = None;
+        }
+        // A deaf member keeps announcing what it cannot serve.
+        let again = self.defended.is_some_and(|at| now < at.after(DEFEND_INTERVAL))
+            && !self.hears_unfit_member(now);
         if !self.is_master() || again {
             return self.leave(now);
         }
@@ -378,16 +545,87 @@ impl Fallback {
         Some(Effect::Reassert)
     }
 
-    /// When to begin to ask: after two missed adverts, so that the questions are over when a VRRP backup would take over. A less preferred director
-    /// is one question behind, and hears the other's first advert while it still asks.
-    fn claim_at(&self) -> Mono {
+    /// When to begin probing. A less preferred director is one probe behind, and hears the other's first advert.
+    fn next_attempt(&self) -> (Mono, Attempt) {
         let Terms { patience, rank, interval, .. } = self.terms;
-        let stagger = self.ask_every() * u32::from(rank);
-        self.contact.after(patience).max(self.sign.after(2 * interval + stagger))
+        let stagger = self.probe_interval(Attempt::NoQuorum) * u32::from(rank);
+        let no_quorum = self.contact.after(patience);
+        // The probes are over when a VRRP backup would take over.
+        let mut next = (no_quorum.max(self.sign.after(2 * interval + stagger)), Attempt::NoQuorum);
+        if self.goodbye || self.heartbeat.is_some() {
+            let stagger = if self.stance.pair { Duration::ZERO } else { stagger };
+            next = next.min((
+                no_quorum.max(self.sign).after(stagger),
+                if self.goodbye { Attempt::Goodbye } else { Attempt::Early },
+            ));
+        }
+        if self.overrides_leader() {
+            next =
+                next.min((self.sign.after(self.abandoned_after() + stagger), Attempt::Abandoned));
+        }
+        next
     }
 
-    fn ask_every(&self) -> Duration {
-        (self.terms.interval / 5).clamp(ASK_EVERY.0, ASK_EVERY.1)
+    fn probe_interval(&self, attempt: Attempt) -> Duration {
+        let usual = (self.terms.interval / 5).clamp(ASK_EVERY.0, ASK_EVERY.1);
+        match attempt {
+            Attempt::Early => usual.min(self.terms.patience / 4),
+            Attempt::NoQuorum | Attempt::Abandoned => usual,
+            Attempt::Preempt | Attempt::Goodbye => PREEMPT_EVERY,
+        }
+    }
+
+    fn begin(&mut self, now: Mono, attempt: Attempt) -> Option<Effect> {
+        (self.attempt, self.heartbeat, self.goodbye) = ((attempt, now), None, false);
+        self.state = State::Probing {
+            asked: u8::from(attempt != Attempt::Preempt),
+            ready: false,
+            vouched: false,
+        };
+        self.wake = now.after(self.probe_interval(attempt));
+        Some(Effect::Ask { addresses: true })
+    }
+
+    /// Whether this node counts as connected although no arbiter has answered.
+    fn is_connected_anyway(&self, now: Mono) -> bool {
+        // Earlier frames may predate the fault that has stopped the adverts.
+        let first_missed = self.advert.map_or(Mono(0), |at| at.after(self.terms.interval));
+        let receives =
+            self.received.is_some_and(|at| at >= first_missed && now.since(at) <= EVIDENCE);
+        !self.needs_arbiter()
+            && match self.attempt.0 {
+                Attempt::Early => !self.terms.arbiters,
+                Attempt::NoQuorum => !self.terms.arbiters || receives,
+                Attempt::Abandoned => receives,
+                Attempt::Preempt | Attempt::Goodbye => true,
+            }
+    }
+
+    fn probe(&mut self, now: Mono, asked: u8, ready: bool, vouched: bool) -> Option<Effect> {
+        let (attempt, began) = self.attempt;
+        let (preempts, connected) =
+            (attempt == Attempt::Preempt, vouched || self.is_connected_anyway(now));
+        if asked >= QUESTIONS && connected && ready {
+            self.state = State::Master { sticky: false };
+            self.become_master(now);
+            return Some(Effect::Claim);
+        }
+        if preempts && !ready {
+            self.attempt.1 = now;
+        } else if (asked >= QUESTIONS && !connected)
+            || (asked == 0 && now.since(began) > PREEMPT_TIMEOUT)
+        {
+            return self.leave(now);
+        }
+        // The holder is made to release only when this node can claim.
+        let advertises = preempts && ready && connected;
+        self.state = State::Probing {
+            asked: asked.saturating_add(u8::from(advertises || !preempts)),
+            ready,
+            vouched,
+        };
+        self.wake = now.after(self.probe_interval(attempt));
+        Some(if advertises { Effect::Preempt } else { Effect::Ask { addresses: true } })
     }
 
     fn look(&mut self, now: Mono) -> Option<Effect> {
@@ -395,27 +633,8 @@ impl Fallback {
             return None;
         }
         match self.state {
-            State::Idle => {
-                self.state = State::Probing { asked: 1, ready: false, vouched: false };
-                self.wake = now.after(self.ask_every());
-                Some(Effect::Ask { addresses: true })
-            }
-            State::Probing { asked, ready, vouched } => {
-                let cut_off = self.terms.arbiters && !vouched;
-                if asked >= QUESTIONS && cut_off {
-                    // Again after VRRP's time.
-                    return self.leave(now);
-                }
-                if asked >= QUESTIONS && ready {
-                    self.state = State::Master { sticky: false };
-                    self.become_master(now);
-                    return Some(Effect::Claim);
-                }
-                let asked = asked.saturating_add(1);
-                self.state = State::Probing { asked, ready, vouched };
-                self.wake = now.after(self.ask_every());
-                Some(Effect::Ask { addresses: true })
-            }
+            State::Idle => self.begin(now, self.next_attempt().1),
+            State::Probing { asked, ready, vouched } => self.probe(now, asked, ready, vouched),
             State::Master { .. } => {
                 if now >= self.arbiter.after(ARBITER_PATIENCE) {
                     return self.leave(now);

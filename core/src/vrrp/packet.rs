@@ -360,7 +360,8 @@ pub fn frame(mac: [u8; 6], source: IpAddr, advert: &[u8]) -> Vec<u8> {
         }
         IpAddr::V6(source) => {
             let (next, group) = ([PROTOCOL, super::TTL], super::GROUP_V6.octets());
-            let ip = [&[0x6c, 0, 0, 0][..], &length(0), &next, &source.octets(), &group].concat();
+            let ip =
+                [&[0x6c, 0x10, 0, 0][..], &length(0), &next, &source.octets(), &group].concat();
             [&[0x33, 0x33, 0, 0, 0, 18][..], &mac, &[0x86, 0xdd], &ip, advert].concat()
         }
     }

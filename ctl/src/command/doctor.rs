@@ -119,6 +119,17 @@ pub(super) async fn examined(
             format!("check that the machine is up, and run `lvsctl doctor --local` on {name}");
         alone(Finding::fault(Check::Unreachable, reason, remedy))
     };
+    if !node.sign_of_life.is_empty() {
+        let what = format!(
+            "its agent {}, but its gRPC port is unreachable from {asked}",
+            node.sign_of_life
+        );
+        return alone(Finding::fault(
+            Check::Port,
+            what,
+            "open the gRPC and lease ports between all voters, in both directions",
+        ));
+    }
     if !node.reachable {
         return silent(format!("its agent is unreachable from {asked}"));
     }

@@ -22,7 +22,7 @@ Examples:
   lvsctl drain --self --wait                    this machine, as root
   lvsctl drain 192.168.3.3:80                   one real server, in all its pools
   lvsctl drain rs-1 --service web               for one service only
-  lvsctl drain --director lvs-2 --wait          a director of routed VIP groups
+  lvsctl drain --director lvs-2 --wait          a director, for maintenance
   lvsctl undrain rs-1";
 
 /// How often a machine that is up again is asked whether it is ready.
@@ -42,7 +42,7 @@ struct Which {
     /// This machine. Needs root, and always uses the local agent.
     #[arg(long = "self")]
     itself: bool,
-    /// A director of routed VIP groups: the router sends its traffic to the others.
+    /// A director: the others take its VIP groups, unless none of them can serve.
     #[arg(long, value_name = "NODE", conflicts_with_all = ["service", "for_reboot"], add = Names::Directors)]
     director: Option<String>,
 }

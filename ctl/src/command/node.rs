@@ -38,7 +38,7 @@ pub(crate) enum Node {
         yes: bool,
 
         /// Remove an unreachable node of a pair without a quorum. Run it on the other node, after making sure that
-        /// the unreachable one is powered off.
+        /// the unreachable one is powered off. Also removes a holder whose standbys cannot serve.
         #[arg(long)]
         force: bool,
     },

@@ -11,9 +11,11 @@ use super::columns;
 
 pub(crate) fn table(made: &Simulation) -> String {
     let Simulation { holder, voters, living, services, unnoticed, routed, all_routed } = made;
-    let holder = holder
-        .as_deref()
-        .unwrap_or("none, unless `fleet.no_quorum` allows a holder without a quorum");
+    let holder = match holder {
+        Some(name) if *living <= voters / 2 => format!("{name}, without a lease"),
+        Some(name) => name.clone(),
+        None => "none".to_owned(),
+    };
     let mut text = if *all_routed { String::new() } else { format!("holder  {holder}\n") };
     text += &format!("voters  {living} of {voters} alive\n");
     for (group, directors) in routed {

@@ -261,6 +261,8 @@ pub(crate) fn degraded(status: &StatusResponse) -> Vec<String> {
             lines.push(format!("VIP group {name} is held but not announced by {}", vip.holder));
         } else if vip.disconnected {
             lines.push(format!("VIP group {name} may be down: its holder {} reaches neither the gateway nor an arbiter", vip.holder));
+        } else if let Some(reason) = vip.reasons.first().filter(|_| vip.verdict == "unknown") {
+            lines.push(format!("VIP group {name} may be down: {}", reason.message));
         } else if !vip_holder::is_leased(vip) {
             lines.push(format!("VIP group {name} is held without a lease"));
         }

@@ -23,9 +23,9 @@ pub(super) const TTL: u32 = 255;
 /// Internetwork control, as keepalived sends it.
 pub(super) const TOS: u32 = 0xc0;
 /// Which of its bits say whether congestion is to be reported (RFC 3168 §5). No VRRP router sets them, and a switch changes them only where they are set.
-const ECN: u8 = 0x03;
+pub(super) const ECN: u8 = 0x03;
 /// ECT(1): what comes from a machine of a fleet and has this is its agent's, and no other program's there.
-const MARK: u32 = 0x01;
+pub(super) const MARK: u32 = 0x01;
 
 /// A socket that sends and receives adverts on one interface. Non-blocking.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ pub struct Received<'a> {
     pub destination: IpAddr,
     /// Time to live or hop limit: anything but 255 came through a router, or was forged behind one.
     pub ttl: u8,
-    /// Whether an agent sent it: [`VrrpSocket`] marks what it sends. Not looked at over IPv6.
+    /// Whether an agent sent it: agents mark what they send, over IPv6 since 0.3.0.
     pub marked: bool,
     /// What follows the IP header.
     pub payload: &'a [u8],

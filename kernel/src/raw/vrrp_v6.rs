@@ -54,7 +54,8 @@ impl VrrpSocketV6 {
             socket.set_unicast_hops_v6(TTL)?;
             socket.set_multicast_loop_v6(false)?;
             socket.set_multicast_if_v6(ifindex)?;
-            socket.set_tclass_v6(TOS)?;
+            socket.set_tclass_v6(TOS | super::vrrp::MARK)?;
+            socket.set_recv_tclass_v6(true)?;
             setsockopt(&socket, sockopt::Ipv6RecvHopLimit, &true)?;
             setsockopt(&socket, sockopt::Ipv6RecvPacketInfo, &true)?;
             discard(&socket);
@@ -67,7 +68,7 @@ impl VrrpSocketV6 {
             socket,
             group: SocketAddrV6::new(GROUP_V6, 0, 0, ifindex).into(),
             ifindex,
-            control: cmsg_space!(in6_pktinfo, i32),
+            control: cmsg_space!(in6_pktinfo, i32, i32),
         })
     }
 
@@ -104,7 +105,7 @@ impl VrrpSocketV6 {
     ///
     /// `ENETDOWN` once after the interface went down; it may go on afterwards.
     pub fn receive<'a>(&mut self, buffer: &'a mut [u8]) -> Result<Option<Received<'a>>, Errno> {
-        let (mut destination, mut hops) = (None, None);
+        let (mut destination, mut hops, mut marked) = (None, None, false);
         let (source, length) = loop {
             let mut parts = [IoSliceMut::new(buffer)];
             let descriptor = self.socket.as_raw_fd();
@@ -114,6 +115,8 @@ impl VrrpSocketV6 {
                     for control in message.cmsgs()? {
                         if let ControlMessageOwned::Ipv6HopLimit(limit) = control {
                             hops = u8::try_from(limit).ok();
+                        } else if let ControlMessageOwned::Ipv6TClass(class) = control {
+                            marked = class & i32::from(super::vrrp::ECN) != 0;
                         } else if let ControlMessageOwned::Ipv6PacketInfo(info) = control {
                             destination = Some(Ipv6Addr::from(info.ipi6_addr.s6_addr));
                         }
@@ -130,7 +133,7 @@ impl VrrpSocketV6 {
         };
         let Some(payload) = buffer.get(..length) else { return Ok(None) };
         let (source, destination) = (IpAddr::V6(source), IpAddr::V6(destination));
-        Ok(Some(Received { source, destination, ttl, marked: false, payload }))
+        Ok(Some(Received { source, destination, ttl, marked, payload }))
     }
 }
 

@@ -35,16 +35,44 @@ impl From<internal::Opinion> for HealthView {
 
 impl From<&internal::SelfResponse> for Fitness {
     fn from(answer: &internal::SelfResponse) -> Self {
-        let fitness = answer.fitness.clone().unwrap_or_default();
+        let mut fitness = Self::from(answer.fitness.clone().unwrap_or_default());
+        if fitness.programs == Programs::Pass && !answer.doubt.is_empty() {
+            fitness.programs = Programs::Fail(answer.doubt.clone());
+        }
+        Self {
+            real_servers: answer.opinion.clone().map(HealthView::from).unwrap_or_default(),
+            ..fitness
+        }
+    }
+}
+
+impl From<Fitness> for internal::Fitness {
+    fn from(fitness: Fitness) -> Self {
         Self {
             unclaimable: fitness.unclaimable.into_iter().collect(),
+            incomplete: fitness.incomplete.into_iter().collect(),
             connected: fitness.connected.into_iter().collect(),
-            programs: match answer.doubt.as_str() {
-                "" => Programs::Pass,
-                _ if fitness.starting => Programs::Unknown,
-                doubt => Programs::Fail(doubt.to_owned()),
-            },
-            real_servers: answer.opinion.clone().map(HealthView::from).unwrap_or_default(),
+            starting: fitness.programs == Programs::Unknown,
+            log: fitness.log,
+            failing: fitness.score.failing,
+            priority: fitness.score.priority.map_or(0, u32::from),
+            adjustment: fitness.score.adjustment,
+            lowered: fitness.score.lowered,
+            drained: fitness.drained,
+        }
+    }
+}
+
+/// Failing items and real servers are in the enclosing message.
+impl From<internal::Fitness> for Fitness {
+    fn from(fitness: internal::Fitness) -> Self {
+        Self {
+            drained: fitness.drained,
+            incomplete: fitness.incomplete.into_iter().collect(),
+            unclaimable: fitness.unclaimable.into_iter().collect(),
+            connected: fitness.connected.into_iter().collect(),
+            programs: if fitness.starting { Programs::Unknown } else { Programs::Pass },
+            real_servers: HealthView::default(),
             log: fitness.log,
             score: Score {
                 failing: fitness.failing,

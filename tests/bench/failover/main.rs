@@ -4,6 +4,7 @@
 //! ```text
 //! cargo build --workspace --bins --features bench    # or with --release, and then target/release below
 //! target/debug/failover                        # root, Debian's keepalived and nftables; ten rounds, about a quarter of an hour
+//! target/debug/failover --pair --hogs 2        # two directors with `no_quorum: auto`, and no witness
 //! target/debug/failover --hogs 10              # and ten minutes with 24 processes that want the processor; --rounds 0: nothing else
 //! target/debug/failover --quick-hogs 10        # the same at P = 60 ms, beside keepalived with adverts of 10 ms; --realtime, --nice
 //! target/debug/failover --quick-stalls 40      # all of them without a processor for 40 to 320 ms, forty times; likewise
@@ -66,6 +67,9 @@ struct Options {
     /// Gives keepalived the nice value of -20 that lvsmesh's lease thread gives itself; without it keepalived runs as it comes.
     #[arg(long, conflicts_with = "realtime")]
     nice: bool,
+    /// Two directors with `no_quorum: auto`, beside keepalived at its defaults.
+    #[arg(long)]
+    pair: bool,
     /// Report only.
     #[arg(long)]
     no_gate: bool,
@@ -82,6 +86,10 @@ enum Event {
     Stopped,
     /// `lvsctl failover`.
     Moved,
+    /// Both agents are restarted in turn, each as soon as `can-stop` agrees. keepalived's master is only stopped.
+    Restarted,
+    /// The directors lose TCP and UDP between them for five seconds.
+    Partitioned,
 }
 
 /// What one round showed.
@@ -151,13 +159,11 @@ fn machines() -> Lab {
 
 /// Watches one event: `act` returns when it is done, `settled` once somebody has taken over.
 fn watch(
-    lab: &Lab,
-    vip: Ipv4Addr,
+    watcher: &Watcher,
     holder: &str,
     act: impl FnOnce(),
     settled: impl Fn(&Watcher, Mark) -> bool,
 ) -> Seen {
-    let watcher = Watcher::start(lab, lab.node(CLIENT.0), vip);
     let began = watcher.mark();
     eventually("the holder answers for a while", LIMIT, || {
         let answering = watcher.answered_by(began)? == holder;
@@ -172,7 +178,7 @@ fn watch(
     std::thread::sleep(phase());
     act();
     let acted = watcher.mark();
-    eventually("somebody else has taken over", LIMIT, || settled(&watcher, acted).then_some(()));
+    eventually("somebody else has taken over", LIMIT, || settled(watcher, acted).then_some(()));
     let taken = watcher.mark();
     // Some more, so that what is asked now is not at the end of what is looked at.
     eventually("the successor answers for a while", LIMIT, || {
@@ -254,17 +260,19 @@ impl<'a> Pair<'a> {
         let lab = self.lab;
         let mut first = Some(self.running.remove(0));
         let seen = watch(
-            lab,
-            OLD_VIP,
+            &Watcher::start(lab, lab.node(CLIENT.0), OLD_VIP),
             OLD_1.0,
             || match event {
                 Event::Silent => lab.cut(OLD_1.0),
                 Event::Killed => first.take().expect("it runs").kill(),
-                Event::Stopped | Event::Moved => drop(first.take().expect("it runs").stop()),
+                Event::Stopped | Event::Moved | Event::Restarted => {
+                    let _status = first.take().expect("it runs").stop();
+                }
+                Event::Partitioned => partition(lab, OLD_1.0),
             },
             |watcher, acted| {
                 let story = watcher.since(acted);
-                story.claims.iter().any(|claim| claim.by == OLD_2.0)
+                story.claims.iter().any(|claim| claim.by == OLD_2.0 || event == Event::Partitioned)
                     && story
                         .claims
                         .iter()
@@ -291,16 +299,33 @@ impl Drop for Pair<'_> {
     }
 }
 
-/// A fleet of two directors and a witness.
-fn fleet(profile: &str, realtime: bool) -> Fleet {
+fn partition(lab: &Lab, holder: &str) {
+    lab.control_cut(holder, CLIENT.1);
+    std::thread::sleep(Duration::from_secs(5));
+    lab.mend();
+    std::thread::sleep(Duration::from_secs(2));
+}
+
+/// A fleet of two directors, and unless it is a `pair`, a witness.
+fn fleet(profile: &str, realtime: bool, pair: bool) -> Fleet {
     let options = FleetOptions {
         profile: profile.to_owned(),
         realtime,
         pure: true,
+        two: pair,
         ..FleetOptions::default()
     };
     let fleet = Fleet::start_on(machines(), &options);
-    fleet.apply(&Document { attach: "responder", ..Document::vip_alone() });
+    let policy = if pair { ", no_quorum: auto" } else { "" };
+    for name in [LVS_1.0, LVS_2.0].into_iter().filter(|_| pair) {
+        // The standby needs a reply from its gateway before it takes over.
+        fleet.lab.on(name, &format!("ip route add default via {}", RS_1.1));
+    }
+    fleet.apply(&Document {
+        attach: "responder",
+        fleet: policy.to_owned(),
+        ..Document::vip_alone()
+    });
     holder(&fleet);
     fleet
 }
@@ -309,7 +334,7 @@ fn fleet(profile: &str, realtime: bool) -> Fleet {
 fn holder(fleet: &Fleet) -> String {
     let status = fleet.until("the fleet is whole", LIMIT, |status| {
         let here = status.nodes.iter().all(|node| node.reachable && node.converged);
-        status.quorum && here && status.vips.iter().all(|vip| !vip.holder.is_empty() && vip.gated)
+        status.quorum && here && status.vips.iter().all(|vip| vip.authority == "lease" && vip.gated)
     });
     status.vips[0].holder.clone()
 }
@@ -318,20 +343,31 @@ fn holder(fleet: &Fleet) -> String {
 fn suffers(fleet: &mut Fleet, event: Event) -> Seen {
     let first = holder(fleet);
     let other = if first == LVS_1.0 { LVS_2.0 } else { LVS_1.0 };
-    let agent = fleet.agent(&first).process();
+    let successor =
+        if matches!(event, Event::Restarted | Event::Partitioned) { None } else { Some(other) };
     let seen = watch(
-        &fleet.lab,
-        VIP,
+        &Watcher::start(&fleet.lab, fleet.client(), VIP),
         &first,
         || match event {
             Event::Silent => fleet.lab.cut(&first),
-            Event::Killed => agent.signal(Signal::SIGKILL),
-            Event::Stopped => agent.signal(Signal::SIGTERM),
+            Event::Killed => fleet.agent(&first).process().signal(Signal::SIGKILL),
+            Event::Stopped => fleet.agent(&first).process().signal(Signal::SIGTERM),
+            Event::Partitioned => partition(&fleet.lab, &first),
+            Event::Restarted => {
+                for name in [first.as_str(), other] {
+                    eventually("it can be stopped", LIMIT, || {
+                        (fleet.ctl.run(&["node", "can-stop", name]).code == 0).then_some(())
+                    });
+                    fleet.agent_mut(name).restart();
+                }
+            }
             Event::Moved => {
                 let _moved = fleet.ctl.run(&["failover", "--to", other]).succeeded();
             }
         },
-        |watcher, acted| watcher.answered_by(acted).is_some_and(|by| by == other),
+        |watcher, acted| {
+            watcher.answered_by(acted).is_some_and(|by| successor.is_none_or(|it| by == it))
+        },
     );
     match event {
         Event::Silent => fleet.lab.restore(&first),
@@ -339,7 +375,7 @@ fn suffers(fleet: &mut Fleet, event: Event) -> Seen {
             let agent = fleet.agent_mut(&first);
             eventually("the agent has ended", LIMIT, || agent.start_again_if_ended().then_some(()));
         }
-        Event::Moved => {}
+        Event::Moved | Event::Restarted | Event::Partitioned => {}
     }
     seen
 }
@@ -378,8 +414,11 @@ fn main() -> ExitCode {
         ("fast", &[(Event::Silent, "0.05")]),
         (QUICK, &[(Event::Silent, QUICK_INTERVAL)]),
     ];
+    let pair = [Event::Silent, Event::Stopped, Event::Killed, Event::Restarted, Event::Partitioned]
+        .map(|it| (it, "1"));
+    let phases = if options.pair { vec![("default", &pair[..])] } else { phases.to_vec() };
     for (profile, cases) in phases.into_iter().filter(|_| options.rounds > 0) {
-        let mut fleet = fleet(profile, options.realtime);
+        let mut fleet = fleet(profile, options.realtime, options.pair);
         let _echoes: Vec<Echo> = fleet
             .lab
             .nodes()
@@ -406,14 +445,14 @@ fn main() -> ExitCode {
     }
     let mut under_load = Vec::new();
     if options.hogs > 0 {
-        under_load.push(bear(Strain::Hogs(options.hogs), schedule, "default", "1"));
+        under_load.push(bear(Strain::Hogs(options.hogs), schedule, "default", "1", options.pair));
     }
     let quick = [
         (options.quick_hogs, Strain::Hogs as fn(u64) -> Strain),
         (options.quick_stalls, Strain::Stalls),
     ];
     for (amount, strain) in quick.into_iter().filter(|(amount, _)| *amount > 0) {
-        under_load.push(bear(strain(amount), schedule, QUICK, QUICK_INTERVAL));
+        under_load.push(bear(strain(amount), schedule, QUICK, QUICK_INTERVAL, options.pair));
     }
 
     println!("load at the end {}", load().trim());
@@ -422,23 +461,27 @@ fn main() -> ExitCode {
         let (dark, longest) = (row.dark(), row.longest());
         println!("{:56}{dark:>12.1}{longest:>10.1}{:>8}{:>8}", row.what, row.lost(), row.twice());
     }
-    let met = judge(&rows, &under_load);
+    let met = judge(&rows, &under_load, options.pair);
     if met || options.no_gate { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// The most that lvsmesh may be dark as a part of keepalived's time, in the order of the rows; `None`: no ratio is meant, because that keepalived
 /// goes on answering, because it has no such command, or because its adverts are six times as frequent as P is long, where the ratio is only shown.
 const GATES: [Option<f64>; 7] = [Some(0.1), Some(1.0), None, Some(0.25), None, Some(1.0), None];
+/// The same for `--pair`.
+const PAIR_GATES: [Option<f64>; 5] = [Some(0.15), Some(0.25), None, None, None];
 
 /// Whether every gate is met: the ratios; nobody ever one of two; a stop and a move lose nothing, in any round; a killed agent is replaced in a
 /// fraction of the time that a silent host takes; and under load the holder changes as rarely as [`strain::Seen`] asks.
-fn judge(rows: &[(Row, Row)], under_load: &[strain::Seen]) -> bool {
+fn judge(rows: &[(Row, Row)], under_load: &[strain::Seen], pair: bool) -> bool {
     let mut met = true;
     let mut gate = |what: String, fine: bool| {
         println!("{} {what}", if fine { "met   " } else { "MISSED" });
         met &= fine;
     };
-    for ((theirs, ours), most) in rows.iter().zip(GATES) {
+    for ((theirs, ours), most) in
+        rows.iter().zip(if pair { PAIR_GATES.to_vec() } else { GATES.to_vec() })
+    {
         let ratio = ours.dark() / theirs.dark();
         println!("       {} / {}: {ratio:.3}", ours.what, theirs.what);
         if let Some(most) = most {
@@ -451,12 +494,14 @@ fn judge(rows: &[(Row, Row)], under_load: &[strain::Seen]) -> bool {
             format!("{}: overlap {}", ours.what, if ours.twice() == 0 { "none" } else { "seen" }),
             ours.twice() == 0,
         );
-        if ours.what.starts_with("Stopped") || ours.what.starts_with("Moved") {
+        if ["Stopped", "Moved", "Restarted"].iter().any(|event| ours.what.starts_with(event)) {
             let most = ours.seen.iter().map(|seen| seen.lost).max().unwrap_or(0);
             gate(format!("{}: at most {most} lost in a round, allowed 0", ours.what), most == 0);
         }
     }
-    if let [(_, silent), _, (_, killed), ..] = rows {
+    if let [(_, silent), _, (_, killed), ..] = rows
+        && !pair
+    {
         let ratio = killed.dark() / silent.dark();
         gate(format!("killed / silent: {ratio:.3}, at most 0.5"), ratio <= 0.5);
     }

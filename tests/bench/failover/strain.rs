@@ -138,9 +138,10 @@ pub(crate) fn bear(
     schedule: Schedule,
     spans: &str,
     interval: &'static str,
+    two: bool,
 ) -> Seen {
     let everywhere = matches!(strain, Strain::Stalls(_)).then(confine);
-    let fleet = fleet(spans, schedule == Schedule::RealTime);
+    let fleet = fleet(spans, schedule == Schedule::RealTime, two);
     let pair = Pair::start(&fleet.lab, interval, schedule);
     if let Some(everywhere) = everywhere {
         sched_setaffinity(Pid::from_raw(0), &everywhere).expect("it had them before");
@@ -154,9 +155,17 @@ pub(crate) fn bear(
         let states = pair.running.iter().flat_map(Keepalived::states);
         states.filter(|state| state == "MASTER").count()
     };
+    let standby = if holder(&fleet) == LVS_1.0 { LVS_2.0 } else { LVS_1.0 };
     let counts = || {
         let lapses = said("the lease expired and was renewed");
-        [said(": holding epoch="), lapses, masters()]
+        if !two {
+            return [said(": holding epoch="), lapses, masters()];
+        }
+        // The holder of a pair keeps the VIP when its lease expires, so only the other director's claims are changes.
+        let standby = fleet.agent(standby).logged();
+        let claims = [": holding epoch=", "holding the VIPs without"]
+            .map(|line| standby.matches(line).count());
+        [1 + claims[0] + claims[1], said("lease lost"), masters()]
     };
     // What happens while the one comes up beside the other is not what the load does.
     let mut before = [0; 3];

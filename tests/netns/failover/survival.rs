@@ -6,12 +6,6 @@ use lvsmesh_tests::cluster::{Cluster, NewClients};
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::{eventually, pace};
 
-/// Has the witness drop what matches.
-fn firewall(cluster: &Cluster, matches: &str) {
-    let chain = format!("chain input {{ type filter hook input priority 0; {matches} drop; }}");
-    cluster.lab.on(RS_1.0, &format!("echo 'table inet lab {{ {chain}; }}' | nft -f -"));
-}
-
 fn warns(cluster: &Cluster, lines: &[&str]) {
     let what = format!("status warns: {lines:?}");
     cluster.until(LVS_1.0, &what, |status| {
@@ -53,7 +47,7 @@ fn a_healthy_fleet_can_lose_any_node_and_then_no_second() {
 #[test]
 fn a_closed_lease_port_is_named_before_it_matters() {
     let mut cluster = Cluster::fleet("strict", true);
-    firewall(&cluster, "udp dport 7401");
+    cluster.firewall(RS_1.0, "udp dport 7401");
     warns(&cluster, &["from lvs-1 do not reach rs-1 at UDP", "a failure of lvs-1 or lvs-2"]);
     assert_eq!(cluster.ctl(LVS_1.0).run(&["status"]).code, 0, "it is a warning");
     let doctor = cluster.ctl(LVS_1.0).run(&["doctor"]).out;
@@ -65,7 +59,7 @@ fn a_closed_lease_port_is_named_before_it_matters() {
 fn followers_that_cannot_talk_need_their_leader() {
     let mut cluster = Cluster::fleet("strict", true);
     // The standby's management address.
-    firewall(&cluster, "ip saddr 10.0.0.102");
+    cluster.firewall(RS_1.0, "ip saddr 10.0.0.102");
     warns(&cluster, &["lvs-2 cannot reach rs-1 at TCP", "a failure of lvs-1 would cause"]);
     let _standby = cluster.ctl(LVS_1.0).run(&["node", "can-stop", LVS_2.0]).succeeded();
     agrees(&mut cluster, LVS_1.0, None);

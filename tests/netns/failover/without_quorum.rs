@@ -264,14 +264,21 @@ fn a_split_of_the_control_plane_doubles_nobody() {
     site.told(&[LVS_1.0, LVS_2.0]);
 }
 
-/// Both directors go on, as their policy has it; the one that is cut off hears no arbiter and has let go when the other takes over.
+/// Both directors go on, as their policy has it; the one that is cut off hears no arbiter and releases.
 #[test]
-fn a_holder_that_is_cut_off_from_everybody_lets_go_before_another_takes_over() {
+fn a_holder_that_is_cut_off_from_everybody_is_replaced_and_releases() {
     let site = Site::start(FALLBACK, true, CLIENT.1);
     site.fleet.lab.cut(LVS_1.0);
     site.answered_by(LVS_2.0);
     site.held_by(LVS_2.0, "vrrp-fallback", false);
     site.told(&[LVS_1.0, LVS_2.0]);
+    eventually("lvs-1 has released", Duration::from_secs(5), || {
+        site.fleet
+            .agent(LVS_1.0)
+            .logged()
+            .contains("released the VIPs that were held")
+            .then_some(())
+    });
     site.fleet.lab.restore(LVS_1.0);
     // lvs-1 may campaign before it has heard an advert of lvs-2, and then gets the VIP back.
     let status = site.fleet.until("somebody holds by lease", Duration::from_secs(40), |status| {

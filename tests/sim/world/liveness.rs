@@ -20,7 +20,7 @@ const QUIET: Time = 6_000 * MS;
 /// The lease may be won so often in one step: by the preferred director, by the best, and again if that one's disk turns out to be frozen.
 const MOST_CLAIMS: u64 = 4;
 
-const POLL: Time = 10 * MS;
+pub(super) const POLL: Time = 10 * MS;
 
 /// Runs a seed. Returns how long each step took until the fleet served as it should.
 pub(crate) fn run(plan: Plan, broken: Option<Broken>) -> Result<Vec<Time>, Violation> {
@@ -30,8 +30,7 @@ pub(crate) fn run(plan: Plan, broken: Option<Broken>) -> Result<Vec<Time>, Viola
 }
 
 impl World {
-    fn endure(&mut self, broken: Option<Broken>) -> Result<Vec<Time>, Violation> {
-        let site = Site::draw(&mut self.rng);
+    pub(super) fn set_up(&mut self, site: Site, broken: Option<Broken>) -> Result<(), Violation> {
         let state = fleet::steady(&mut self.rng, site.directors, site.voters);
         let disks: Vec<_> = self.machines[..site.voters].iter().map(|it| it.disk.clone()).collect();
         fleet::found(&disks, &state, true);
@@ -42,6 +41,18 @@ impl World {
             self.start(node)?;
         }
         self.schedule(100 * MS, Event::Membership);
+        Ok(())
+    }
+
+    pub(super) fn advance(&mut self) -> Result<(), Violation> {
+        self.run_until(self.now + POLL)?;
+        self.do_duties();
+        Ok(())
+    }
+
+    fn endure(&mut self, broken: Option<Broken>) -> Result<Vec<Time>, Violation> {
+        let site = Site::draw(&mut self.rng);
+        self.set_up(site, broken)?;
         let (mut service, _) = self.recover(&Service::default(), QUIET / 6)?;
         let mut times = Vec::new();
         for _ in 0..STEPS {
@@ -56,7 +67,7 @@ impl World {
     }
 
     /// Begins and ends accidents. A real server fails or recovers at the same time.
-    fn suffer(&mut self, next: Site) -> Result<(), Violation> {
+    pub(super) fn suffer(&mut self, next: Site) -> Result<(), Violation> {
         let duties = self.duties_mut();
         duties.real_server_down ^= true;
         let old = std::mem::replace(&mut duties.site, next.clone());
@@ -70,6 +81,16 @@ impl World {
                 for (from, to) in [(one, all), (all, one)] {
                     self.cut(Fault::Cut { from, to, lease: true, raft: true }, begins);
                 }
+            } else if let Accident::TcpBlocked { node } | Accident::UdpBlocked { node } = *accident
+            {
+                let raft = matches!(accident, Accident::TcpBlocked { .. });
+                self.cut(
+                    Fault::Cut { from: (1 << NODES) - 1, to: 1 << node, lease: !raft, raft },
+                    begins,
+                );
+            } else if let Accident::Apart { node, other } = *accident {
+                let both = 1 << node | 1 << other;
+                self.cut(Fault::Cut { from: both, to: both, lease: true, raft: true }, begins);
             }
         }
         Ok(())
@@ -80,8 +101,7 @@ impl World {
         let (began, claims) = (self.now, self.summary.claims);
         let (mut service, mut since) = (before.clone(), self.now);
         while self.now < since + quiet {
-            self.run_until(self.now + POLL)?;
-            self.do_duties();
+            self.advance()?;
             let now = self.service();
             let shortfall =
                 self.duties().site.shortfall(before, &now).or_else(|| self.stale_table(&now));
@@ -101,7 +121,7 @@ impl World {
         Ok((service, since - began))
     }
 
-    fn service(&self) -> Service {
+    pub(super) fn service(&self) -> Service {
         let site = &self.duties().site;
         let answering = |network| {
             let answers =

@@ -65,7 +65,7 @@ impl World {
             let change = membership::next_change(
                 agent.state.members(),
                 view.configuration(),
-                &membership::Away::default(),
+                self.duties.as_ref().map_or(&membership::Away::default(), |duties| &duties.away),
             );
             if let Some(change) = change.filter(|_| confirmed && view.settled) {
                 self.note(node, || format!("{change:?}"));

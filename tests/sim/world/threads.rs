@@ -5,7 +5,7 @@ use std::time::Duration;
 use lvsmesh_agent::raft::node::{NodeEffect, NodeInput};
 use lvsmesh_agent::raft::storage::StoreError;
 use lvsmesh_core::lease::wire::{self, Header, MAX_LEN};
-use lvsmesh_core::lease::{Effect, Input, Loss, Message};
+use lvsmesh_core::lease::{Effect, Input, Message};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::vrrp::no_quorum_fallback;
 use lvsmesh_proto::convert;
@@ -118,13 +118,14 @@ impl World {
                 if !agent.told.known.eligible {
                     return Err(Violation(format!("node {} claims and may not hold", node + 1)));
                 }
+                self.lease_acquired(node);
             }
             Effect::Extend { .. } | Effect::Lapse | Effect::Resume { .. } => {}
             Effect::Release { epoch, why } => {
                 self.note(node, || format!("releases, epoch {epoch}: {why:?}"));
                 let agent = self.machines[node].agent.as_mut().expect("it just stepped");
-                if std::mem::take(&mut agent.claimed) && why == Loss::Expired {
-                    self.tell_groups(node, no_quorum_fallback::Input::Expired);
+                if std::mem::take(&mut agent.claimed) {
+                    self.lease_lost(node, why);
                 }
             }
         }

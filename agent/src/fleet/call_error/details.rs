@@ -128,6 +128,7 @@ fn kind(error: &CallError) -> (&'static str, Vec<(&'static str, String)>) {
         CallError::NotMoved { to, .. } => ("NOT_MOVED", node(to)),
         CallError::Needed { name, .. }
         | CallError::LastDirector { name, .. }
+        | CallError::Indispensable { name, .. }
         | CallError::Rejected(Rejection::LastVoter { name }) => ("NODE_NEEDED", node(name)),
         CallError::TooNew { path, node, .. } => {
             ("VERSION_TOO_OLD", vec![("node", node.clone()), ("field", path.clone())])

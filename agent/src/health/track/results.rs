@@ -46,6 +46,16 @@ impl Tracked {
         self.faults().chain(self.weights().filter_map(|(_, why)| why)).cloned().collect()
     }
 
+    /// Each item by name, with the reason if it fails.
+    pub(crate) fn failures(&self) -> BTreeMap<String, Option<String>> {
+        let failure = |reading: &Reading| match reading {
+            Reading::Pending => None,
+            Reading::Adds(_, why) => why.clone(),
+            Reading::Fails(why) => Some(why.clone()),
+        };
+        self.0.iter().map(|(name, reading)| (name.clone(), failure(reading))).collect()
+    }
+
     /// For a director with that priority.
     #[must_use]
     pub fn score(&self, priority: Option<u8>) -> Score {

@@ -195,7 +195,7 @@ fn a_stranger_is_not_answered_for_however_much_the_kernel_lets_through() {
     responder.listen().unwrap();
     asker.who_has(Ipv4Addr::new(192, 168, 3, 77));
     asker.who_has(VIP);
-    let answer = || responder.next(&mut 10).unwrap();
+    let answer = || responder.next(&mut 10, &Default::default()).unwrap();
     let deadline = Instant::now() + PATIENCE;
     let first = loop {
         match answer() {

@@ -1,6 +1,7 @@
 //! Carries out the orders of the rest of the agent.
 
 use lvsmesh_core::lease::Input;
+use lvsmesh_core::vrrp::no_quorum_fallback::Input as FallbackInput;
 
 use super::state::Thread;
 use crate::lease::commands::Order;
@@ -42,6 +43,23 @@ impl Thread {
                     let _sent = self.wire.socket.send_to(probe, address);
                 }
             }
+            Order::Report(to, report) => {
+                if let Some((address, datagram)) =
+                    self.wire.peers.get(&to).zip(self.wire.seal.write_report(&report))
+                {
+                    let _sent = self.wire.socket.send_to(&datagram, address);
+                }
+            }
+            Order::Posture(posture) => {
+                self.fleet.terms.posture = posture;
+                self.tell_groups();
+                self.publish();
+            }
+            Order::Received(groups, since) => self.with_groups(|group, tools| {
+                if groups.contains(&group.vip.name) {
+                    group.step_fallback(FallbackInput::Received(since), tools);
+                }
+            }),
             Order::Opened => self.take_opened(),
             Order::InterfacesPolled => self.take_polled(),
             Order::Peers(peers) => {

@@ -25,6 +25,7 @@ impl Thread {
         self.fleet.terms.fit = eligible && !witness && votes && self.pace.stopping.is_none();
         self.fleet.terms.patience =
             no_quorum_fallback::patience(self.fleet.voters.len(), self.timing.longest().promise);
+        self.fleet.terms.voters = self.fleet.voters.len();
         let node_terms = self.fleet.terms.clone();
         self.with_groups(|group, tools| group.allow(&node_terms, tools));
     }
@@ -36,7 +37,7 @@ impl Thread {
         });
     }
 
-    /// Has groups that are held without a lease released before a promise is made: whoever gets it may hold from then on.
+    /// Tells the groups of a heartbeat before it is acknowledged, so that they can release first.
     pub(super) fn give_way(&mut self, effects: &Effects) {
         let promises =
             |effect: &Effect| matches!(effect, Effect::Send { message: Message::Ack { .. }, .. });

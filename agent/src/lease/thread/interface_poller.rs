@@ -14,13 +14,13 @@ use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::macvlan;
 
 use crate::lease::commands::{LeaseInputs, Order};
-use crate::lease::interface::{Interface, resolve};
+use crate::lease::interface::{Interface, Unresolved, resolve};
 use crate::lease::vip_group::LocalAddresses;
 
 /// What the kernel says about the interfaces of some groups.
 pub(super) struct Interfaces {
     /// In the order of the groups.
-    pub(super) resolved: Vec<Result<Interface, String>>,
+    pub(super) resolved: Vec<Result<Interface, Unresolved>>,
     pub(super) addresses: LocalAddresses,
 }
 

@@ -10,12 +10,12 @@ use lvsmesh_core::lease::{Effects, Lease, LeaseConfig, Standing, Timing};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::time::{Mono, nanos};
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
-use lvsmesh_kernel::vip_netlink_socket::RouteSocket;
 use tokio::sync::watch;
 
 use super::interface_poller::InterfacePoller;
 use super::socket_opener::Opening;
 use crate::crash_guard::{Credentials, Guard, SharedMemory};
+use crate::lease::address_renewal::Addresses;
 use crate::lease::clock::Clock;
 use crate::lease::commands::LeaseReceiver;
 use crate::lease::config::{LeaseStartError, LeaseThreadConfig};
@@ -71,7 +71,7 @@ pub(super) struct Wire {
 
 /// What the groups share to change the kernel, and who cleans up after this process.
 pub(super) struct Kernel {
-    pub(super) routes: RouteSocket,
+    pub(super) routes: Addresses,
     pub(super) gates: Gates,
     pub(super) guard: Option<Guard>,
     /// When the last announcement went out on an interface.
@@ -162,8 +162,7 @@ impl Thread {
             LeaseStartError::Promise { path: config.run_dir.join(FILE), source }
         })?;
         let clock = Clock::new().map_err(system("clock"))?;
-        let routes =
-            RouteSocket::open().map_err(io::Error::from).map_err(system("netlink socket"))?;
+        let routes = Addresses::open().map_err(system("netlink socket"))?;
         let silent_until = match left {
             Some(bound) => bound.until,
             None if config.voted_before => clock.now().after(config.timing.promise_max),
@@ -327,7 +326,7 @@ impl Thread {
         self.lease.promise().is_some_and(|promise| promise.to == node && promise.until > now)
     }
 
-    /// Whether no other director can hold without a lease: each has promised, and gave way before.
+    /// Whether no other director can hold without a lease: each has promised. See also [`Group::acquired`].
     pub(super) fn is_alone(&self) -> bool {
         let now = self.clock.now();
         let directors: &BTreeSet<NodeId> = &self.fleet.terms.directors;

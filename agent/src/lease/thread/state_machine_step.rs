@@ -84,7 +84,11 @@ impl Thread {
                 let now = self.clock.now();
                 let clean = why == Loss::Abdicated && until.is_some_and(|until| now < until);
                 // Until then none of the promises can have ended, so nobody else can have been elected.
-                let spare = span.longest_lease().saturating_sub(span.lease);
+                let mut spare = span.longest_lease().saturating_sub(span.lease);
+                if self.fleet.voters.len() == 2 {
+                    // The other voter cannot be elected alone, and probes before it takes over.
+                    spare += span.promise / 2;
+                }
                 let in_time = until.is_some_and(|until| now < until.after(spare));
                 self.let_go(clean, why == Loss::Expired && in_time);
             }
@@ -196,7 +200,11 @@ impl Thread {
         } else {
             self.fleet.standing.rank
         };
-        let standing = Standing { rank, ..self.fleet.standing };
+        let standing = Standing {
+            rank,
+            eligible: self.fleet.standing.eligible && !self.fleet.terms.posture.defers,
+            ..self.fleet.standing
+        };
         if self.fleet.told != standing {
             self.fleet.told = standing;
             self.step(Input::Standing(standing));

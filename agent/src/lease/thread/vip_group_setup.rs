@@ -28,7 +28,7 @@ impl Thread {
         if now >= self.pace.renew_at {
             self.pace.renew_at = now.after(RENEW);
             self.renew();
-            // VIPs that an earlier run has left expire after three seconds, so their gates can go by now.
+            // VIPs that an earlier run has left expire within 11 s, so their gates can go by now.
             self.kernel.gates.sweep();
         }
         self.shown.counters.stopped.set(self.kernel.gates.stopped());
@@ -48,10 +48,17 @@ impl Thread {
         let (vips, now) = (self.vips(), self.clock.now());
         let all = all_vips(&vips);
         for (index, vip) in vips.iter().enumerate() {
-            if !self.groups[index].is_outdated(&resolve(vip, &all, self.fleet.terms.policy)) {
+            let resolved = resolve(vip, &all, self.fleet.terms.policy);
+            if !self.groups[index].is_outdated(&resolved) {
                 continue;
             }
             let new = Group::new(vip.clone(), &all, &self.fleet.directors, &self.fleet.terms, now);
+            if new.ifindex().is_none()
+                && resolved.is_ok_and(|found| self.groups[index].ifindex() == Some(found.index))
+            {
+                // New sockets cannot be opened, and the old ones still work.
+                continue;
+            }
             let mut old = std::mem::replace(&mut self.groups[index], new);
             self.succeed(index, &mut old);
             dispose(old);

@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use lvsmesh_core::failover::Penalty;
+use lvsmesh_core::vrrp::address_conflicts::AddressConflicts;
 use lvsmesh_core::vrrp::no_quorum_fallback::{Effect, Input};
 use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE};
 
@@ -46,11 +48,22 @@ impl Group {
                 self.step_fallback(Input::Sighted, tools);
             }
             Some(Effect::Ask { addresses }) => self.ask_around(addresses),
+            Some(Effect::Preempt) => {
+                let Ok(segment) = &mut self.segment else { return };
+                segment.speak_as(&self.vip, self.fallback.terms().priority);
+                if segment.advertise().is_ok() {
+                    tools.counters.adverts_sent.add();
+                }
+                self.ask_around(true);
+            }
         }
     }
 
     /// Asks who has the addresses, and whether the arbiters are there. Questions claim nothing, so they need no lease.
-    fn ask_around(&self, addresses: bool) {
+    fn ask_around(&mut self, addresses: bool) {
+        if addresses {
+            self.conflicts.probed();
+        }
         let Ok(segment) = &self.segment else { return };
         let vips = self.vip.advertised().iter().filter(|_| addresses);
         let outcome = vips
@@ -67,20 +80,42 @@ impl Group {
         &mut self,
         advert: &Advert,
         source: IpAddr,
+        member: bool,
         tools: &mut Resources<'_>,
     ) {
         let priority = advert.priority;
-        if priority != PRIORITY_GOODBYE {
-            self.step_fallback(Input::Heard { priority, source }, tools);
+        if member {
+            self.member_heard = (priority != PRIORITY_GOODBYE).then(|| tools.clock.now());
         }
+        if !self.is_attached() {
+            // The claims so far were that holder's.
+            self.conflicts = AddressConflicts::default();
+        }
+        let input = if priority == PRIORITY_GOODBYE {
+            Input::Goodbye
+        } else if member && priority <= Penalty::ceiling(self.vip.vrrp.priority) {
+            Input::HeardUnfit { priority, source }
+        } else {
+            Input::Heard { priority, source }
+        };
+        self.step_fallback(input, tools);
     }
 
     /// Takes what this node may do without a quorum.
     pub(crate) fn allow(&mut self, node_terms: &NodeTerms, tools: &mut Resources<'_>) {
         let now = tools.clock.now();
         let terms = node_terms.for_group(&self.vip, self.segment.as_ref().ok());
-        let effect = self.fallback.change(now, terms);
+        self.take_posture(node_terms, now);
+        // A new priority needs only an advert. Announcements would draw clients to an unfit holder.
+        let effect = self.fallback.change(now, terms).filter(|effect| *effect != Effect::Claim);
         self.perform_fallback(effect, tools);
+        let priority = if self.fallback.is_master() { terms.priority } else { self.priority };
+        if self.segment.as_mut().is_ok_and(|segment| segment.speak_as(&self.vip, priority))
+            && let Some(schedule) = &mut self.schedule
+        {
+            tracing::info!(vip = %self.vip.name, priority, "changing the VRRP priority");
+            schedule.advertise(now);
+        }
         let was_down = std::mem::replace(&mut self.down, node_terms.down.contains(&self.vip.name));
         self.step_fallback(Input::Fit(node_terms.fit && !self.down), tools);
         if was_down && !self.down {
@@ -105,6 +140,7 @@ impl Group {
     pub(super) fn take_over_fallback(&mut self, old: &mut Self, tools: &mut Resources<'_>) {
         let terms = *self.fallback.terms();
         let mut fallback = old.fallback.clone();
+        let _ = fallback.step(tools.clock.now(), Input::Stance(self.stance));
         let effect = fallback.change(tools.clock.now(), terms);
         if fallback.is_master() && old.is_attached() {
             self.fallback = fallback;

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
+use lvsmesh_core::failover::Posture;
 use lvsmesh_core::model::{NodeId, Vip};
-use lvsmesh_core::vrrp::no_quorum_fallback::{Policy, Terms, patience, priority};
+use lvsmesh_core::vrrp::no_quorum_fallback::{Policy, Stance, Terms, patience, priority};
 
 use crate::lease::sockets::Segment;
 
@@ -23,6 +24,8 @@ pub(crate) struct NodeTerms {
     pub(crate) fit: bool,
     /// Except for these groups.
     pub(crate) down: BTreeSet<String>,
+    pub(crate) voters: usize,
+    pub(crate) posture: Posture,
 }
 
 impl NodeTerms {
@@ -35,7 +38,18 @@ impl NodeTerms {
             patience: patience(0, promise),
             fit: false,
             down: BTreeSet::new(),
+            voters: 0,
+            posture: Posture::default(),
         }
+    }
+
+    /// The advert priority of this node while it is unfit.
+    pub(super) fn lowered(&self, vip: &Vip) -> Option<u8> {
+        self.posture.penalty.priority(vip.vrrp.priority).filter(|_| self.policy == Policy::Vrrp)
+    }
+
+    pub(super) fn stance(&self, vip: &Vip) -> Stance {
+        self.posture.stance(&vip.name, vip.vrrp.priority, !vip.arbiters.is_empty(), self.voters)
     }
 
     pub(super) fn for_group(&self, vip: &Vip, segment: Option<&Segment>) -> Terms {
@@ -43,7 +57,7 @@ impl NodeTerms {
         Terms {
             policy: self.policy,
             patience: self.patience,
-            priority: priority(vip.vrrp.priority, self.rank),
+            priority: self.lowered(vip).unwrap_or(priority(vip.vrrp.priority, self.rank)),
             rank: self.rank,
             interval: vip.vrrp.advert_interval,
             source: interface

@@ -9,7 +9,7 @@ use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE, TTL};
 
 use super::send_context::Resources;
 use super::state::Group;
-use super::warnings::Hex;
+use super::warnings::{Hex, UNRELATED};
 use crate::lease::advert_mismatch::Reason;
 use crate::lease::sockets::{ForeignClaim, Transmission};
 
@@ -22,10 +22,15 @@ const AT_ONCE: usize = 32;
 impl Group {
     /// Reads what has come. Returns whether foreign masters may have changed.
     pub(crate) fn listen(&mut self, members: &BTreeSet<IpAddr>, tools: &mut Resources<'_>) -> bool {
+        let before =
+            (self.coexist.state(), self.fallback.is_master(), self.rival(tools.clock.now()));
         let sighted = self.look_around(tools);
         let heard = self.hear(members, tools);
         self.fallback.listened(tools.clock.now());
-        heard || sighted
+        heard
+            || sighted
+            || before
+                != (self.coexist.state(), self.fallback.is_master(), self.rival(tools.clock.now()))
     }
 
     /// Reads ARP and neighbour discovery.
@@ -33,7 +38,7 @@ impl Group {
         let mut news = false;
         for _ in 0..AT_ONCE {
             let Ok(segment) = &self.segment else { return news };
-            let Some(said) = segment.sighted() else { return news };
+            let Some(said) = segment.sighted(self.is_attached()) else { return news };
             let sighting = match said {
                 Transmission::Vip(sighting) => sighting,
                 Transmission::Arbiter => {
@@ -41,7 +46,12 @@ impl Group {
                     continue;
                 }
             };
-            tools.counters.sightings.add();
+            if !self.fallback.is_testing(tools.clock.now()) {
+                tools.counters.sightings.add();
+            }
+            if !self.note_claim(sighting.address, tools) {
+                continue;
+            }
             news |= self.sighting != Some(sighting);
             self.sighting = Some(sighting);
             let effect = self.coexist.step(tools.clock.now(), Input::Sighted);
@@ -76,6 +86,15 @@ impl Group {
             }
             let decoded = Advert::decode(heard.payload, source, heard.destination);
             let advert = decoded.as_ref().ok().map(|received| received.advert.clone());
+            let agent = marked && (members.contains(&source) || self.kin.contains(&source));
+            if let Some(advert) =
+                advert.as_ref().filter(|advert| !agent && self.is_unrelated(advert))
+            {
+                self.odd(source, Reason::Addresses, UNRELATED, tools);
+                news |=
+                    self.neighbour.replace((source, advert.priority, tools.clock.now())).is_none();
+                continue;
+            }
             news |= self.is_unadvertised(tools.clock.now());
             self.advertised = tools.clock.now();
             if marked
@@ -100,19 +119,25 @@ impl Group {
                         && self.is_a_members(source, &received.advert) =>
                 {
                     self.coexist.doubt();
-                    self.fallback_heard(&received.advert, source, tools);
+                    self.fallback_heard(&received.advert, source, true, tools);
                 }
                 Ok(received) => {
                     if let Some((reason, text)) = Advert::of(&self.vip).mismatch(&received.advert) {
                         self.odd(source, reason.into(), &text, tools);
                     }
                     self.heard(Foreign::of(&received.advert, source), tools);
-                    self.fallback_heard(&received.advert, source, tools);
+                    self.fallback_heard(&received.advert, source, false, tools);
                 }
                 Err(error) => self.odd(source, Reason::Malformed, &error.to_string(), tools),
             }
         }
         news
+    }
+
+    /// Whether the sender only shares the VRID. keepalived lists no addresses in version 2 over IPv6.
+    fn is_unrelated(&self, advert: &Advert) -> bool {
+        !advert.addresses.is_empty()
+            && !advert.addresses.iter().any(|it| self.vip.addresses.contains(it))
     }
 
     /// Counts an odd advert, and logs it if it is new.
@@ -125,13 +150,9 @@ impl Group {
 
     /// Remembers the source of a marked advert as a member's, if the advert is that of a holder without a lease.
     fn adopt(&mut self, source: IpAddr, advert: &Advert) {
-        let listening = matches!(self.coexist.state(), State::NoLease | State::Checking);
         let unleased = self.fallback.terms().policy != Policy::Strict
             && advert.priority < self.vip.vrrp.priority;
-        if listening
-            && unleased
-            && self.kin.len() < AT_ONCE
-            && advert.mismatch(&Advert::of(&self.vip)).is_none()
+        if unleased && self.kin.len() < AT_ONCE && advert.mismatch(&Advert::of(&self.vip)).is_none()
         {
             self.kin.insert(source);
         }
@@ -177,6 +198,9 @@ impl Group {
                 && advert.priority != PRIORITY_GOODBYE
                 && advert.priority < own
         });
+        if held_without.is_none() {
+            self.coexist.forget_member(now, source);
+        }
         if let Some(advert) = held_without {
             let foreign = Foreign { member: true, ..Foreign::of(advert, source) };
             let effect = self.coexist.step(now, Input::Heard(foreign));
@@ -194,7 +218,7 @@ impl Group {
             self.coexist.vouched(now);
         }
         if let Some(advert) = &advert {
-            self.fallback_heard(advert, source, tools);
+            self.fallback_heard(advert, source, true, tools);
         }
         true
     }

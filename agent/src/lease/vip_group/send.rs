@@ -20,15 +20,19 @@ impl Group {
         let mut trouble = None;
         if due.refresh {
             // Never due if the agent answers for the VIPs.
-            for address in &mut segment.addresses {
+            self.refused = None;
+            for address in
+                segment.addresses.iter_mut().filter(|it| !self.conflicts.contains(it.address()))
+            {
                 if !tools.may_emit(&self.fallback, self.armed.as_ref()) {
                     return;
                 }
-                match tools.routes.claim(address) {
+                match tools.routes.claim(address, self.armed.is_some()) {
                     Ok(()) => tools.counters.address_refreshes.add(),
                     Err(error) => trouble = Some(format!("adding {}: {error}", address.address())),
                 }
             }
+            self.refused.clone_from(&trouble);
         }
         if due.advert {
             if !tools.may_emit(&self.fallback, self.armed.as_ref()) {
@@ -63,6 +67,10 @@ impl Group {
         let mut trouble = None;
         while let Some((index, _)) = self.announcing.take() {
             let Some(address) = segment.addresses.get(index) else { break };
+            if self.conflicts.contains(address.address()) {
+                self.announcing = Some((index + 1, tools.clock.now()));
+                continue;
+            }
             let now = tools.clock.now();
             let last = tools.announced.get(&segment.interface.index);
             let free = last.map_or(now, |last| last.after(pace));
@@ -98,7 +106,7 @@ impl Group {
         let mut budget = ANSWERS_AT_ONCE;
         let mut trouble = None;
         while budget > 0 {
-            let sent = match responder.next(&mut budget) {
+            let sent = match responder.next(&mut budget, &self.conflicts) {
                 Ok(None) => break,
                 Ok(Some(answer)) => {
                     if !tools.may_emit(&self.fallback, self.armed.as_ref()) {

@@ -6,10 +6,11 @@ use std::time::Duration;
 use lvsmesh_core::lease::Lease;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::no_quorum_fallback::Fallback;
-use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
+use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 use tokio::sync::watch;
 
 use crate::crash_guard::Guard;
+use crate::lease::address_renewal::Addresses;
 use crate::lease::clock::Clock;
 use crate::lease::counters::Counters;
 use crate::lease::egress_filter::{Armed, Gates};
@@ -19,7 +20,7 @@ use crate::lease::status::LeaseStatus;
 pub(crate) struct Resources<'a> {
     pub(crate) lease: &'a Lease,
     pub(crate) clock: &'a Clock,
-    pub(crate) routes: &'a mut RouteSocket,
+    pub(crate) routes: &'a mut Addresses,
     pub(crate) gates: &'a mut Gates,
     pub(crate) counters: &'a Counters,
     pub(crate) guard: Option<&'a Guard>,

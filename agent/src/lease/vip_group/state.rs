@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use lvsmesh_core::model::{Peers, Vip, Vrrp};
 use lvsmesh_core::time::Mono;
+use lvsmesh_core::vrrp::address_conflicts::AddressConflicts;
 use lvsmesh_core::vrrp::foreign_master_coexistence::{Coexist, State};
-use lvsmesh_core::vrrp::no_quorum_fallback::{self, Fallback, Policy};
+use lvsmesh_core::vrrp::no_quorum_fallback::{self, Fallback, Policy, Stance};
 
 use super::no_quorum_policy::NodeTerms;
 use crate::crash_guard::Guard;
@@ -16,7 +17,7 @@ use crate::lease::advert_mismatch::Mismatches;
 use crate::lease::advert_schedule::Schedule;
 use crate::lease::arp_responder::Responder;
 use crate::lease::egress_filter::Armed;
-use crate::lease::interface::{Interface, resolve};
+use crate::lease::interface::{Interface, Unresolved, resolve};
 use crate::lease::sockets::{ForeignClaim, Segment};
 
 /// One group.
@@ -54,6 +55,18 @@ pub(crate) struct Group {
     pub(super) sighting: Option<ForeignClaim>,
     /// The last error, so that a persistent one is logged once.
     pub(super) trouble: Option<String>,
+    /// The advert priority under a lease.
+    pub(super) priority: u8,
+    pub(super) stance: Stance,
+    /// When another member last advertised.
+    pub(super) member_heard: Option<Mono>,
+    /// A router with this VRID and other addresses: its address and priority, and when it was heard.
+    pub(super) neighbour: Option<(IpAddr, u8, Mono)>,
+    pub(super) conflicts: AddressConflicts,
+    /// When to probe the addresses in `conflicts` again.
+    pub(super) recheck_at: Mono,
+    /// Why the kernel refuses one of the addresses.
+    pub(super) refused: Option<String>,
 }
 
 impl Group {
@@ -65,6 +78,7 @@ impl Group {
         now: Mono,
     ) -> Self {
         let segment = resolve(&vip, vips, node_terms.policy)
+            .map_err(|error| error.to_string())
             .and_then(|interface| Segment::open(&vip, interface, directors));
         let source = segment
             .as_ref()
@@ -89,7 +103,15 @@ impl Group {
             oddities: Mismatches::default(),
             sighting: None,
             trouble: None,
+            priority,
+            stance: Stance::default(),
+            member_heard: None,
+            neighbour: None,
+            conflicts: AddressConflicts::default(),
+            recheck_at: now,
+            refused: None,
         };
+        group.take_posture(node_terms, now);
         let _ =
             group.fallback.step(now, no_quorum_fallback::Input::Fit(node_terms.fit && !group.down));
         group
@@ -107,8 +129,16 @@ impl Group {
         self.fallback =
             Fallback::new(node_terms.for_group(&self.vip, self.segment.as_ref().ok()), now);
         self.down = node_terms.down.contains(&self.vip.name);
+        self.take_posture(node_terms, now);
         let _ =
             self.fallback.step(now, no_quorum_fallback::Input::Fit(node_terms.fit && !self.down));
+    }
+
+    pub(super) fn take_posture(&mut self, node_terms: &NodeTerms, now: Mono) {
+        self.priority = node_terms.lowered(&self.vip).unwrap_or(self.vip.vrrp.priority);
+        self.coexist.set_priority(self.priority);
+        self.stance = node_terms.stance(&self.vip);
+        let _ = self.fallback.step(now, no_quorum_fallback::Input::Stance(self.stance));
     }
 
     /// Takes the directors' present addresses, to which adverts by unicast go.
@@ -123,12 +153,13 @@ impl Group {
     }
 
     /// Whether the interface has changed, so that the group has to be opened again.
-    pub(in crate::lease) fn is_outdated(&self, resolved: &Result<Interface, String>) -> bool {
+    pub(in crate::lease) fn is_outdated(&self, resolved: &Result<Interface, Unresolved>) -> bool {
         match (&self.segment, resolved) {
+            (_, Err(Unresolved::Unknown(_))) => false,
             (Ok(segment), Ok(interface)) => segment.interface != *interface,
             // A group that cannot be claimed is tried again as a whole: its sockets may have been the trouble.
             (Err(_), Ok(_)) | (Ok(_), Err(_)) => true,
-            (Err(known), Err(fault)) => known != fault,
+            (Err(known), Err(Unresolved::Unusable(fault))) => known != fault,
         }
     }
 
@@ -168,9 +199,12 @@ impl Group {
         // `rp_filter` drops what arrives on an interface without an address.
         let numbered = self.segment.as_ref().is_ok_and(|it| it.interface.netmask.is_some());
         let listens = numbered && !self.down && self.vip.vrrp.peers == Peers::Multicast;
-        listens
-            && now.since(self.advertised)
-                > (self.vip.vrrp.advert_interval * 3).max(Duration::from_secs(3))
+        listens && !self.is_recent(now, self.advertised)
+    }
+
+    /// Whether a router that last advertised then is still active.
+    pub(super) fn is_recent(&self, now: Mono, advert: Mono) -> bool {
+        now.since(advert) <= (self.vip.vrrp.advert_interval * 3).max(Duration::from_secs(3))
     }
 
     /// Whether the group is held without a lease.
@@ -189,13 +223,18 @@ impl Group {
         new || self.coexist.foreign(now).is_some_and(|foreign| foreign.member)
     }
 
+    pub(super) fn recheck_due(&self) -> Option<Mono> {
+        (self.is_attached() && self.conflicts.suspects().next().is_some())
+            .then_some(self.recheck_at)
+    }
+
     /// The next moment at which there is something to do.
     pub(crate) fn deadline(&self) -> Option<Mono> {
         let announcing = self.announcing.map(|(_, at)| at);
         let emission =
             self.schedule.as_ref().map(|schedule| schedule.deadline(announcing.is_some()));
         let announcing = announcing.filter(|_| emission.is_some());
-        let machines = [self.coexist.deadline(), self.fallback.deadline()];
+        let machines = [self.coexist.deadline(), self.fallback.deadline(), self.recheck_due()];
         [emission, announcing].into_iter().chain(machines).flatten().min()
     }
 

@@ -21,8 +21,15 @@ impl Group {
             self.coexist.doubt();
         }
         if let Ok(segment) = &mut self.segment {
-            segment.speak_as(&self.vip, self.vip.vrrp.priority);
+            segment.speak_as(&self.vip, self.priority);
         }
+        // Under `vrrp-fallback` a member may acknowledge heartbeats and still hold.
+        let contested = self.fallback.terms().policy == no_quorum_fallback::Policy::Vrrp;
+        if contested {
+            self.coexist.doubt();
+        }
+        let alone = alone
+            && !(contested && self.coexist.foreign(now).is_some_and(|foreign| foreign.member));
         let effect = self.coexist.step(now, Input::Acquired { alone });
         if self.is_attached() && self.coexist.state() != State::Active {
             self.detach(tools);
@@ -78,7 +85,13 @@ impl Group {
             None => {}
             Some(Effect::Claim) => self.attach(tools),
             Some(Effect::Silence) => {
-                tracing::warn!(vip = %self.vip.name, "yielding to an external VRRP master until it stops sending adverts");
+                if self.coexist.foreign(tools.clock.now()).is_some_and(|foreign| foreign.member) {
+                    tracing::warn!(vip = %self.vip.name, "preempted by a healthier director");
+                } else {
+                    let message =
+                        "yielding to an external VRRP master until it stops sending adverts";
+                    tracing::warn!(vip = %self.vip.name, "{message}");
+                }
                 self.detach(tools);
             }
             Some(Effect::Reassert) => {
@@ -106,6 +119,7 @@ impl Group {
                 }
             }
         }
+        self.conflicts.probed();
         for address in self.vip.advertised() {
             if !tools.may_emit(&self.fallback, self.armed.as_ref()) {
                 return;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use lvsmesh_core::failover::Rival;
 use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::foreign_master_coexistence::State;
@@ -12,7 +13,15 @@ use crate::lease::egress_filter::Gates;
 use crate::lease::sockets::ForeignClaim;
 use crate::lease::status::{Foreign, LeaseStatus, Ungated, Unleased};
 
+pub(super) const UNRELATED: &str = "it shares the VRID but none of the addresses, and is ignored";
+
 impl Group {
+    /// The member that advertises below the group's priority.
+    pub(super) fn rival(&self, now: Mono) -> Option<Rival> {
+        let member = self.coexist.foreign(now).filter(|foreign| foreign.member)?;
+        Some(Rival::of(member.priority, self.vip.vrrp.priority, self.coexist.outranked(now)))
+    }
+
     /// Why it cannot be claimed here.
     pub(crate) fn fault(&self) -> Option<String> {
         let lodged = || self.describe_lodger().filter(|_| !self.is_attached());
@@ -42,6 +51,15 @@ impl Group {
         outlook.faults.extend(self.oddities.lines(now, &self.vip.name));
         outlook.faults.extend(self.standing(now));
         self.describe_fallback(now, outlook);
+        outlook.rival = outlook.rival.max(self.rival(now));
+        outlook.yielding |= self.coexist.state() == State::Yielding;
+        outlook.hears_member |= self.member_heard.is_some_and(|at| self.is_recent(now, at));
+        if let Some((source, priority, _)) =
+            self.neighbour.filter(|(.., at)| self.is_recent(now, *at))
+        {
+            let (vip, misfit) = (self.vip.name.clone(), Some(UNRELATED.to_owned()));
+            outlook.neighbours.push(Foreign { vip, source, priority, yielding: false, misfit });
+        }
         if let Some(foreign) = self.coexist.foreign(now).filter(|foreign| !foreign.member) {
             outlook.foreign.push(Foreign {
                 vip: self.vip.name.clone(),
@@ -54,7 +72,10 @@ impl Group {
         if self.is_attached() {
             let by_agent = self.segment.as_ref().is_ok_and(|segment| segment.responder.is_some());
             let which = if by_agent { &mut outlook.answering } else { &mut outlook.attached };
-            which.extend(&self.vip.addresses);
+            which.extend(self.vip.addresses.iter().filter(|it| !self.conflicts.contains(**it)));
+            outlook
+                .unserved_addresses
+                .extend(self.unserved_address().map(|why| (self.vip.name.clone(), why)));
         }
     }
 
@@ -104,6 +125,7 @@ impl Group {
         let waits = self.fallback.terms().policy == Policy::Vrrp && self.fallback.is_orphan(now);
         if let Ok(segment) = &self.segment
             && waits
+            && !self.stance.gateway_optional
             && held.is_none()
             && !self.is_attached()
             && !segment.interface.arbiters.is_empty()

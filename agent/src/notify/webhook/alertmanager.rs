@@ -78,6 +78,7 @@ fn effects(kind: Kind) -> Vec<(Kind, Effect)> {
         Kind::PoolBack => resolves(Kind::PoolShort),
         Kind::NodeBack => resolves(Kind::NodeLost),
         Kind::DirectorsAgree => resolves(Kind::DirectorsDisagree),
+        Kind::TrackingRecovered => resolves(Kind::TrackingFailed),
         Kind::StateRepaired => resolves(Kind::StateDiverged),
         Kind::SourceBack => resolves(Kind::SourceFailed),
         Kind::PublishingBack => resolves(Kind::PublishingFailed),
@@ -88,6 +89,7 @@ fn effects(kind: Kind) -> Vec<(Kind, Effect)> {
         | Kind::PoolShort
         | Kind::NodeLost
         | Kind::DirectorsDisagree
+        | Kind::TrackingFailed
         | Kind::StateDiverged
         | Kind::SourceFailed
         | Kind::PublishingFailed

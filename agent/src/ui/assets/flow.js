@@ -43,6 +43,7 @@ function director(node) {
   const unready = shown.vips.map((vip) => vip.routes?.[node.name]).find((route) => route && route[0] !== "ready");
   const [sign, look, words] = !node.reachable ? ["✕", "bad", "unreachable"]
     : unready ? ["◐", "odd", unready.filter(Boolean).join(": ")]
+    : node.unready ? ["◐", "odd", node.unready]
     : held.length ? ["▲", "", groups.every((vip) => vip.routes) ? "announces" : "answers for"] : ["●", "good", "ready to take over"];
   const state = make("p", {}, make("span", { class: look }, sign), ` ${words}`);
   const card = make("article", { class: `card ${held.length ? "holds" : ""} ${node.reachable ? "" : "lost"}`, data: { director: node.name } });

@@ -64,13 +64,16 @@ function show(fleet) {
   const past = then !== null, wrong = fleet.concerns.filter(({ weight }) => weight !== "note");
   const outage = wrong.some(({ weight }) => weight === "outage");
   const [dark, unknown] = ["down", "unknown"].map((word) => fleet.services.filter(({ verdict }) => verdict === word).length);
+  const groups = fleet.vips.filter(({ failing }) => failing).length;
   const sorry = fleet.services.some(({ stands_in }) => stands_in);
   const nobody = fleet.vips.length > 0 && fleet.vips.every(({ holder, routes }) => !holder && !routes);
   const first = !fleet.vips.length && !fleet.services.length ? "No services yet." : nobody || (dark > 0 && !sorry && dark === fleet.services.length) ? (past ? "All services were down." : "All services are down.")
     : dark ? `${dark} of ${count(fleet.services.length, "service", "services")} ${past ? "was" : "is"} down.`
-    : unknown ? `${unknown} of ${count(fleet.services.length, "service", "services")} may be down.` : past ? "Was serving." : "Serving.";
+    : unknown ? `${unknown} of ${count(fleet.services.length, "service", "services")} may be down.`
+    : groups ? `${groups} of ${count(fleet.vips.length, "VIP group", "VIP groups")} may be down.`
+    : past ? "Was serving." : "Serving.";
   const second = wrong.length ? `${count(wrong.length, "warning", "warnings")}.` : "No warnings.";
-  say(outage || unknown ? "bad" : "good", first, second, outage ? "bad" : wrong.length ? "odd" : "");
+  say(outage || unknown || groups ? "bad" : "good", first, second, outage ? "bad" : wrong.length ? "odd" : "");
   const { number, author, at, message } = fleet.revision;
   by("seen").textContent = number ? `Revision ${number} by ${author}, ${ago(at, fleet.now)}${message ? `: ${message}` : ""} · seen by ${fleet.node}` : `Seen by ${fleet.node}`;
   by("concerns").replaceChildren(...wrong.map(({ weight, what, command }) => make("li", { class: weight }, make("span", {}, what), command ? make("code", {}, command) : "")));

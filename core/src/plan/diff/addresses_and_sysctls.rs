@@ -114,6 +114,20 @@ pub fn real_server_fault(observed: &Observed, side: &RealServerSide) -> Option<S
 /// with no regard to any lease.
 #[must_use]
 pub fn director_fault(observed: &Observed, side: &DirectorSide) -> Option<String> {
+    arp_fault(observed, side)
+        .or_else(|| side.addresses.iter().find_map(|vip| address_fault(observed, side, *vip)))
+}
+
+/// The part of [`director_fault`] that affects only that address.
+#[must_use]
+pub fn address_fault(observed: &Observed, side: &DirectorSide, vip: IpAddr) -> Option<String> {
+    (side.addresses.contains(&vip) && !on_loopback(observed, vip))
+        .then(|| format!("VIP {vip} not on {LOOPBACK}"))
+}
+
+/// The part of [`director_fault`] that affects the whole director.
+#[must_use]
+pub fn arp_fault(observed: &Observed, side: &DirectorSide) -> Option<String> {
     if side.addresses.is_empty() {
         return None;
     }
@@ -126,8 +140,7 @@ pub fn director_fault(observed: &Observed, side: &DirectorSide) -> Option<String
             Some(_) => {}
         }
     }
-    let missing = side.addresses.iter().find(|vip| !on_loopback(observed, **vip));
-    missing.map(|vip| format!("VIP {vip} not on {LOOPBACK}"))
+    None
 }
 
 fn sysctls(

@@ -298,7 +298,8 @@ proptest! {
                     prop_assert!(!machine.is_master());
                 }
                 Input::Contact | Input::Lease | Input::Expired | Input::Fit(true) | Input::Arbiter | Input::Ready
-                | Input::Timer | Input::Heard { .. } | Input::Sighted => {}
+                | Input::Timer | Input::Heard { .. } | Input::Sighted | Input::HeardUnfit { .. } | Input::Goodbye
+                | Input::Received(_) | Input::Stance(_) => {}
             }
             let sign = matches!(input, Input::Asked | Input::Contact | Input::Heard { .. } | Input::Sighted | Input::Suspended);
             if sign || effect == Some(Effect::Silence) {
@@ -317,6 +318,7 @@ proptest! {
                 Some(Effect::Claim) => {
                     prop_assert!(policy == Policy::Vrrp && asked >= QUESTIONS && (vouched || !arbiters));
                 }
+                Some(Effect::Preempt) => prop_assert!(false, "the default stance preempts nobody"),
                 Some(Effect::Silence) => prop_assert!(before && !machine.is_master()),
                 Some(Effect::Reassert) | Some(Effect::Ask { addresses: false }) => prop_assert!(machine.is_master()),
                 None => {}
@@ -330,5 +332,79 @@ proptest! {
             holding = machine.is_master();
             prop_assert!(machine.deadline().is_none_or(|deadline| input != Input::Timer || deadline > now || effect == Some(Effect::Claim)), "a deadline that stays in the past");
         }
+    }
+}
+
+/// The standby of a pair with default timing.
+fn standby(arbiters: bool, takeover: Takeover) -> Fallback {
+    let mut machine =
+        fit(Terms { arbiters, patience: Duration::from_millis(200), ..terms(Policy::Vrrp) });
+    let stance = Stance { gateway_optional: true, pair: true, preempts_below: 200, takeover };
+    assert_eq!(machine.step(T0, Input::Stance(stance)), None);
+    machine
+}
+
+const ADVERT: Input =
+    Input::Heard { priority: 200, source: IpAddr::V4(std::net::Ipv4Addr::LOCALHOST) };
+
+#[test]
+fn a_pair_fails_over_early_only_if_the_holder_has_answered_probes_and_is_silent() {
+    let claims_at = |answers: bool, afterwards: Option<Input>| {
+        let mut machine = standby(false, Takeover::Forbidden);
+        for ms in (0..=1000).step_by(25) {
+            if machine.step(at(ms), Input::Asked) == ASK && answers {
+                assert_eq!(machine.step(at(ms), Input::Sighted), None);
+            }
+        }
+        assert_eq!(afterwards.and_then(|input| machine.step(at(1160), input)), None);
+        run(&mut machine, 60_000).unwrap().0
+    };
+    assert_eq!(claims_at(true, None), 1350);
+    assert_eq!(claims_at(false, None), 3600);
+    assert_eq!(claims_at(true, Some(ADVERT)), 3760);
+    assert_eq!(claims_at(false, Some(Input::Goodbye)), 1260);
+}
+
+#[test]
+fn with_a_silent_gateway_a_standby_needs_fresh_frames_and_a_holder_needs_nothing() {
+    for (received, claims) in [(900, false), (1100, true)] {
+        let mut machine = standby(true, Takeover::Allowed);
+        assert_eq!(machine.step(at(0), ADVERT), None);
+        assert_eq!(machine.step(at(1500), Input::Received(at(received))), None);
+        assert_eq!(run(&mut machine, 60_000).is_some(), claims);
+        assert_eq!((run(&mut machine, 60_000), machine.is_master()), (None, claims));
+    }
+}
+
+#[test]
+fn a_network_that_never_carried_adverts_does_not_override_the_lease() {
+    for heard in [false, true] {
+        let mut machine = standby(true, Takeover::IfAdvertsStop);
+        assert_eq!(heard.then(|| machine.step(at(0), ADVERT)).flatten(), None);
+        for ms in (0..10_000).step_by(25) {
+            for input in [Input::Asked, Input::Timer, Input::Arbiter, Input::Ready] {
+                let _effect = machine.step(at(ms), input);
+            }
+        }
+        assert_eq!(machine.is_master(), heard);
+    }
+}
+
+#[test]
+fn a_standby_preempts_only_with_its_table_ready_and_claims_only_after_the_release() {
+    for releases in [false, true] {
+        let mut machine = standby(false, Takeover::Forbidden);
+        assert_eq!(machine.step(at(0), Input::HeardUnfit { priority: 12, source: ip(9) }), ASK);
+        assert_eq!(machine.step(at(20), Input::Timer), ASK);
+        assert_eq!(machine.step(at(30), Input::Ready), None);
+        for ms in (40..2000).step_by(20) {
+            if machine.step(at(ms), Input::Timer) == Some(Effect::Preempt) && !releases {
+                assert_eq!(machine.step(at(ms), Input::Sighted), None);
+            }
+        }
+        assert_eq!(
+            machine.state(),
+            if releases { State::Master { sticky: false } } else { State::Idle }
+        );
     }
 }

@@ -32,7 +32,7 @@ pub(super) async fn drain(
     let client = options.client()?;
     let v1::DrainDirectorResponse { vips, warnings } = ask(&client, &name, message, false).await?;
     if let Some(deadline) = wait {
-        settle(&client, &name, deadline)
+        settle(&client, &name, &vips, deadline)
             .await
             .map_err(|failure| Failure { details: warnings.clone(), ..failure })?;
     }
@@ -73,7 +73,12 @@ async fn ask(
         .await
 }
 
-async fn settle(client: &Client, name: &str, deadline: Duration) -> Result<(), Failure> {
+async fn settle(
+    client: &Client,
+    name: &str,
+    groups: &[String],
+    deadline: Duration,
+) -> Result<(), Failure> {
     let (began, mut told) = (Instant::now(), String::new());
     loop {
         let status = client
@@ -83,7 +88,10 @@ async fn settle(client: &Client, name: &str, deadline: Duration) -> Result<(), F
             .await;
         let Some(left) = status.map_or_else(
             |_| Some("the status is unavailable".to_owned()),
-            |status| remaining(&status, name),
+            |mut status| {
+                status.vips.retain(|vip| groups.contains(&vip.name));
+                remaining(&status, name)
+            },
         ) else {
             return Ok(());
         };
@@ -105,6 +113,9 @@ async fn settle(client: &Client, name: &str, deadline: Duration) -> Result<(), F
 /// Why the director cannot be taken away yet.
 fn remaining(status: &v1::StatusResponse, name: &str) -> Option<String> {
     status.vips.iter().find_map(|vip| {
+        if vip.routed.is_none() && [name, ""].contains(&vip.holder.as_str()) {
+            return Some(format!("no other director holds {}", vip.name));
+        }
         let (group, routed) = (&vip.name, vip.routed.as_ref()?);
         let it = routed.directors.iter().find(|it| it.director == name)?;
         // It stays spare if the other directors' agents are not configured to read their routing daemons.

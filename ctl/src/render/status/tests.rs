@@ -49,6 +49,8 @@ fn reference() -> StatusResponse {
             also_on: vec![],
             silent: false,
             disconnected: false,
+            verdict: String::new(),
+            reasons: Vec::new(),
             authority: "lease".into(),
             failback: None,
             routed: None,

@@ -104,13 +104,15 @@ pub(super) fn without_quorum(policy: NoQuorum, status: &StatusResponse) -> Vec<S
     let promises: &[&str] = match resolved {
         Policy::Strict => &["the VIPs go down"],
         Policy::Sticky => &[
-            "the holder keeps the VIP while an arbiter is reachable and it detects no holder with a lease, no higher-priority advert and no other host answering for the VIP",
+            "the holder keeps the VIP while a listed arbiter, if any, is reachable and it detects no holder with a \
+             lease, no higher-priority advert and no other host answering for the VIP",
             "no other director takes the VIP",
             "if the client network is also partitioned, a director on each side may answer for the VIP until the partition heals",
         ],
         Policy::Vrrp => &[
-            "the holder keeps the VIP while an arbiter is reachable and it detects no holder with a lease, no higher-priority advert and no other host answering for the VIP",
-            "another director takes the VIP if an arbiter is reachable and it detects no quorum, no holder and no host answering for the VIP",
+            "the holder keeps the VIP while a listed arbiter, if any, is reachable and it detects no holder with a \
+             lease, no higher-priority advert and no other host answering for the VIP",
+            "another director takes the VIP if it is connected and no host answers for it, or preempts an unfit holder",
             "if the client network is also partitioned, a director on each side may answer for the VIP until the partition heals",
         ],
     };

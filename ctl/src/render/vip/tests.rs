@@ -28,6 +28,8 @@ fn status(holder: &str) -> StatusResponse {
         also_on: vec![],
         silent: false,
         disconnected: false,
+        verdict: String::new(),
+        reasons: Vec::new(),
         authority: if holder.is_empty() { String::new() } else { "lease".into() },
         failback: None,
         gated: false,

@@ -138,6 +138,7 @@ impl From<&Partner> for internal::Partner {
             Partner::Registry(place) => WirePartner::Registry(place),
             Partner::Target(name) => WirePartner::Target(name),
             Partner::Replica(node) => WirePartner::Replica(node),
+            Partner::Tracked(node) => WirePartner::Tracked(node),
         };
         Self { partner: Some(partner), why: String::new() }
     }
@@ -152,6 +153,7 @@ impl TryFrom<internal::Partner> for Partner {
             WirePartner::Registry(place) => Self::Registry(place),
             WirePartner::Target(name) => Self::Target(name),
             WirePartner::Replica(node) => Self::Replica(node),
+            WirePartner::Tracked(node) => Self::Tracked(node),
         })
     }
 }

@@ -5,9 +5,11 @@ use std::time::Duration;
 use lvsmesh_core::fleet_id::FleetId;
 use lvsmesh_core::version::LEVEL;
 use lvsmesh_proto::backup;
+use lvsmesh_tests::cluster::NewClients;
 use lvsmesh_tests::ctl::Lvsctl;
-use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
+use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Options, machines};
+use lvsmesh_tests::probe::Echo;
 use lvsmesh_tests::{Fleet, disk, eventually, pace};
 use nix::sys::signal::Signal;
 use serde_json::Value;
@@ -259,4 +261,40 @@ fn a_fleet_of_the_oldest_release_stays_at_its_level_until_a_change_needs_more() 
     upgrade.fleet.converged();
     assert_eq!(upgrade.version_at(LVS_2.0), 3);
     assert_replicas_agree(&upgrade);
+}
+
+#[test]
+fn a_mixed_pair_fails_over_in_both_directions() {
+    let options =
+        Options { two: true, pure: true, release: Some(release("previous")), ..Options::default() };
+    let mut fleet = Fleet::start_on(machines(), &options);
+    let _capture = fleet.lab.capture();
+    let flag = |name: &str| fleet.lab.directory(name).join("app");
+    let directions = [(LVS_1.0, LVS_2.0, flag(LVS_1.0)), (LVS_2.0, LVS_1.0, flag(LVS_2.0))];
+    let _echoes = [LVS_1.0, LVS_2.0].map(|name| Echo::start(fleet.lab.node(name)));
+    let clients = NewClients::start(fleet.client(), VIP);
+    fleet.apply(&document(", no_quorum: auto", ""));
+    fleet.agent_mut(LVS_2.0).install(None);
+    for (name, _, flag) in &directions {
+        std::fs::write(flag, "0").expect("the lab's directory is writable");
+        fleet.agent(name).configure(&format!("[track.file.app]\npath = {flag:?}\n"));
+        fleet.agent_mut(name).restart();
+    }
+    for ((from, to, flag), crash) in directions.iter().flat_map(|it| [(it, false), (it, true)]) {
+        eventually("the planned move", Duration::from_secs(60), || {
+            (fleet.ctl.run(&["failover", "--to", from]).code == 0).then_some(())
+        });
+        clients.await_answer_of(from);
+        if crash {
+            fleet.kill(from);
+        } else {
+            std::fs::write(flag, "1").expect("it is writable");
+        }
+        clients.await_answer_of(to);
+        std::fs::write(flag, "0").expect("it is writable");
+        if crash {
+            fleet.agent_mut(from).start();
+        }
+    }
+    assert!(fleet.metrics(LVS_1.0).contains("lvsmesh_lease_malformed_total 0"));
 }

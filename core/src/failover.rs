@@ -1,0 +1,21 @@
+//! The one answer to "who can serve the VIPs?".
+//!
+//! [`FleetView`] is the live fleet. The [`Controller`] of each voter acts on it, and a [`Handover`] carries out a
+//! planned move. `status`, `can-stop`, `node remove`, `failover` and `simulate` query the same view, and the simulator
+//! drives the same state machines as the agent. See `docs/adr/0009-without-a-quorum.md`.
+
+mod controller;
+mod handover;
+mod outage;
+mod posture;
+mod reports;
+#[cfg(test)]
+mod tests;
+mod view;
+
+pub use controller::{Controller, DISK_TEST_INTERVAL, Decision, Local, Rival, TICK};
+pub use handover::{Handover, Progress, Refusal, Step};
+pub use outage::{Loss, Outage};
+pub use posture::{Penalty, Posture};
+pub use reports::Reports;
+pub use view::{FleetView, Hold, Move, NodeView, Route, is_drained, policy};

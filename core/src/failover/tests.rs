@@ -1,0 +1,157 @@
+//! `tests/sim/world/pairs.rs` tests these parts together, with Raft and the lease.
+
+use std::time::Duration;
+
+use super::*;
+use crate::director_ranking::{Fitness, Programs};
+use crate::model::NodeId;
+use crate::time::Mono;
+use crate::vrrp::no_quorum_fallback::Policy;
+
+const HOLDER: NodeId = NodeId(1);
+const STANDBY: NodeId = NodeId(2);
+
+type Fault = fn(&mut NodeView);
+
+const HEALTHY: Fault = |_| {};
+const FAILING: Fault = |node| node.fitness.programs = Programs::Fail("proxy".into());
+const DISK: Fault = |node| node.fitness.log = Some("full".into());
+const SILENT: Fault = |node| node.fitness.connected = [("web".into(), false)].into();
+
+const fn at(ms: u64) -> Mono {
+    Mono(ms * 1_000_000)
+}
+
+fn pair(holder: Fault, standby: Fault) -> FleetView {
+    let (mut one, mut other) =
+        (NodeView { hold: Hold::Leased, ..NodeView::default() }, NodeView::default());
+    holder(&mut one);
+    standby(&mut other);
+    FleetView {
+        nodes: [(HOLDER, one), (STANDBY, other)].into(),
+        voters: [HOLDER, STANDBY].into(),
+        directors: vec![HOLDER, STANDBY],
+        groups: vec!["web".into()],
+        policy: Policy::Vrrp,
+        preemptive: true,
+        ..FleetView::default()
+    }
+}
+
+/// The first millisecond within a minute at which the holder's decision satisfies `done`.
+fn first(view: &FleetView, done: fn(&Decision) -> bool) -> Option<u64> {
+    let mut controller = Controller::new(HOLDER, Duration::from_secs(1), at(0));
+    (0..60_000).step_by(100).find(|ms| done(&controller.step(at(*ms), view, Local::default())))
+}
+
+#[test]
+fn a_holder_lowers_its_priority_only_for_a_director_that_may_be_better() {
+    let lowers = |view: &FleetView| first(view, |it| it.posture.is_lowered());
+    assert_eq!(lowers(&pair(FAILING, DISK)), Some(1700));
+    assert_eq!(lowers(&pair(FAILING, HEALTHY)), Some(3700), "a handover comes first");
+    for shared in [HEALTHY, FAILING, SILENT] {
+        assert_eq!(lowers(&pair(shared, shared)), None);
+    }
+    for (fault, expected) in [(HEALTHY, None), (DISK, None), (SILENT, Some(700))] {
+        let mut alone = pair(fault, HEALTHY);
+        alone.nodes.remove(&STANDBY);
+        assert_eq!(lowers(&alone), expected);
+        assert_eq!(lowers(&FleetView { policy: Policy::Strict, ..alone.clone() }), None);
+        assert_eq!(lowers(&FleetView { preemptive: false, ..alone }), None);
+    }
+}
+
+#[test]
+fn a_flawless_holder_hands_over_to_a_standby_with_a_raised_weight() {
+    let view = pair(HEALTHY, |node| node.fitness.score.adjustment = 50);
+    assert_eq!(first(&view, |it| it.start.is_some()), Some(1700));
+}
+
+#[test]
+fn a_log_lags_after_three_seconds() {
+    assert_eq!(first(&pair(HEALTHY, |node| node.commit = 9), |it| it.lagging), Some(3000));
+    assert_eq!(first(&pair(|node| node.commit = 9, HEALTHY), |it| it.lagging), None);
+}
+
+#[test]
+fn the_holder_cannot_stop_while_its_standby_is_not_ready() {
+    let faults: [Fault; 6] = [
+        FAILING,
+        SILENT,
+        |node| node.fitness.programs = Programs::Unknown,
+        |node| node.unadvertised = ["web".into()].into(),
+        |node| node.fitness.incomplete = [("web".into(), "no IPv6".into())].into(),
+        |node| node.obstacle = Some("its log lags".into()),
+    ];
+    for view in faults.map(|fault| pair(HEALTHY, fault)) {
+        assert!(view.outage(HOLDER, Loss::Stop).is_some(), "{view:?}");
+        assert_eq!(view.outage(STANDBY, Loss::Stop), None);
+    }
+    assert_eq!(pair(HEALTHY, DISK).outage(HOLDER, Loss::Stop), None, "it needs no election");
+    assert_eq!(
+        pair(|node| node.hold = Hold::Unleased, HEALTHY).outage(HOLDER, Loss::Stop),
+        Some(Outage::Electing)
+    );
+}
+
+#[test]
+fn only_explicit_arbiters_make_the_standby_indispensable() {
+    let view = pair(SILENT, SILENT);
+    assert_eq!(view.outage(STANDBY, Loss::Stop), None);
+    let arbitrated = FleetView { arbitrated: ["web".into()].into(), ..view };
+    assert_eq!(arbitrated.outage(STANDBY, Loss::Stop), Some(Outage::NoMajority));
+}
+
+#[test]
+fn the_next_holder_of_a_pair_depends_on_the_policy() {
+    let next = |policy: Policy| {
+        [STANDBY, HOLDER].map(|dead| {
+            let mut view = FleetView { policy, ..pair(HEALTHY, HEALTHY) };
+            view.nodes.remove(&dead);
+            view.next_holder()
+        })
+    };
+    assert_eq!(next(Policy::Strict), [None, None]);
+    assert_eq!(next(Policy::Sticky), [Some(HOLDER), None]);
+    assert_eq!(next(Policy::Vrrp), [Some(HOLDER), Some(STANDBY)]);
+}
+
+#[test]
+fn lowered_priorities_are_valid_and_ordered() {
+    let failing =
+        Fitness { programs: Programs::Fail(String::new()), drained: true, ..Fitness::default() };
+    for configured in 4..=254 {
+        let [worst, least] = [Penalty::of(&failing, true), Penalty::LEAST]
+            .map(|it| it.priority(configured).unwrap());
+        assert!(0 < worst && worst < least && least <= configured / 2, "{configured}");
+    }
+}
+
+#[test]
+fn a_handover_needs_working_disks_and_a_complete_log() {
+    let ends = |written: bool, matched: u64| {
+        let mut progress =
+            Progress { commit: 7, matched: [(STANDBY, matched)].into(), ..Progress::default() };
+        let (mut handover, mut now) = (Handover::new(at(0), STANDBY, Route::Direct, 3), at(0));
+        loop {
+            match handover.step(now, &progress) {
+                Step::Wait(until) => now = until,
+                Step::SyncLogs => progress.synced = [(HOLDER, true), (STANDBY, written)].into(),
+                end @ (Step::Abdicate(_) | Step::Refuse(_)) => return (end, now),
+            }
+        }
+    };
+    assert_eq!(ends(true, 7), (Step::Abdicate(STANDBY), at(500)));
+    assert_eq!(ends(true, 6), (Step::Refuse(Refusal::Behind(7)), at(2500)));
+    assert_eq!(ends(false, 7), (Step::Refuse(Refusal::Disks), at(4500)));
+}
+
+#[test]
+fn an_older_report_neither_replaces_nor_prolongs_a_newer_one() {
+    let mut reports = Reports::default();
+    reports.insert(at(0), STANDBY, 5, false, "new");
+    reports.insert(at(1900), STANDBY, 4, true, "old");
+    assert_eq!(reports.iter().next(), Some((STANDBY, &"new")));
+    reports.expire(at(2000));
+    assert_eq!(reports.iter().next(), None);
+}
