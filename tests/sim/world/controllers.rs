@@ -92,10 +92,8 @@ impl World {
         let answering =
             (0..self.duties().site.voters).filter(|other| self.reaches(Plane::Raft, node, *other));
         let status = |other: usize| {
-            let mut status =
+            let status =
                 self.duties().agents[other].as_ref().expect("it runs").failover.status.clone();
-            // An agent reports lost datagrams only from nodes that it can call.
-            status.unheard.retain(|id| !status.unreachable.contains(id));
             (self.machines[other].id, status)
         };
         self.fleet_view(node, answering.map(status).collect())

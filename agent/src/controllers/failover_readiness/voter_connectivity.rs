@@ -45,11 +45,8 @@ impl Tester {
         for (id, answered) in called {
             let Failures { calls, datagrams } = before.get(&id).copied().unwrap_or_default();
             let calls = if answered { 0 } else { calls.saturating_add(1) };
-            let datagrams = if probes && answered && !heard.contains(&id) {
-                datagrams.saturating_add(1)
-            } else {
-                0
-            };
+            let datagrams =
+                if probes && !heard.contains(&id) { datagrams.saturating_add(1) } else { 0 };
             self.failures.insert(id, Failures { calls, datagrams });
         }
         self.rounds = self.rounds.saturating_add(1);
