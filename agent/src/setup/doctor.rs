@@ -35,7 +35,8 @@ pub async fn examine(path: &Path, said: &MachineOptions) -> Examined {
         Ok(machine) => Some(machine.config),
         Err(error) => {
             findings.push(refusal(Check::Configuration, &error, error.hint()));
-            stand_in(said)
+            // Defaults would contradict the data directory of a configured machine.
+            stand_in(said).filter(|_| !path.exists())
         }
     };
     let Some(config) = config else {
@@ -90,7 +91,7 @@ fn refusal(check: Check, error: &dyn Error, hint: Option<String>) -> Finding {
     Finding::fault(check, what, remedy)
 }
 
-/// What a machine is by default, where its own configuration cannot be used.
+/// What a machine is by default, where it has no configuration and none can be derived.
 fn stand_in(said: &MachineOptions) -> Option<Config> {
     let said = MachineOptions {
         name: Some("this".to_owned()),
@@ -98,4 +99,17 @@ fn stand_in(said: &MachineOptions) -> Option<Config> {
         ..said.clone()
     };
     Machine::look(Path::new(""), &said, None).ok().map(|machine| machine.config)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_syntax_error_is_the_only_finding() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "oops\n").unwrap();
+        let Examined { node, findings } = examine(file.path(), &MachineOptions::default()).await;
+        assert_eq!((node.as_str(), findings.len()), ("this machine", 1), "{findings:?}");
+    }
 }
