@@ -28,12 +28,20 @@ fn is(wanted: &Process, pid: u32) -> bool {
     if !wanted.full_command && read("comm").trim_ascii_end() != &name[..name.len().min(NAME)] {
         return false;
     }
-    // A zombie has no command line.
     let line = String::from_utf8_lossy(&read("cmdline")).into_owned();
     let words: Vec<&str> = line.split_terminator('\0').collect();
-    words.split_first().is_some_and(|(program, arguments)| {
-        (!wanted.full_command || *program == wanted.name) && has_arguments(wanted, arguments)
-    })
+    let Some((program, arguments)) = words.split_first() else {
+        // Kernel threads, such as nfsd, and zombies have no command line.
+        return !wanted.full_command
+            && has_arguments(wanted, &[])
+            && is_alive(&String::from_utf8_lossy(&read("stat")));
+    };
+    (!wanted.full_command || *program == wanted.name) && has_arguments(wanted, arguments)
+}
+
+/// The state follows the name, which may itself contain parentheses.
+fn is_alive(stat: &str) -> bool {
+    stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with(['Z', 'X']))
 }
 
 fn has_arguments(wanted: &Process, given: &[&str]) -> bool {
@@ -79,5 +87,22 @@ mod tests {
         child.kill().unwrap();
         assert!(soon(false));
         child.wait().unwrap();
+    }
+
+    #[test]
+    fn a_kernel_thread_is_no_zombie() {
+        assert_eq!(["9 (nfsd) S 2", "9 (a) S) Z 1", ""].map(is_alive), [true, false, false]);
+        let wanted = Process {
+            name: "kthreadd".into(),
+            full_command: false,
+            arguments: None,
+            matching: "exact".into(),
+            quorum: 1..=1,
+        };
+        // A PID namespace shows no kernel threads.
+        assert_eq!(
+            is(&wanted, 2),
+            fs::read_to_string("/proc/2/comm").is_ok_and(|name| name == "kthreadd\n")
+        );
     }
 }
