@@ -118,8 +118,19 @@ pub(super) async fn desired(client: &Client) -> Result<Desired, Failure> {
 /// Asks for a revision; 0 is the newest.
 pub(super) async fn revision(client: &Client, wanted: u64) -> Result<Desired, Failure> {
     let v1::GetResponse { revision, document, stale, .. } = ask(client, wanted).await?;
-    let document = known(revision, document)?;
+    let document = if revision == 0 { empty(client).await? } else { known(revision, document)? };
     Ok(Desired { revision, document, warning: if stale { STALE } else { "" } })
+}
+
+/// The document of a fleet to which nothing has been applied yet.
+async fn empty(client: &Client) -> Result<Document, Failure> {
+    let status =
+        client.call(Repeat::Freely, v1::StatusRequest::default(), async |control, request| {
+            control.status(request).await
+        });
+    let mut document = Document::default();
+    document.fleet.name = status.await?.fleet;
+    Ok(document)
 }
 
 fn known(revision: u64, document: Option<v1::Document>) -> Result<Document, Failure> {

@@ -103,3 +103,12 @@ fn where_the_kernel_cannot_forward_the_missing_module_is_named() {
     );
     assert_eq!(fleet.attached(), Vec::<String>::new());
 }
+
+#[test]
+fn a_new_fleet_gets_its_first_vip_without_a_document() {
+    let fleet = Fleet::start();
+    let command =
+        "vip add web addresses=[192.168.3.100] interface=eth0 attach=address vrrp.vrid=51";
+    let _added = fleet.ctl.run(&command.split(' ').collect::<Vec<_>>()).succeeded();
+    fleet.until("it is held", Duration::from_secs(20), |_| fleet.attached().len() == 1);
+}
