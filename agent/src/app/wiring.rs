@@ -1,5 +1,6 @@
 //! Gives each task the handles that it needs, and starts it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use lvsmesh_core::model::Role;
@@ -48,6 +49,8 @@ pub(super) struct Wiring {
     local: Arc<LocalNode>,
     metrics: Sources,
     rounds: watch::Sender<Option<RoutedRound>>,
+    /// The claimed VIP groups whose routes are installed.
+    routed: watch::Sender<BTreeSet<String>>,
 }
 
 impl Wiring {
@@ -136,7 +139,7 @@ impl Wiring {
             diagnostics,
             shutdown,
         };
-        Self { handles, local, metrics, rounds }
+        Self { handles, local, metrics, rounds, routed: watch::Sender::default() }
     }
 
     fn fleet(&self) -> FleetHandle {
@@ -206,7 +209,7 @@ impl Wiring {
                 guard: guard.clone(),
                 faults,
             };
-            spawn.part("VIP routes", routing.run(self.stop()));
+            spawn.part("VIP routes", routing.run_reporting(self.routed.clone(), self.stop()));
             let routed = routed_vips::RoutedVips {
                 fleet: self.fleet(),
                 rounds: self.rounds.subscribe(),
@@ -322,6 +325,7 @@ impl Wiring {
         );
 
         let hooks = hooks::Hooks {
+            routed: self.routed.clone(),
             fleet: self.fleet(),
             config: Arc::clone(config),
             report: self.local.report.clone(),

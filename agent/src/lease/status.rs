@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use lvsmesh_core::failover::Rival;
+use lvsmesh_core::notify::hooks::Claim;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
 /// By which policy a node holds without a lease.
@@ -80,6 +81,8 @@ pub struct LeaseStatus {
     pub gate_faults: BTreeSet<Ungated>,
     /// By which policy this node holds without a lease, if it does.
     pub unleased: Option<Unleased>,
+    /// By group: whether its addresses are here.
+    pub claims: BTreeMap<String, Claim>,
     /// Routers that share a group's VRID but none of its addresses.
     pub neighbours: Vec<Foreign>,
     /// The strongest member that advertises below a group's priority.

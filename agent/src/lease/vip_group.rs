@@ -80,7 +80,7 @@ impl Group {
         self.take_over_fallback(old, tools);
         // While the old group is claimed, an address on the interface may be its own.
         self.lodged = old.lodged.filter(|_| !old.is_attached());
-        self.held_since = old.held_since;
+        (self.held_since, self.other_masters) = (old.held_since, old.other_masters);
         let router = |group: &Self| {
             let over_ipv6 = group.vip.is_ipv6_only();
             (group.vip.interface.clone(), group.vip.vrrp.vrid, over_ipv6)

@@ -1,7 +1,7 @@
 //! Tells this machine's programs when it takes or gives up a VIP group, and if they want to hear it, when a service's pool loses or regains its quorum and when
 //! a real server goes down or comes up: by running `notify.command`, as keepalived runs its `notify` scripts, and by lines in `notify.fifo`.
 //!
-//! *In*: the tenure, the applied state, and the reconciler's last report. *Out*: one run or line after the other, in the order of events.
+//! *In*: the claims, the applied state, and the reconciler's last report. *Out*: one run or line after the other, in the order of events.
 //! [`lvsmesh_core::notify::hooks`] says what comes next.
 
 mod fifo;
@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::model::{Member, Vip};
 use lvsmesh_core::notify::hooks::{
-    NotifiedGroups, NotifiedQuorums, NotifiedRealServers, Part, Quorum, Standing,
+    Claim, NotifiedGroups, NotifiedQuorums, NotifiedRealServers, Part, Quorum, Standing,
 };
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -26,7 +26,6 @@ use crate::config::Config;
 use crate::config::NotifyScript;
 use crate::fleet::handle::FleetHandle;
 use crate::health::track::results::Tracked;
-use crate::lease::Tenure;
 use crate::reconcile::NodeReport;
 use crate::scripts::program::{Running, prepare};
 use crate::scripts::{Request, Runner};
@@ -46,6 +45,8 @@ pub struct Hooks {
     pub(crate) config: Arc<Config>,
     pub(crate) report: watch::Receiver<NodeReport>,
     pub(crate) tracked: watch::Sender<Tracked>,
+    /// The claimed VIP groups whose routes are installed.
+    pub(crate) routed: watch::Sender<BTreeSet<String>>,
 }
 
 /// Who hears what, and how.
@@ -133,8 +134,7 @@ async fn follow(
     let mut told_quorums = NotifiedQuorums::default();
     // What is left to tell of real servers, the next one last, until the state changes.
     let (mut told_standings, mut standings) = (NotifiedRealServers::default(), None);
-    let (mut tenure, mut outlook) =
-        (hooks.fleet.lease.tenure.clone(), hooks.fleet.lease.outlook.clone());
+    let (mut routed, mut outlook) = (hooks.routed.subscribe(), hooks.fleet.lease.outlook.clone());
     let (mut state, mut report) = (hooks.fleet.serving.subscribe(), hooks.report.clone());
     let mut tracked = hooks.tracked.subscribe();
     // Until the kernel was looked at, a node that could hold looks like one that could not.
@@ -143,27 +143,25 @@ async fn follow(
         if matches!(&subscriber.way, Sink::Scripts(_, stopping) if *stopping.borrow()) {
             return std::future::pending().await;
         }
-        let holds = matches!(*tenure.borrow_and_update(), Tenure::Holding { .. });
-        let left: BTreeSet<String> = {
-            let outlook = outlook.borrow_and_update();
-            let left = outlook.foreign.iter().filter(|foreign| foreign.yielding);
-            left.map(|foreign| foreign.vip.clone()).collect()
-        };
+        let claims = outlook.borrow_and_update().claims.clone();
+        let installed = routed.borrow_and_update().clone();
         let passes = tracked.borrow_and_update().fault().is_none();
         let fit = report.borrow_and_update().ineligible.is_none() && passes;
         let down = report.borrow().unclaimable.clone();
-        let part = |vip: &Vip| match (holds && !left.contains(&vip.name), fit) {
-            _ if down.contains_key(&vip.name) => Part::Fault,
-            (true, _) => Part::Master,
-            (false, true) => Part::Backup,
-            (false, false) => Part::Fault,
+        let claim = |vip: &Vip| match claims.get(&vip.name).copied() {
+            // A group without carrier stays claimed while the holder has others.
+            Some(Claim::Held(_)) if down.contains_key(&vip.name) => (Claim::Released, false),
+            Some(claim) if matches!(claim, Claim::Held(_)) == installed.contains(&vip.name) => {
+                (claim, fit && !down.contains_key(&vip.name))
+            }
+            Some(_) | None => (Claim::Pending, fit),
         };
         // One that changed during a run.
         if state.has_changed().unwrap_or(false) {
             standings = None;
         }
         state.mark_unchanged();
-        if let Some(notice) = told.next(&vips(&hooks.fleet), part) {
+        if let Some(notice) = told.next_for_claims(&vips(&hooks.fleet), claim) {
             teller.tell(hooks, &notice.arguments(), Instant::now() + LIMIT).await;
             continue;
         }
@@ -186,7 +184,7 @@ async fn follow(
             }
         }
         let changed = tokio::select! {
-            changed = tenure.changed() => changed,
+            changed = routed.changed() => changed,
             changed = outlook.changed() => changed,
             changed = state.changed() => changed,
             changed = report.changed() => changed,

@@ -3,12 +3,13 @@
 //! *In*: the document, and which groups the lease thread has claimed. *Out*: the kernel, and [`Faults`]. None of this claims anything on the wire, so it
 //! follows the claim and needs no lease of its own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
 use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::model::{Vip, VipRoute, VipRule};
+use lvsmesh_core::notify::hooks::Claim;
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::macvlan::{self, Device};
@@ -63,7 +64,16 @@ struct Installed {
 
 impl Routing {
     /// Runs until `shutdown` is cancelled, and then removes everything.
-    pub async fn run(mut self, shutdown: CancellationToken) {
+    pub async fn run(self, shutdown: CancellationToken) {
+        self.run_reporting(watch::Sender::default(), shutdown).await;
+    }
+
+    /// The same. `done` gets the claimed groups whenever their routes, and no others, have been installed.
+    pub(crate) async fn run_reporting(
+        mut self,
+        done: watch::Sender<BTreeSet<String>>,
+        shutdown: CancellationToken,
+    ) {
         let mut installed = Installed::default();
         let (mut wanted, mut due) = (Vec::new(), Instant::now());
         loop {
@@ -77,12 +87,22 @@ impl Routing {
                 Ok(()) = self.links.changed() => verify = true,
                 () = sleep_until(due) => verify = true,
             }
-            let groups = self.groups();
+            let claims = self.outlook.borrow().claims.clone().into_iter();
+            let claimed: BTreeSet<String> = claims
+                .filter(|(_, claim)| matches!(claim, Claim::Held(_)))
+                .map(|(group, _)| group)
+                .collect();
+            let groups = self.groups(&claimed);
+            let report = || {
+                done.send_if_modified(|known| std::mem::replace(known, claimed.clone()) != claimed)
+            };
             if groups == wanted && !verify {
+                report();
                 continue;
             }
             wanted = groups;
             let faults = self.install(&wanted, &mut installed).await;
+            report();
             due = Instant::now() + if faults == Faults::default() { VERIFY } else { RETRY };
             self.faults.send_if_modified(|known| {
                 for fault in faults.warnings.iter().filter(|it| !known.warnings.contains(it)) {
@@ -97,17 +117,18 @@ impl Routing {
     }
 
     /// The groups that need anything, each with whether it is claimed.
-    fn groups(&self) -> Vec<(Vip, bool)> {
+    fn groups(&self, claimed: &BTreeSet<String>) -> Vec<(Vip, bool)> {
         let document = self.applied.borrow().state.document().clone();
         let needs = |vip: &Vip| {
             vip.vrrp.virtual_mac
                 || !(vip.routes.is_empty() && vip.rules.is_empty() && vip.prefixes.is_empty())
         };
         let vips: Vec<Vip> = document.held().filter(|vip| needs(vip)).cloned().collect();
-        let outlook = self.outlook.borrow();
-        let has = |vip: &IpAddr| outlook.attached.contains(vip) || outlook.answering.contains(vip);
-        let claimed = |vip: &Vip| vip.addresses.iter().any(has);
-        self.interfaces.vips(&vips).into_iter().map(|vip| (vip.clone(), claimed(&vip))).collect()
+        self.interfaces
+            .vips(&vips)
+            .into_iter()
+            .map(|vip| (vip.clone(), claimed.contains(&vip.name)))
+            .collect()
     }
 
     async fn install(&self, groups: &[(Vip, bool)], installed: &mut Installed) -> Faults {

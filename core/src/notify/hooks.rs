@@ -69,28 +69,59 @@ impl Notice {
     }
 }
 
-/// What the script knows, by group.
+/// Whether this machine has a group's addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Claim {
+    /// It has neither them nor the group's routes.
+    Released,
+    /// It is probing for them, or the routes have not followed yet.
+    Pending,
+    /// It has both. The number changes when another machine may have been master meanwhile.
+    Held(u64),
+}
+
+/// What the script knows, by group: the state, the priority, and the claim behind a MASTER.
 #[derive(Clone, Debug, Default)]
-pub struct NotifiedGroups(BTreeMap<String, (Part, u8)>);
+pub struct NotifiedGroups(BTreeMap<String, (Part, u8, u64)>);
 
 impl NotifiedGroups {
+    /// The next notice, given each group's claim and whether this machine is fit to serve it.
+    pub fn next_for_claims(
+        &mut self,
+        vips: &[Vip],
+        claim: impl Fn(&Vip) -> (Claim, bool),
+    ) -> Option<Notice> {
+        self.advance(vips, |vip| match claim(vip) {
+            (Claim::Pending, _) => None,
+            (Claim::Held(number), _) => Some((Part::Master, number)),
+            (Claim::Released, fit) => Some((if fit { Part::Backup } else { Part::Fault }, 0)),
+        })
+    }
+
     /// The next thing to tell, which from then on counts as told. Losses come first, so that one machine stops what another is about to start.
     pub fn next(&mut self, vips: &[Vip], part: impl Fn(&Vip) -> Part) -> Option<Notice> {
+        self.advance(vips, |vip| Some((part(vip), 0)))
+    }
+
+    fn advance(
+        &mut self,
+        vips: &[Vip],
+        state: impl Fn(&Vip) -> Option<(Part, u64)>,
+    ) -> Option<Notice> {
         let gone = self.0.iter().find(|(group, _)| vips.iter().all(|vip| vip.name != **group));
-        if let Some((group, (_, priority))) = gone {
+        if let Some((group, (_, priority, _))) = gone {
             let notice = Notice { group: group.clone(), part: Part::Deleted, priority: *priority };
             self.0.remove(&notice.group);
             return Some(notice);
         }
-        let news = vips.iter().map(|vip| Notice {
-            group: vip.name.clone(),
-            part: part(vip),
-            priority: vip.vrrp.priority,
-        });
-        let news = news.filter(|new| self.0.get(&new.group).map(|told| told.0) != Some(new.part));
-        let next = news.min_by_key(|new| new.part == Part::Master)?;
-        self.0.insert(next.group.clone(), (next.part, next.priority));
-        Some(next)
+        let known = |vip: &Vip| self.0.get(&vip.name).map(|&(part, _, number)| (part, number));
+        let news = vips
+            .iter()
+            .filter_map(|vip| Some((vip, state(vip)?)))
+            .filter(|(vip, new)| known(vip) != Some(*new));
+        let (vip, (part, number)) = news.min_by_key(|(_, (part, _))| *part == Part::Master)?;
+        self.0.insert(vip.name.clone(), (part, vip.vrrp.priority, number));
+        Some(Notice { group: vip.name.clone(), part, priority: vip.vrrp.priority })
     }
 }
 
@@ -129,5 +160,15 @@ mod tests {
         for (number, (vips, part, expected)) in steps.into_iter().enumerate() {
             assert_eq!(said(&mut told, vips, part), expected, "step {number}");
         }
+    }
+
+    #[test]
+    fn master_follows_the_claim_and_is_repeated_only_after_another_master() {
+        use Claim::{Held, Pending, Released};
+        let (mut told, vips) = (NotifiedGroups::default(), [Vip::new("web", "eth0", 51, vec![])]);
+        let parts = [Pending, Released, Pending, Held(0), Pending, Held(0), Held(1), Released].map(
+            |claim| told.next_for_claims(&vips, |_| (claim, true)).map_or("", |it| it.part.name()),
+        );
+        assert_eq!(parts, ["", "BACKUP", "", "MASTER", "", "", "MASTER", "BACKUP"]);
     }
 }

@@ -6,7 +6,9 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use lvsmesh_tests::cluster::{Cluster, Software};
 use lvsmesh_tests::document::{Document, LVS_1, LVS_2};
+use lvsmesh_tests::pace;
 use lvsmesh_tests::{Fleet, eventually};
 use nix::libc::O_NONBLOCK;
 use nix::sys::signal::Signal;
@@ -111,4 +113,54 @@ fn a_script_that_asks_for_it_hears_of_pools_and_real_servers_and_a_fifo_has_it_a
         (same && of("RS").eq(["DOWN", "UP"].map(real_server))).then_some(())
     });
     assert!(lines.starts_with("INSTANCE \"web\" "), "{lines}");
+}
+
+#[test]
+fn notices_follow_the_addresses_and_routes_through_restarts_and_a_split() {
+    let mut cluster = Cluster::new(Software::Lvsmesh("auto"), pace::profile(), true);
+    cluster.boot(false);
+    let routes = "\n    routes: [{ to: 198.18.0.0/24, via: 192.168.3.1 }]".to_owned();
+    let document = Document { attach: "address", vip: routes, ..cluster.document() };
+    let _applied = cluster.ctl(LVS_1.0).apply(&document.yaml(), &[]).succeeded();
+    let calls = cluster.lab.directory(LVS_1.0).join("calls");
+    let present = "$( (ip route; ip address) | grep -c -e 198.18.0 -e 192.168.3.100/)";
+    let script = format!("echo $2 $3 {present} >>{}", calls.display());
+    cluster.agents[LVS_1.0]
+        .configure(&format!("[notify]\ncommand = ['/bin/sh', '-c', {script:?}, 'script']\n"));
+    let expect = |count: usize| {
+        says(
+            &calls,
+            "web",
+            &["web BACKUP 0", "web MASTER 2", "web MASTER 2", "web BACKUP 0"].map(String::from)
+                [..count],
+        )
+    };
+    cluster.restart_with(LVS_1.0, "");
+    expect(1);
+    cluster.settle();
+    expect(2);
+    for _ in 0..3 {
+        cluster.stop(LVS_2.0);
+        cluster
+            .until(LVS_1.0, "the lease has expired", |status| status.vips[0].authority == "sticky");
+        cluster.start(LVS_2.0);
+        cluster.until(LVS_1.0, "the lease is back", |status| status.vips[0].authority == "lease");
+    }
+    expect(2);
+
+    // Both directors reach the gateway, but not each other.
+    let ports =
+        format!("{{ {}, {} }}", cluster.lab.node(LVS_1.0).port, cluster.lab.node(LVS_2.0).port);
+    let chain = format!(
+        "chain forward {{ type filter hook forward priority 0; iif {ports} oif {ports} drop; }}"
+    );
+    cluster.lab.at_switch(&format!(
+        "ip link set br-eth1 down; echo 'table bridge split {{ {chain}; }}' | nft -f -"
+    ));
+    cluster.until(LVS_2.0, "both hold", |status| status.vips[0].holder == LVS_2.0);
+    cluster.lab.at_switch("nft delete table bridge split");
+    expect(3);
+    cluster.lab.at_switch("ip link set br-eth1 up");
+    cluster.await_output(LVS_1.0, "failover --to lvs-2", 0, "");
+    expect(4);
 }

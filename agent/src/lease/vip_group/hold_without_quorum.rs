@@ -84,6 +84,11 @@ impl Group {
         tools: &mut Resources<'_>,
     ) {
         let priority = advert.priority;
+        if priority != PRIORITY_GOODBYE {
+            let (now, (count, last)) = (tools.clock.now(), self.other_masters);
+            let is_new = last.is_none_or(|last| !self.is_recent(now, last));
+            self.other_masters = (count + u64::from(is_new), Some(now));
+        }
         if member {
             self.member_heard = (priority != PRIORITY_GOODBYE).then(|| tools.clock.now());
         }
@@ -98,6 +103,13 @@ impl Group {
         } else {
             Input::Heard { priority, source }
         };
+        if self.fallback.is_master()
+            && (priority, source) > (self.fallback.terms().priority, self.fallback.terms().source)
+            && let Ok(segment) = &self.segment
+        {
+            // A last advert makes the winner of a split repeat its announcements and its MASTER notice.
+            let _sent = segment.advertise();
+        }
         self.step_fallback(input, tools);
     }
 

@@ -62,6 +62,8 @@ pub(crate) struct Group {
     pub(super) member_heard: Option<Mono>,
     /// A router with this VRID and other addresses: its address and priority, and when it was heard.
     pub(super) neighbour: Option<(IpAddr, u8, Mono)>,
+    /// How often another master has begun to advertise, and its last advert.
+    pub(super) other_masters: (u64, Option<Mono>),
     pub(super) conflicts: AddressConflicts,
     /// When to probe the addresses in `conflicts` again.
     pub(super) recheck_at: Mono,
@@ -107,6 +109,7 @@ impl Group {
             stance: Stance::default(),
             member_heard: None,
             neighbour: None,
+            other_masters: (0, None),
             conflicts: AddressConflicts::default(),
             recheck_at: now,
             refused: None,

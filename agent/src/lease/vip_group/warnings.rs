@@ -3,6 +3,7 @@
 use std::fmt;
 
 use lvsmesh_core::failover::Rival;
+use lvsmesh_core::notify::hooks::Claim;
 use lvsmesh_core::packet::arp::Mac;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::foreign_master_coexistence::State;
@@ -51,6 +52,12 @@ impl Group {
         outlook.faults.extend(self.oddities.lines(now, &self.vip.name));
         outlook.faults.extend(self.standing(now));
         self.describe_fallback(now, outlook);
+        let claim = match (self.is_attached(), self.is_checking()) {
+            (true, _) => Claim::Held(self.other_masters.0),
+            (false, true) => Claim::Pending,
+            (false, false) => Claim::Released,
+        };
+        outlook.claims.insert(self.vip.name.clone(), claim);
         outlook.rival = outlook.rival.max(self.rival(now));
         outlook.yielding |= self.coexist.state() == State::Yielding;
         outlook.hears_member |= self.member_heard.is_some_and(|at| self.is_recent(now, at));
