@@ -202,10 +202,10 @@ fn each_rule_of_availability_is_missed_when_it_is_broken() {
     let (served, dark) = ("would serve better", "could be served");
     let rules = [
         (Broken::Serving, "ignores its health check", 2),
-        (Broken::Comparison, served, 3),
-        (Broken::Containment, served, 7),
-        (Broken::Recovery, served, 100),
-        (Broken::Electability, dark, 16),
+        (Broken::Comparison, served, 5),
+        (Broken::Containment, served, 15),
+        (Broken::Recovery, served, 106),
+        (Broken::Electability, dark, 90),
     ];
     for (rule, symptom, likely_seed) in rules {
         let shows = |seed: &u64| {

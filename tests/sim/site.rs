@@ -249,6 +249,10 @@ impl Site {
         let renewed =
             |node: &usize| self.is_managed(*node) && self.is_majority(|it| self.is_managed(it));
         let kept = before.holder.filter(renewed).filter(|holder| self.merit(*holder).0);
+        // Under a lease the groups stay together, so none is left with a director that is worse than the holder.
+        let outranked = |node: usize| {
+            now.holder.is_some_and(|holder| self.quality(holder) > self.quality(node))
+        };
         let owed = |network: &usize| match (kept, self.policy) {
             (Some(holder), _) => self.reaches_clients(holder, *network),
             (None, Policy::Strict) => false,
@@ -256,7 +260,7 @@ impl Site {
                 before.answering[*network].iter().any(|it| self.reaches_clients(*it, *network))
             }
             (None, Policy::Vrrp) => {
-                (0..self.directors).any(|it| self.reaches_clients(it, *network))
+                (0..self.directors).any(|it| self.reaches_clients(it, *network) && !outranked(it))
             }
         };
         let dark = (0..NETWORKS).filter(owed).find(|network| now.answering[*network].is_empty());

@@ -14,6 +14,7 @@ use lvsmesh_core::failover::{self, FleetView, Move, Progress, Route, Step};
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::model::{Member, NodeId};
 use lvsmesh_core::version::Feature;
+use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_proto::internal::v1::{AnnounceRequest, SelfResponse, SyncLogRequest};
 use tokio::sync::watch;
@@ -218,8 +219,9 @@ pub async fn before_stop(handover: &Handover, deadline: Instant) {
             let mut status = handover.fleet.raft.status.clone();
             // An error says that the raft thread is gone, and leads no more.
             drop(status.wait_for(|status| !status.leading).await);
-            let pair = status.borrow().voters.len() == 2;
-            if pair && held && successor.is_director() {
+            let voters = status.borrow().voters.clone();
+            let strict = failover::policy(&handover.fleet.applied(), &voters) == Policy::Strict;
+            if (voters.len() == 2 || !strict) && held && successor.is_director() {
                 until_serving(&handover.fleet, &successor).await;
             }
         }
@@ -229,7 +231,7 @@ pub async fn before_stop(handover: &Handover, deadline: Instant) {
     }
 }
 
-/// The other one of a pair needs this node's promise for its first lease. Once it has claimed, `no_quorum` lets it
+/// The successor may need this node's promise for its first lease. Once it has claimed, `no_quorum` lets it
 /// go on; before, it would have to wait for a promise and its probes.
 async fn until_serving(fleet: &FleetHandle, successor: &Member) {
     loop {

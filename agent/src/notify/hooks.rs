@@ -1,7 +1,8 @@
 //! Tells this machine's programs when it takes or gives up a VIP group, and if they want to hear it, when a service's pool loses or regains its quorum and when
 //! a real server goes down or comes up: by running `notify.command`, as keepalived runs its `notify` scripts, and by lines in `notify.fifo`.
 //!
-//! *In*: the claims, the applied state, and the reconciler's last report. *Out*: one run or line after the other, in the order of events.
+//! *In*: the claims, the applied state, and the reconciler's last report.
+//! *Out*: one run or line after the other, in the order of events.
 //! [`lvsmesh_core::notify::hooks`] says what comes next.
 
 mod fifo;

@@ -231,7 +231,8 @@ impl Controller {
         let worse = |holder: &NodeView| {
             view.deficit(own, holder).is_some_and(|it| it.criterion <= Criterion::Weights)
         };
-        own.fitness.programs != Programs::Unknown
+        own.ineligible.is_none()
+            && own.fitness.programs != Programs::Unknown
             && now.since(self.recovered) >= PREEMPT_DELAY
             && !view.holders().any(|(_, holder)| worse(holder))
     }

@@ -87,7 +87,11 @@ impl FleetView {
         if after.ranked().is_empty() {
             return Some(Outage::NoSuccessor);
         }
-        let successors = after.candidates().filter(|(other, _)| *other != id);
+        // With more than two voters, a standby waits for an election before it takes over without one.
+        let waits = loss == Loss::Stop && self.voters.len() > 2 && holder.hold == Hold::Leased;
+        let successors = after
+            .candidates()
+            .filter(|(other, _)| *other != id && (!waits || self.is_electable(*other)));
         successors
             .map(|(_, node)| self.shortfall(node, holder, loss))
             .min()

@@ -68,6 +68,15 @@ fn a_flawless_holder_hands_over_to_a_standby_with_a_raised_weight() {
 }
 
 #[test]
+fn a_stopping_director_does_not_preempt_its_successor() {
+    let preempts = |fault: Fault| first(&pair(fault, FAILING), |it| it.posture.preempts.is_some());
+    assert_eq!(
+        (preempts(HEALTHY), preempts(|node| node.ineligible = Some("stopping".into()))),
+        (Some(2000), None)
+    );
+}
+
+#[test]
 fn a_log_lags_after_three_seconds() {
     assert_eq!(first(&pair(HEALTHY, |node| node.commit = 9), |it| it.lagging), Some(3000));
     assert_eq!(first(&pair(|node| node.commit = 9, HEALTHY), |it| it.lagging), None);

@@ -511,8 +511,12 @@ impl Fallback {
             // RFC 9568 §6.4.3: it gives way when it hears of this one.
             return Some(Effect::Reassert);
         }
-        if lower && self.is_probing(Attempt::Preempt) {
-            return None;
+        if self.is_probing(Attempt::Preempt) {
+            if lower {
+                return None;
+            }
+            // A better director was faster, which is no reason to back off.
+            self.attempt.0 = Attempt::NoQuorum;
         }
         let backs_off =
             self.attempt.0 == Attempt::Preempt && now.since(self.attempt.1) < 5 * PREEMPT_TIMEOUT;

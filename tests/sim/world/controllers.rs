@@ -42,6 +42,7 @@ pub(super) struct Failover {
     received: [Time; NETWORKS],
     called: [Time; NODES],
     disk_tested: Time,
+    pub(super) stopping: bool,
 }
 
 struct Moving {
@@ -64,6 +65,7 @@ impl Failover {
             received: [now; NETWORKS],
             called: [now; NODES],
             disk_tested: now,
+            stopping: false,
         }
     }
 }
@@ -169,12 +171,16 @@ impl World {
         {
             own.ineligible = Some(String::new());
         }
+        let eligible = own.ineligible.is_none();
+        if self.tasks(node).failover.stopping {
+            own.ineligible = Some(String::new());
+        }
         let others =
             self.tasks(node).failover.reports.iter().map(|(id, report)| (id, report.2.clone()));
         let nodes = others.chain([(id, own.clone())]).collect();
         let view = self.fleet_view(node, nodes);
         let decision = self.tasks(node).failover.controller.step(now, &view, local);
-        let (posture, eligible) = (decision.posture, own.ineligible.is_none());
+        let posture = decision.posture;
         if posture != self.tasks(node).failover.posture {
             self.note(node, || format!("{posture:?}"));
         }

@@ -226,6 +226,8 @@ impl World {
         self.note(node, || "stopping".to_owned());
         let (id, site, mut gap) = (self.machines[node].id, self.duties().site.clone(), 0);
         self.machines[node].agent.as_mut().expect("it runs").raft.stop_campaigning();
+        self.tasks(node).failover.stopping = true;
+        self.step_controller(node);
         if let Some(to) = self.status_view(node).best_other(id).filter(|_| self.raft(node).leading)
         {
             self.begin_handover(
@@ -233,7 +235,7 @@ impl World {
                 Handover::new(self.local(node), to, Route::Direct, site.voters).without_disk_test(),
             );
             gap += self.wait(4_000 * MS, |world| {
-                if site.voters == 2 {
+                if site.voters == 2 || site.policy != Policy::Strict {
                     world.claims(index(to), 0)
                 } else {
                     !world.raft(node).leading
