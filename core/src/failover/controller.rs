@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::posture::{Penalty, Posture};
+use super::reports::EXPIRY;
 use super::view::{FleetView, Hold, Move, NodeView, Route};
 use crate::director_ranking::{CONFIRM, Criterion, Damping, Fitness, Programs, Score};
 use crate::model::NodeId;
@@ -86,6 +87,8 @@ pub struct Controller {
     worse_since: Option<Mono>,
     recovered: Mono,
     outranked: Option<Mono>,
+    /// When this node last had the lease.
+    leased: Option<Mono>,
     /// When this node last held during an indirect move.
     vacated: Option<Mono>,
     /// A commit index that this node has not reached, and since when it is known.
@@ -106,6 +109,7 @@ impl Controller {
             worse_since: None,
             recovered: now,
             outranked: None,
+            leased: None,
             vacated: None,
             missing: None,
         }
@@ -121,6 +125,9 @@ impl Controller {
         let unknown = NodeView::default();
         let own = view.nodes.get(&self.own).unwrap_or(&unknown);
         self.record(now, view);
+        if own.hold == Hold::Leased {
+            self.leased = Some(now);
+        }
         let better = if own.hold == Hold::Leased { view.better_than(self.own) } else { None };
         let mut posture = Posture { preemptive: view.preemptive, ..Posture::default() };
         if view.preemptive && view.policy == Policy::Vrrp && view.directors.contains(&self.own) {
@@ -134,7 +141,7 @@ impl Controller {
             posture.defers = self.is_preempted(now, local.rival);
             let actual = Penalty::of(&own.fitness, local.deaf).max(self.penalty);
             posture.preempts = self.may_preempt(now, view, own).then_some(actual);
-            posture.takeover = self.takeovers(view, own, local.leader);
+            posture.takeover = self.takeovers(now, view, own, local.leader);
         }
         let start = self.plan_move(now, own, better);
         posture.defers |= own.hold != Hold::Leased
@@ -240,6 +247,7 @@ impl Controller {
     /// Whether this node may take each group, if nobody answers for it, although there is a leader.
     fn takeovers(
         &self,
+        now: Mono,
         view: &FleetView,
         own: &NodeView,
         leader: Option<NodeId>,
@@ -259,7 +267,9 @@ impl Controller {
         if holder.lowered && serves_less(holder, own) {
             return all(Takeover::Allowed);
         }
-        if holder.hold != Hold::Leased || holder.lowered {
+        // The report may be the last one of this node's predecessor.
+        let outdated = self.leased.is_some_and(|at| now.since(at) < EXPIRY);
+        if holder.hold != Hold::Leased || holder.lowered || outdated {
             return all(Takeover::IfAdvertsStop);
         }
         // Under a lease, the groups stay together.

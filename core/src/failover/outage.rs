@@ -87,11 +87,11 @@ impl FleetView {
         if after.ranked().is_empty() {
             return Some(Outage::NoSuccessor);
         }
-        // With more than two voters, a standby waits for an election before it takes over without one.
+        // With more than two voters, anything but a direct handover leaves a gap of seconds.
         let waits = loss == Loss::Stop && self.voters.len() > 2 && holder.hold == Hold::Leased;
-        let successors = after
-            .candidates()
-            .filter(|(other, _)| *other != id && (!waits || self.is_electable(*other)));
+        let is_ready = |other: NodeId| self.is_electable(other) && self.can_call(id, other);
+        let successors =
+            after.candidates().filter(|(other, _)| *other != id && (!waits || is_ready(*other)));
         successors
             .map(|(_, node)| self.shortfall(node, holder, loss))
             .min()

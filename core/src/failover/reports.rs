@@ -8,7 +8,7 @@ use crate::model::NodeId;
 use crate::time::Mono;
 
 /// Without a new report for this long, a node's fitness is unknown.
-const EXPIRY: Duration = Duration::from_secs(2);
+pub(super) const EXPIRY: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug)]
 struct Entry<T> {

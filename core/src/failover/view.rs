@@ -169,7 +169,7 @@ impl FleetView {
         works(one, other) && works(other, one)
     }
 
-    fn can_call(&self, one: NodeId, other: NodeId) -> bool {
+    pub(super) fn can_call(&self, one: NodeId, other: NodeId) -> bool {
         self.is_linked(one, other, |node| &node.unreachable)
     }
 

@@ -47,7 +47,7 @@ pub(super) struct Duties {
 pub(super) struct Tasks {
     pub(super) groups: [Group; NETWORKS],
     pub(super) failover: Failover,
-    look_at: Time,
+    pub(super) look_at: Time,
     journal: Journal,
     /// When a result was proposed that is not committed yet.
     proposed: Option<Time>,

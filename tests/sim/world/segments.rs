@@ -97,6 +97,7 @@ impl World {
             |other: usize| other == node || lease.has_promised(self.machines[other].id, now);
         let alone =
             duties.site.policy == Policy::Strict || (0..duties.site.directors).all(promised);
+        self.tasks(node).look_at = 0;
         for network in 0..NETWORKS {
             let group = self.group(node, network);
             if group.fallback.is_master() {
@@ -111,6 +112,7 @@ impl World {
 
     pub(super) fn lease_lost(&mut self, node: usize, why: Loss) {
         for network in 0..if self.duties.is_some() { NETWORKS } else { 0 } {
+            self.tasks(node).look_at = 0;
             let claimed = self.group(node, network).claims(true);
             self.step_leased(node, network, leased::Input::Lost);
             if claimed && why == Loss::Expired {
