@@ -133,7 +133,7 @@ fn notices_follow_the_addresses_and_routes_through_restarts_and_a_split() {
             "web",
             &["web BACKUP 0", "web MASTER 2", "web MASTER 2", "web BACKUP 0"].map(String::from)
                 [..count],
-        )
+        );
     };
     cluster.restart_with(LVS_1.0, "");
     expect(1);
