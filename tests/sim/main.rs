@@ -40,8 +40,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use lvsmesh_core::lease::Faults;
+use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_tests::split_brain::MARKER;
 use node::Forgets;
+use site::{Accident, DiskFault, Site};
 use world::{Broken, MS, Plan, Summary, Violation, liveness, pairs, restores, run};
 
 /// What a test run goes through.
@@ -184,7 +186,7 @@ fn under_lasting_accidents_the_best_director_serves_and_the_vips_come_to_rest() 
     let mut times: Vec<_> = seeds
         .take(1000)
         .flat_map(|seed| {
-            liveness::run(Plan { trace, ..plan(seed) }, None).unwrap_or_else(|violation| {
+            liveness::run(Plan { trace, ..plan(seed) }).unwrap_or_else(|violation| {
                 panic!("seed {seed}: {violation}\nto see it again: LVSMESH_SEED={seed} cargo test -p lvsmesh-tests --test sim lasting -- --nocapture")
             })
         })
@@ -200,22 +202,27 @@ fn under_lasting_accidents_the_best_director_serves_and_the_vips_come_to_rest() 
 #[test]
 fn each_rule_of_availability_is_missed_when_it_is_broken() {
     let (served, dark) = ("would serve better", "could be served");
-    let rules = [
-        (Broken::Serving, "ignores its health check", 2),
-        (Broken::Comparison, served, 5),
-        (Broken::Containment, served, 15),
-        (Broken::Recovery, served, 106),
-        (Broken::Electability, dark, 90),
+    let fails = |node: usize| Accident::Program { node };
+    let unplugged = |node: usize| Accident::NoCarrier { node, network: 1 };
+    let [full, frozen] =
+        [DiskFault::Full, DiskFault::Frozen].map(|fault| Accident::Disk { node: 1, fault });
+    let rules: [(Broken, &str, &[&[Accident]]); 5] = [
+        (Broken::Serving, "ignores its health check", &[&[frozen]]),
+        (Broken::Comparison, served, &[&[fails(0), fails(1)]]),
+        (Broken::Containment, served, &[&[unplugged(0), unplugged(1)]]),
+        (Broken::Recovery, served, &[&[full], &[fails(0)]]),
+        (Broken::Electability, dark, &[&[frozen, unplugged(0)]]),
     ];
-    for (rule, symptom, likely_seed) in rules {
-        let shows = |seed: &u64| {
-            liveness::run(plan(*seed), Some(rule)).is_err_and(|it| it.to_string().contains(symptom))
+    let pair = Site { directors: 2, voters: 2, policy: Policy::Strict, accidents: [].into() };
+    for (rule, symptom, steps) in rules {
+        let run = |seed: u64, broken: Option<Broken>| {
+            liveness::run_steps(plan(seed), &pair, steps, broken)
         };
-        let seed = search_from(likely_seed)
-            .find(shows)
-            .unwrap_or_else(|| panic!("{rule:?}: no seed noticed"));
-        println!("{rule:?}: seed {seed}");
-        assert!(liveness::run(plan(seed), None).is_ok(), "seed {seed} fails with all rules too");
+        let shows =
+            |seed: &u64| run(*seed, Some(rule)).is_err_and(|it| it.to_string().contains(symptom));
+        // The seed decides which director holds first.
+        let seed = (0..20).find(shows).unwrap_or_else(|| panic!("{rule:?}: no seed noticed"));
+        assert_eq!(run(seed, None), Ok(()), "{rule:?}: seed {seed} fails with all rules too");
     }
 }
 

@@ -23,10 +23,27 @@ const MOST_CLAIMS: u64 = 4;
 pub(super) const POLL: Time = 10 * MS;
 
 /// Runs a seed. Returns how long each step took until the fleet served as it should.
-pub(crate) fn run(plan: Plan, broken: Option<Broken>) -> Result<Vec<Time>, Violation> {
+pub(crate) fn run(plan: Plan) -> Result<Vec<Time>, Violation> {
     let mut world = World::new(plan);
-    let result = world.endure(broken);
+    let result = world.endure();
     result.map_err(|Violation(what)| Violation(format!("after {} ms: {what}", world.now / MS)))
+}
+
+/// Runs given steps instead of random ones. Each step lists all accidents that last during it.
+pub(crate) fn run_steps(
+    plan: Plan,
+    site: &Site,
+    steps: &[&[Accident]],
+    broken: Option<Broken>,
+) -> Result<(), Violation> {
+    let mut world = World::new(plan);
+    world.set_up(site.clone(), broken)?;
+    let (mut service, _) = world.recover(&Service::default(), QUIET / 6)?;
+    for step in steps {
+        world.suffer(Site { accidents: step.iter().copied().collect(), ..site.clone() })?;
+        (service, _) = world.recover(&service, QUIET)?;
+    }
+    Ok(())
 }
 
 impl World {
@@ -50,9 +67,9 @@ impl World {
         Ok(())
     }
 
-    fn endure(&mut self, broken: Option<Broken>) -> Result<Vec<Time>, Violation> {
+    fn endure(&mut self) -> Result<Vec<Time>, Violation> {
         let site = Site::draw(&mut self.rng);
-        self.set_up(site, broken)?;
+        self.set_up(site, None)?;
         let (mut service, _) = self.recover(&Service::default(), QUIET / 6)?;
         let mut times = Vec::new();
         for _ in 0..STEPS {
