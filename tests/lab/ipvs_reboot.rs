@@ -1,5 +1,7 @@
 //! Real servers are drained, rebooted and lost behind two directors that serve nothing themselves, while the VIPs move.
 
+use std::iter::repeat_with;
+use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -145,10 +147,17 @@ fn a_change_that_drains_first_is_whole_and_loses_no_request_though_its_leaders_a
     let file = file.to_string_lossy().into_owned();
     let apply =
         ["apply", "-f", &file, "--drain", "2m", "--confirm-within", "1h", "--timeout", "1m"];
+    // Without open connections the drain takes two seconds, which polling can miss.
+    let connect = || TcpStream::connect(PAGE).expect("the service is up");
+    let open: Vec<TcpStream> =
+        fleet.client().namespace.inside(|| repeat_with(connect).take(8).collect());
     let applied = std::thread::scope(|scope| {
         let applied = scope.spawn(|| ctl.run(&apply));
-        fleet.until("it drains", Duration::from_secs(60), |status| status.revision == 2);
+        let status =
+            fleet.until("it drains", Duration::from_secs(60), |status| status.revision > 1);
+        assert_eq!(status.revision, 2, "the drain did not wait for open connections");
         fleet.kill(LVS_1.0);
+        drop(open);
         applied.join().expect("lvsctl has run")
     });
     let said = applied.succeeded();

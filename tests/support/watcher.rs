@@ -146,6 +146,23 @@ impl Watcher {
         Story { claims: claims.collect(), datagrams }
     }
 
+    /// Whether no machine claims the address for that long. On a busy machine the capture lags, which looks like
+    /// silence, so this also waits until it has read a request that was sent afterwards.
+    #[must_use]
+    pub fn is_silent_for(&self, span: Duration) -> bool {
+        let start = self.mark();
+        std::thread::sleep(span);
+        let end = self.mark();
+        let is_later = |seen: &Seen| {
+            matches!(seen.frame, Frame::Arp { sender: ASKER, asker: [_, _, number @ ..], .. }
+                if !end.follows(u32::from_be_bytes(number)))
+        };
+        pace::eventually("the capture catches up", Duration::from_secs(20), || {
+            self.capture.after(end.frames).iter().any(is_later).then_some(())
+        });
+        self.since(start).claims.is_empty()
+    }
+
     /// How many questions were asked since then: by ARP, and by datagram.
     #[must_use]
     pub fn asked_since(&self, mark: Mark) -> (u32, u64) {

@@ -71,9 +71,7 @@ impl Site {
     /// Nobody says that it has the VIP, and nobody comes to. A client that still knows where it was is served there on, which loses less.
     fn dark(&self) {
         eventually("the VIPs go down", Duration::from_secs(20), || {
-            let mark = self.watcher.mark();
-            sleep(Duration::from_millis(300));
-            self.watcher.since(mark).claims.is_empty().then_some(())
+            self.watcher.is_silent_for(Duration::from_secs(1)).then_some(())
         });
         let mark = self.watcher.mark();
         sleep(scaled(LONG_ENOUGH));
