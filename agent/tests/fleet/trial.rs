@@ -181,7 +181,9 @@ async fn a_change_on_trial_is_whole_whenever_its_leader_is_killed() {
     let leads = leader(&three).await;
     // Until it has heard from everybody, it does not know that all can read such changes.
     let known = async || directors[leads].control().version(VersionRequest {}).await.unwrap();
+    let started = std::time::Instant::now();
     while !known().await.into_inner().remembers_requests {
+        assert!(started.elapsed() < PATIENCE, "{}", directors[leads].log());
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     three.control().apply(apply(1, None)).await.unwrap();
