@@ -19,6 +19,9 @@ use crate::config::Config;
 use crate::doctor::{listen_addresses, read};
 use crate::node::identity::IdentityError;
 
+/// The node name of a machine without a usable configuration.
+const UNNAMED: &str = "this";
+
 /// A machine that was examined.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Examined {
@@ -36,7 +39,10 @@ pub async fn examine(path: &Path, said: &MachineOptions) -> Examined {
         Err(error) => {
             findings.push(refusal(Check::Configuration, &error, error.hint()));
             // Defaults would contradict the data directory of a configured machine.
-            stand_in(said).filter(|_| !path.exists())
+            if path.exists() {
+                return Examined { node: UNNAMED.to_owned(), findings };
+            }
+            stand_in(said)
         }
     };
     let Some(config) = config else {
@@ -94,7 +100,7 @@ fn refusal(check: Check, error: &dyn Error, hint: Option<String>) -> Finding {
 /// What a machine is by default, where it has no configuration and none can be derived.
 fn stand_in(said: &MachineOptions) -> Option<Config> {
     let said = MachineOptions {
-        name: Some("this".to_owned()),
+        name: Some(UNNAMED.to_owned()),
         address: Some(IpAddr::V4(Ipv4Addr::LOCALHOST)),
         ..said.clone()
     };
@@ -110,6 +116,6 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "oops\n").unwrap();
         let Examined { node, findings } = examine(file.path(), &MachineOptions::default()).await;
-        assert_eq!((node.as_str(), findings.len()), ("this machine", 1), "{findings:?}");
+        assert_eq!((node.as_str(), findings.len()), ("this", 1), "{findings:?}");
     }
 }
