@@ -96,8 +96,9 @@ fn a_keepalived_pair_and_a_consul_become_a_fleet_with_dashboards() {
     let [ca, cert, key] = ["ca", "cert", "key"]
         .map(|name| site.machine(LVS_1.0).file(&format!("/root/lvsmesh/{name}.pem")));
     let prometheus = Prometheus::start(&site.lab, outside, &Files { ca, cert, key });
-    // This fleet has no sorry pool.
-    let queries = Prometheus::queries().into_iter().filter(|query| !query.contains("sorry"));
+    // This fleet has no sorry pool and tracks nothing.
+    let applies = |query: &String| !query.contains("sorry") && !query.contains("lvsmesh_track_");
+    let queries = Prometheus::queries().into_iter().filter(applies);
     for query in
         queries.chain(["sum(up) == 3", "lvsmesh_service_connections_total > 0"].map(Into::into))
     {

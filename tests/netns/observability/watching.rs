@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use lvsmesh_tests::document::{Document, LVS_1};
+use lvsmesh_tests::document::{Document, LVS_1, LVS_2};
 use lvsmesh_tests::peers::Prometheus;
 use lvsmesh_tests::pki::Files;
 use lvsmesh_tests::{Fleet, eventually};
@@ -39,7 +39,9 @@ fn every_query_of_the_alerts_and_the_dashboard_finds_data() {
     let checked = checked.expect("prometheus is installed");
     assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stderr));
 
-    let fleet = Fleet::start();
+    let mut fleet = Fleet::start();
+    fleet.agent(LVS_2.0).configure("[track]\nuser = 'root'\ncommands.proxy = ['/bin/true']\n");
+    fleet.agent_mut(LVS_2.0).restart();
     // Nobody listens there.
     let rest = "pools: [{ name: web, real_servers: [{ address: 192.168.3.10, port: 81 }], check: { kind: tcp, interval: 500ms, retries: 0 } }]\n";
     fleet.apply(&Document { rest: rest.to_owned(), ..Document::vip_alone() });
