@@ -12,7 +12,7 @@ pub enum Signal {
 
 impl Signal {
     /// As it stands in the names of environment variables.
-    const fn word(self) -> &'static str {
+    pub(super) const fn word(self) -> &'static str {
         match self {
             Self::Traces => "TRACES",
             Self::Metrics => "METRICS",

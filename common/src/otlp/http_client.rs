@@ -7,7 +7,7 @@ use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
 use opentelemetry_http::hyper::HyperClient;
 use opentelemetry_http::{Bytes, HttpClient, HttpError};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
 use tokio::runtime::Handle;
 
 #[derive(Clone, Debug)]
@@ -18,8 +18,7 @@ pub(super) struct Client {
 
 impl Client {
     /// To be called inside the runtime.
-    pub(super) fn new(authorities: RootCertStore, timeout: Duration) -> Self {
-        let tls = ClientConfig::builder().with_root_certificates(authorities).with_no_client_auth();
+    pub(super) fn new(tls: ClientConfig, timeout: Duration) -> Self {
         let connector =
             HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1();
         let client = HyperClient::new(connector.build(), timeout, None);

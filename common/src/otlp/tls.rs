@@ -1,0 +1,104 @@
+//! The certificates for a collector, from `OTEL_EXPORTER_OTLP_…`.
+
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, RootCertStore};
+use tonic::transport::{ClientTlsConfig, Identity};
+
+use super::Signal;
+
+pub(super) struct Tls {
+    roots: RootCertStore,
+    /// A client certificate and its key, as PEM.
+    identity: Option<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Tls {
+    /// A variable for that signal overrides the general one. Without a CA file, the system's CAs are trusted.
+    pub(super) fn read(
+        endpoint: &str,
+        signal: Signal,
+        environment: impl Fn(&str) -> Option<String>,
+    ) -> Result<Self, String> {
+        let mut tls = Self { roots: RootCertStore::empty(), identity: None };
+        if !endpoint.trim_start().to_ascii_lowercase().starts_with("https:") {
+            return Ok(tls);
+        }
+        let file = |key: &str| {
+            let names = [
+                format!("OTEL_EXPORTER_OTLP_{}_{key}", signal.word()),
+                format!("OTEL_EXPORTER_OTLP_{key}"),
+            ];
+            let found = names
+                .iter()
+                .find_map(|name| Some((name, environment(name).filter(|it| !it.is_empty())?)));
+            found
+                .map(|(name, path)| {
+                    std::fs::read(&path).map_err(|error| format!("{name}={path}: {error}"))
+                })
+                .transpose()
+        };
+        let system = || rustls_native_certs::load_native_certs().certs;
+        tls.roots.add_parsable_certificates(
+            file("CERTIFICATE")?.map_or_else(system, |pem| certificates(&pem)),
+        );
+        let (certificate, key) = (file("CLIENT_CERTIFICATE")?, file("CLIENT_KEY")?);
+        if certificate.is_some() != key.is_some() {
+            return Err("OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and OTEL_EXPORTER_OTLP_CLIENT_KEY need each other".into());
+        }
+        Ok(Self { identity: certificate.zip(key), ..tls })
+    }
+
+    pub(super) fn for_grpc(self) -> ClientTlsConfig {
+        let config = ClientTlsConfig::new().trust_anchors(self.roots.roots);
+        match self.identity {
+            Some((certificate, key)) => config.identity(Identity::from_pem(certificate, key)),
+            None => config,
+        }
+    }
+
+    pub(super) fn for_http(self) -> Result<ClientConfig, String> {
+        let builder = ClientConfig::builder().with_root_certificates(self.roots);
+        let Some((certificate, key)) = self.identity else {
+            return Ok(builder.with_no_client_auth());
+        };
+        let key = PrivateKeyDer::from_pem_slice(&key)
+            .map_err(|error| format!("invalid client key: {error}"))?;
+        let config = builder.with_client_auth_cert(certificates(&certificate), key);
+        config.map_err(|error| format!("invalid client certificate: {error}"))
+    }
+}
+
+fn certificates(pem: &[u8]) -> Vec<CertificateDer<'static>> {
+    CertificateDer::pem_slice_iter(pem).flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_variables_of_one_signal_override_the_general_ones() {
+        let environment = |name: &str| match name.strip_prefix("OTEL_EXPORTER_OTLP_")? {
+            "CERTIFICATE" => Some("/missing".to_owned()),
+            "METRICS_CERTIFICATE"
+            | "METRICS_CLIENT_KEY"
+            | "LOGS_CERTIFICATE"
+            | "CLIENT_CERTIFICATE" => {
+                Some(concat!(env!("CARGO_MANIFEST_DIR"), "/src/otlp/test-ca.pem").to_owned())
+            }
+            _ => None,
+        };
+        let read = |signal: Signal| Tls::read("https://otlp", signal, environment);
+        assert_eq!(read(Signal::Metrics).unwrap().roots.len(), 1);
+        assert!(
+            read(Signal::Metrics)
+                .unwrap()
+                .for_http()
+                .unwrap_err()
+                .starts_with("invalid client key")
+        );
+        assert!(read(Signal::Logs).is_err_and(|why| why.contains("need each other")));
+        assert!(read(Signal::Traces).is_err_and(|why| why.contains("CERTIFICATE=/missing")));
+    }
+}
