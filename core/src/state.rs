@@ -2,6 +2,7 @@
 //!
 //! *In*: committed commands, in the log's order. *Out*: the same state on every node, and the answer that the proposer gets.
 
+mod active_alerts;
 mod apply;
 mod audit_log;
 mod change_confirmation;

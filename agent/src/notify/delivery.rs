@@ -8,16 +8,17 @@ use std::time::Duration;
 
 use lvsmesh_core::command::Command;
 use lvsmesh_core::events::Fact;
-use lvsmesh_core::model::{Mail, Notifications, Webhook, redacted};
+use lvsmesh_core::model::{Mail, Notifications, Webhook, WebhookFormat, redacted};
 use lvsmesh_core::notify::batching::{BatchAction, BatchTiming, Batcher};
 use lvsmesh_core::state::State;
-use lvsmesh_kernel::clock::raw_now;
+use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::sleep;
+use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::message::{Delivery, Message};
+use super::webhook::alertmanager::{Firing, RESEND};
 use super::{mail, webhook};
 use crate::external_clients::delivery_failures::{ClearOnDrop, DeliveryFailures};
 use crate::external_clients::secret_files::Secrets;
@@ -104,6 +105,7 @@ impl Target {
     const fn patience(&self) -> BatchTiming {
         match self {
             Self::Mail(_) => BatchTiming::MAIL,
+            Self::Webhook(Webhook { format: WebhookFormat::Dingtalk, .. }) => BatchTiming::DINGTALK,
             Self::Webhook(_) => BatchTiming::WEBHOOK,
         }
     }
@@ -130,6 +132,8 @@ impl<P: Proposer> TargetSender<P> {
     /// Returns when the state will never change again.
     async fn run(&self, mut state: watch::Receiver<Applied>) {
         let mut rhythm = Batcher::new(self.target.patience());
+        let (mut firing, mut resends) = (Firing::default(), interval(RESEND));
+        resends.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let now = state.borrow_and_update().state.clone();
             let turn = self.turn(&mut rhythm, &now);
@@ -138,12 +142,35 @@ impl<P: Proposer> TargetSender<P> {
                 BatchAction::Until(moment) => moment.remaining(raw_now()),
                 BatchAction::Send(upto) => {
                     self.send(&mut rhythm, &now, upto).await;
+                    resends.reset_immediately();
                     continue;
                 }
             };
             tokio::select! {
                 changed = state.changed() => if changed.is_err() { return },
                 () = sleep(until) => {}
+                _ = resends.tick() => self.resend_alerts(&mut firing, &now).await,
+            }
+        }
+    }
+
+    async fn resend_alerts(&self, firing: &mut Firing, state: &State) {
+        let Target::Webhook(hook @ Webhook { format: WebhookFormat::Alertmanager, .. }) =
+            &self.target
+        else {
+            return;
+        };
+        let alerts = firing.refresh(state.fleet(), &state.active_alerts(), unix_ms());
+        match webhook::post(&self.secrets, hook, &alerts.into()).await {
+            Ok(Delivery::Taken) => self.undelivered.delivered(&self.name),
+            Ok(Delivery::Rejected(reason)) | Err(reason) => {
+                if self.undelivered.failed(&self.name, &reason) {
+                    tracing::warn!(
+                        target = redacted(&self.name),
+                        reason,
+                        "cannot send the active alerts, retrying"
+                    );
+                }
             }
         }
     }

@@ -1,6 +1,6 @@
 //! By HTTP: a POST of JSON.
 
-mod alertmanager;
+pub(super) mod alertmanager;
 mod format;
 
 use std::time::Duration;
@@ -28,6 +28,23 @@ pub(crate) async fn send(
     hook: &Webhook,
     message: &Message,
 ) -> Result<Delivery, String> {
+    let send = async |size: Size| post(secrets, hook, &body(hook.format, message, size)).await;
+    if send(Size::Whole).await? == Delivery::Taken {
+        return Ok(Delivery::Taken);
+    }
+    Ok(match send(Size::Short).await? {
+        Delivery::Taken => Delivery::Taken,
+        Delivery::Rejected(why) => Delivery::Rejected(format!(
+            "{why}; a shortened message was also rejected, and was dropped"
+        )),
+    })
+}
+
+pub(super) async fn post(
+    secrets: &Secrets,
+    hook: &Webhook,
+    body: &Value,
+) -> Result<Delivery, String> {
     let Webhook { url, token_file, verify, tls, format } = hook;
     let url = match url {
         WebhookUrl::Inline(url) => Secret::from(url),
@@ -39,20 +56,8 @@ pub(crate) async fn send(
     };
     let request = Request::with_files(url, token_file.as_deref(), (tls, *verify), secrets)?;
     let read: usize = if *format == WebhookFormat::Dingtalk { 4096 } else { 0 };
-    let post = async |size| {
-        let request = request.clone().post(body(*format, message, size).to_string());
-        let answer = timeout(PATIENCE, request.answer(read)).await;
-        outcome(&answer.map_err(|_| format!("no response within {PATIENCE:?}"))??)
-    };
-    if post(Size::Whole).await? == Delivery::Taken {
-        return Ok(Delivery::Taken);
-    }
-    Ok(match post(Size::Short).await? {
-        Delivery::Taken => Delivery::Taken,
-        Delivery::Rejected(why) => Delivery::Rejected(format!(
-            "{why}; a shortened message was also rejected, and was dropped"
-        )),
-    })
+    let answer = timeout(PATIENCE, request.post(body.to_string()).answer(read)).await;
+    outcome(&answer.map_err(|_| format!("no response within {PATIENCE:?}"))??)
 }
 
 /// Rejected: the same message would always get this answer. Other 4xx answers are about the URL or the token, which can be put right.

@@ -32,6 +32,9 @@ impl BatchTiming {
         longest: Duration::from_secs(5),
         apart: Duration::from_secs(2),
     };
+
+    /// `DingTalk` blocks a robot for ten minutes after 20 messages in a minute. A rejected message is posted twice.
+    pub const DINGTALK: Self = Self { apart: Duration::from_secs(7), ..Self::WEBHOOK };
 }
 
 /// After the first failure; doubled after each further one.

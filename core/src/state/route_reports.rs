@@ -115,7 +115,7 @@ fn changes<'a>(
     })
 }
 
-const fn kind(announcement: Announcement) -> Kind {
+pub(super) const fn kind(announcement: Announcement) -> Kind {
     match announcement {
         Announcement::Ready => Kind::RouteReady,
         Announcement::Spare => Kind::RouteSpare,

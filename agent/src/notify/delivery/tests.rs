@@ -210,3 +210,16 @@ async fn a_url_is_read_from_its_file_for_each_post_and_is_in_no_error() {
             .contains("not in the secrets directory")
     );
 }
+
+#[test]
+fn dingtalk_gets_fewer_than_twenty_messages_a_minute() {
+    let url = WebhookUrl::File("url".into());
+    let hook = Webhook {
+        url,
+        format: WebhookFormat::Dingtalk,
+        token_file: None,
+        verify: true,
+        tls: Default::default(),
+    };
+    assert!(Target::Webhook(hook).patience().apart > Duration::from_secs(3));
+}

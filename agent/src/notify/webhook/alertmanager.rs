@@ -1,13 +1,38 @@
 //! Events as alerts for Alertmanager's `/api/v2/alerts`. A recovery resolves the alert of its failure.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use lvsmesh_core::events::{Event, Kind};
 use lvsmesh_core::model::text;
 use serde_json::{Value, json};
 
-/// An alert is sent once, so it has to say how long it fires if no recovery comes, as for a real server that is removed while it is down.
-const UNRESOLVED_MS: u64 = 24 * 3600 * 1000;
+/// Between two posts of the active alerts. Alertmanager keeps none over a restart.
+pub(crate) const RESEND: Duration = Duration::from_secs(30);
+/// An alert that is not sent again expires after this time.
+const LIFETIME_MS: u64 = 180_000;
+
+/// The alerts that one Alertmanager was last sent, by their labels.
+#[derive(Debug, Default)]
+pub(crate) struct Firing(BTreeMap<String, Value>);
+
+impl Firing {
+    /// The `active` alerts, and the end of those that are gone, even without a recovery event.
+    pub(crate) fn refresh(&mut self, fleet: &str, active: &[Event], now_ms: u64) -> Vec<Value> {
+        let now = json!(text::time(now_ms));
+        let firing =
+            alerts(fleet, active, now_ms).into_iter().filter(|it| it.get("startsAt").is_some());
+        let mut all = std::mem::replace(
+            &mut self.0,
+            firing.map(|it| (it["labels"].to_string(), it)).collect(),
+        );
+        for alert in all.values_mut() {
+            *alert = json!({ "labels": alert["labels"], "annotations": alert["annotations"], "endsAt": now });
+        }
+        all.extend(self.0.clone());
+        all.into_values().collect()
+    }
+}
 
 /// What an event does to an alert.
 #[derive(Clone, Copy)]
@@ -18,7 +43,7 @@ enum Effect {
     Passes,
 }
 
-pub(super) fn alerts(fleet: &str, events: &[Event]) -> Value {
+pub(super) fn alerts(fleet: &str, events: &[Event], now_ms: u64) -> Vec<Value> {
     // Of alerts with the same labels the last counts.
     let mut alerts = BTreeMap::new();
     // Routed groups that fail together may recover one by one.
@@ -49,11 +74,15 @@ pub(super) fn alerts(fleet: &str, events: &[Event]) -> Value {
             }
             let mut alert =
                 json!({ "labels": labels, "annotations": { "summary": event.to_string() } });
-            let at = json!(text::time(event.unix_ms));
+            let at = json!(text::time(if event.unix_ms == 0 {
+                now_ms
+            } else {
+                event.unix_ms.min(now_ms)
+            }));
             match effect {
                 Effect::Fires => {
                     (alert["startsAt"], alert["endsAt"]) =
-                        (at, json!(text::time(event.unix_ms.saturating_add(UNRESOLVED_MS))));
+                        (at, json!(text::time(now_ms + LIFETIME_MS)));
                 }
                 Effect::Resolves => alert["endsAt"] = at,
                 Effect::Passes => alert["startsAt"] = at,

@@ -1,6 +1,7 @@
 //! A message as each kind of receiver expects it. No receiver takes any of its text for markup.
 
 use lvsmesh_core::model::WebhookFormat;
+use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use serde_json::{Value, json};
 
@@ -64,7 +65,7 @@ pub(super) fn body(format: WebhookFormat, message: &Message, size: Size) -> Valu
             let card = json!({ "type": "AdaptiveCard", "version": "1.2", "body": [block(subject, "bolder"), block(&chat, "default")] });
             json!({ "type": "message", "attachments": [{ "contentType": "application/vnd.microsoft.card.adaptive", "content": card }] })
         }
-        WebhookFormat::Alertmanager => alerts(&message.fleet, &message.events),
+        WebhookFormat::Alertmanager => alerts(&message.fleet, &message.events, unix_ms()).into(),
     }
 }
 
