@@ -9,6 +9,7 @@ mod preflight;
 mod reload;
 mod systemd;
 mod tasks;
+mod unit_socket;
 mod web_ui;
 mod wiring;
 
@@ -21,7 +22,8 @@ use std::time::Duration;
 use lvsmesh_core::model::{Member, Role};
 use lvsmesh_kernel::Linux;
 use sd_notify::NotifyState;
-use tokio::sync::watch;
+use tokio::signal::unix::Signal;
+use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -32,6 +34,7 @@ use preflight::{make_run_dir, warn_without_ipvs};
 use reload::Reloader;
 use systemd::{Signals, notify, watchdog};
 use tasks::{Spawner, TaskExit, why_ended};
+pub use unit_socket::UnitRequest;
 use wiring::Wiring;
 
 use crate::api::Api;
@@ -50,6 +53,7 @@ use crate::fleet::removal_detection::{self, MembershipState};
 use crate::fleet::served_state::ServedState;
 use crate::fleet::status_report_store::StatusReports;
 use crate::fleet::timeouts::Timeouts;
+use crate::health::AllowedPrograms;
 use crate::health::track::results::Tracked;
 use crate::lease::{self, Demotion, LeaseThreadConfig, Order};
 use crate::metrics::endpoint::Endpoint;
@@ -61,6 +65,7 @@ use crate::raft::applied_index::AppliedIndex;
 use crate::raft::transport::Origin;
 use crate::raft::{self, RaftConfig, RaftError};
 use crate::reconcile::NodeReport;
+use crate::scripts::Runner;
 use crate::setup::bootstrap::{self, BootstrapError};
 use crate::setup::rejoin;
 use crate::status::local_node::LocalNode;
@@ -97,6 +102,7 @@ pub async fn run(
         credentials.check_fleet(&identity.fleet).map_err(BootstrapError::from)?;
     }
     let (hangups, mut stop) = Signals::register()?.split();
+    Runner::below(&config.run_dir).agent_started().await;
     let mut parts =
         Parts::start(&config, Arc::new(identity), credentials.clone(), keys, telemetry).await?;
     let fleet = &parts.handover.fleet;
@@ -108,16 +114,24 @@ pub async fn run(
         revision = fleet.raft.state.borrow().state.revision(),
         "ready"
     );
-    let log = telemetry.log();
-    let renewal = Reloader { path: path.to_owned(), config, credentials, log, said: None };
-    let renewal = renewal.run(hangups, parts.shutdown.clone());
-    Spawner(&mut parts.tasks).part("configuration reload", renewal);
+    let reloader = Reloader {
+        path: path.to_owned(),
+        config: parts.config.clone(),
+        programs: Arc::clone(&parts.programs),
+        observer: parts.handover.observer.clone(),
+        credentials,
+        log: telemetry.log(),
+        said: None,
+    };
+    parts.take_requests(&config, reloader, hangups);
     notify(&[NotifyState::Ready]);
     parts.run_until(stop.asked()).await
 }
 
 /// Everything that runs.
 struct Parts {
+    config: watch::Sender<Arc<Config>>,
+    programs: Arc<AllowedPrograms>,
     handover: Handover,
     /// Set before the handover, and `shutdown` after it.
     stopping: watch::Sender<bool>,
@@ -214,10 +228,12 @@ impl Parts {
 
         let serving = ServedState::new(raft.clone(), lease.tenure.clone());
         let (report, report_seen) = watch::channel(NodeReport::default());
+        let reloaded = watch::Sender::new(Arc::new(config.clone()));
         let local = Arc::new(LocalNode {
             identity: Arc::clone(&identity),
             incarnation,
             config: Arc::new(config.clone()),
+            reloaded: reloaded.subscribe(),
             differences: differences(config, member.as_ref()),
             raft: raft.clone(),
             serving: serving.clone(),
@@ -228,7 +244,7 @@ impl Parts {
             listeners: Listeners::default(),
             failback: FailbackHandle::default(),
             survival: watch::Sender::default(),
-            tracked: watch::Sender::new(Tracked::new(config.track.items.keys())),
+            tracked: watch::Sender::new(Tracked::initial(&config.track)),
             opinion: Arc::default(),
             remarks: SourceWarnings::default(),
             undelivered: DeliveryFailures::default(),
@@ -258,6 +274,8 @@ impl Parts {
 
         let wiring = Wiring::new(fleet, local, sessions, telemetry);
         let mut parts = Self {
+            config: reloaded,
+            programs: Arc::clone(&wiring.handles.programs),
             handover: wiring.handles.handover.clone(),
             stopping: watch::Sender::new(false),
             shutdown: wiring.handles.shutdown.clone(),
@@ -283,6 +301,30 @@ impl Parts {
         wiring.controllers(spawn, telemetry);
         wiring.servers(spawn, api, page, front, telemetry);
         Ok(parts)
+    }
+
+    /// Starts the task that serves SIGHUP and each [`UnitRequest`].
+    fn take_requests(&mut self, config: &Config, reloader: Reloader, hangups: Signal) {
+        let shared = (Arc::new(Mutex::new(reloader)), self.handover.clone(), self.stopping.clone());
+        let (reloads, shutdown) =
+            (reload::run(Arc::clone(&shared.0), hangups), self.shutdown.clone());
+        let requests = unit_socket::serve(&config.run_dir, move |request| {
+            let (reloader, handover, stopping) = shared.clone();
+            async move {
+                match request {
+                    UnitRequest::Reload => reloader.lock().await.reload().await?,
+                    UnitRequest::HandOver => {
+                        stopping.send_replace(true);
+                        handover.fleet.raft.stop_campaigning();
+                        vip_handover::before_stop(&handover, Instant::now() + HANDOVER).await;
+                    }
+                }
+                Ok(())
+            }
+        });
+        Spawner(&mut self.tasks).part("configuration reload", async move {
+            shutdown.run_until_cancelled(async { tokio::join!(reloads, requests) }).await;
+        });
     }
 
     /// Waits for `asked`, or for a part to fail, and takes everything down in reverse.

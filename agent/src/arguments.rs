@@ -58,6 +58,25 @@ pub enum Command {
         #[arg(long, value_name = "FILE", default_value = config::PATH)]
         config: PathBuf,
     },
+    /// Validate agent.toml and its scripts, and exit with 1 if there are errors.
+    CheckConfig {
+        /// The configuration file.
+        #[arg(long, value_name = "FILE", default_value = config::PATH)]
+        config: PathBuf,
+    },
+    /// Make the running agent apply agent.toml, and exit with 1 if it cannot. Used by `systemctl reload`.
+    Reload {
+        /// The configuration file.
+        #[arg(long, value_name = "FILE", default_value = config::PATH)]
+        config: PathBuf,
+    },
+    /// Move the VIPs off this machine until its agent restarts. Used by `lvs-handover.service` at shutdown.
+    #[command(hide = true)]
+    HandOver {
+        /// The configuration file.
+        #[arg(long, value_name = "FILE", default_value = config::PATH)]
+        config: PathBuf,
+    },
     /// List the scripts of agent.toml that the script runner would refuse, and exit with 1 if there are any.
     CheckScripts {
         /// The configuration file.

@@ -26,14 +26,14 @@ use lvsmesh_core::model::{NodeName, Role, text as words};
 
 pub use check_programs::Checks;
 pub use lease_timing::Beat;
-pub use notify::NotifyScript;
+pub use notify::{Ensure, NotifyScript};
 pub use routing_daemon::RoutingDaemon;
 pub use script::Script;
 pub use telemetry::{LogFormat, Telemetry};
 pub use toml_reader::Fault;
 use toml_reader::{Section, boolean, text};
 pub use track::{Process, Target, Track, Tracker};
-use value_parsers::{absolute, command, list, name};
+use value_parsers::{absolute, command, duration_from, list, name};
 pub use web_ui::PageNames;
 
 /// The commented file that `--print-default-config` prints.
@@ -96,6 +96,8 @@ pub struct Config {
     pub notify_fifo: Option<PathBuf>,
     /// Scripts for single VIP groups, services and real servers, by name.
     pub notify_scripts: BTreeMap<String, NotifyScript>,
+    /// How long one of them may delay the scripts of the next state.
+    pub notify_wait: Duration,
     /// By VIP group, the name that all of these are told in its place.
     pub notify_instances: BTreeMap<String, String>,
     /// Programs that may say whether a real server is well.
@@ -300,6 +302,7 @@ impl Config {
         let notify_real_servers = section.optional("real_servers", boolean).unwrap_or_default();
         let notify_fifo = section.optional("fifo", absolute);
         let notify_instances = section.optional("instances", notify::instances).unwrap_or_default();
+        let notify_wait = section.or("wait", "60s", duration_from(Duration::ZERO));
         let notify_scripts = script::each(&mut section, "script", notify::read_script);
         section.finish();
 
@@ -343,6 +346,7 @@ impl Config {
                 notify_real_servers,
                 notify_fifo,
                 notify_scripts,
+                notify_wait: notify_wait?,
                 notify_instances,
                 checks,
                 track,

@@ -19,6 +19,7 @@ pub mod failover_readiness;
 pub mod failover_trace;
 pub mod hash_scheduler_sync;
 pub mod local_journal_commit;
+pub(crate) mod mandatory_tracking;
 pub mod membership;
 pub mod override_expiry;
 pub mod real_server_readiness;

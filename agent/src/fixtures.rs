@@ -36,6 +36,7 @@ pub(crate) fn vip() -> Vip {
     Vip {
         prefixes: BTreeMap::new(),
         unnumbered: false,
+        probe: true,
         routes: Vec::new(),
         rules: Vec::new(),
         name: "web".into(),

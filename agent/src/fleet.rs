@@ -19,6 +19,7 @@ pub mod local_service_health;
 pub(crate) mod node_faults;
 mod node_request_dispatch;
 pub mod node_status;
+pub(crate) mod notify_results;
 pub mod peer_authentication;
 pub mod removal_detection;
 pub(crate) mod route_announcement_status;

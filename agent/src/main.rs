@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Parser as _;
+use lvsmesh_agent::app::UnitRequest;
 use lvsmesh_agent::arguments::{Arguments, Command, Recover};
 use lvsmesh_agent::config::{self, Config};
 use lvsmesh_agent::node::identity::{Identity, IdentityError};
@@ -54,6 +55,9 @@ fn main() -> ExitCode {
         }
         Some(Command::Scripts { config }) => run_scripts(&config),
         Some(Command::CheckScripts { config }) => check_scripts(&config),
+        Some(Command::CheckConfig { config }) => check_config(&config),
+        Some(Command::Reload { config }) => ask_agent(&config, UnitRequest::Reload),
+        Some(Command::HandOver { config }) => ask_agent(&config, UnitRequest::HandOver),
         Some(Command::InFleet { common }) => in_fleet(&common.config),
         Some(Command::Doctor { machine, config }) => examine(&config, &machine),
         Some(command) => in_runtime(command),
@@ -71,13 +75,30 @@ fn main() -> ExitCode {
     }
 }
 
+fn block_on<T>(task: impl Future<Output = T>) -> Result<T, Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    Ok(runtime.map_err(failure(|_: &io::Error| None))?.block_on(task))
+}
+
 fn run_scripts(config: &Path) -> Result<(), Failure> {
     let _flushes = plain_log();
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(failure(|_: &io::Error| None))?;
-    runtime.block_on(scripts::serve(config)).map_err(failure(|_| None))
+    block_on(scripts::serve(config))?.map_err(failure(|_| None))
+}
+
+fn ask_agent(path: &Path, request: UnitRequest) -> Result<(), Failure> {
+    let config = Config::load(path).map_err(failure(config::ConfigError::hint))?;
+    block_on(request.send(&config.run_dir))?.map_err(|error| Failure { error, hint: None })
+}
+
+fn check_config(path: &Path) -> Result<(), Failure> {
+    Config::outline(path).map_err(failure(config::ConfigError::hint))?;
+    // Until `init` or `join`, the file may lack the keys that they add.
+    if !path.exists() || in_fleet(path).is_ok() {
+        Config::load(path).map_err(failure(config::ConfigError::hint))?;
+    }
+    check_scripts(path)?;
+    drop(writeln!(io::stdout(), "{} is valid", path.display()));
+    Ok(())
 }
 
 fn check_scripts(config: &Path) -> Result<(), Failure> {
@@ -183,6 +204,9 @@ fn machine(command: &Command, path: &Path) -> Result<Machine, Failure> {
         | Command::Recover(_)
         | Command::InFleet { .. }
         | Command::Doctor { .. }
+        | Command::CheckConfig { .. }
+        | Command::Reload { .. }
+        | Command::HandOver { .. }
         | Command::CheckScripts { .. }
         | Command::Scripts { .. }
         | Command::Guard { .. } => {
@@ -265,6 +289,9 @@ async fn execute(
         Command::Guard { .. }
         | Command::InFleet { .. }
         | Command::Doctor { .. }
+        | Command::CheckConfig { .. }
+        | Command::Reload { .. }
+        | Command::HandOver { .. }
         | Command::CheckScripts { .. }
         | Command::Scripts { .. } => {}
     }

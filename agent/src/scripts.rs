@@ -7,13 +7,14 @@ mod client;
 mod executed_files;
 mod permissions;
 pub(crate) mod program;
-mod protocol;
+pub(crate) mod protocol;
 mod runner;
 #[cfg(test)]
 mod tests;
 mod writers;
 
 pub use client::Runner;
+pub(crate) use client::ScriptError;
 pub use program::Ended;
 pub use protocol::Request;
 pub use runner::{RunnerError, refused, serve};

@@ -164,8 +164,17 @@ fn vips(state: &State, answers: &Answers) -> Vec<v1::VipStatus> {
             return routed_vips::status(state, vip, answers);
         }
         let addresses = vip.addresses.iter().map(ToString::to_string).collect::<Vec<_>>();
-        let has =
-            |answer: &SelfResponse| answer.vips_attached.iter().any(|on| addresses.contains(on));
+        let has = |answer: &SelfResponse| {
+            answer.vips_attached.iter().any(|on| addresses.contains(on))
+                || (addresses.is_empty() && answer.claimed_groups.contains(&vip.name))
+        };
+        // keepalived may advertise on another interface than that of its VIP.
+        let external = heard(answers)
+            .any(|(_, it)| it.vrrp_daemon.is_some() && it.local_conflicts.contains(&vip.name));
+        let blocked =
+            holder.filter(|_| !external).and_then(|(_, it)| it.blocked_groups.get(&vip.name));
+        let priorities =
+            heard(answers).filter_map(|(_, it)| it.external_priorities.get(&vip.name).copied());
         let down = |answer| Fitness::from(answer).unclaimable.contains_key(&vip.name);
         let silent = holder.is_some_and(|(_, answer)| !has(answer) || down(answer));
         let cut_off = |answer| Fitness::from(answer).connected.get(&vip.name) == Some(&false);
@@ -184,6 +193,8 @@ fn vips(state: &State, answers: &Answers) -> Vec<v1::VipStatus> {
                 .filter(|(_, answer)| answer.unleased.is_empty())
                 .map_or(0, |(_, answer)| answer.promise_ms),
             also_on,
+            unclaimed_reason: blocked.cloned().unwrap_or_default(),
+            external_priority: priorities.max().unwrap_or(0),
             silent,
             disconnected: holder.is_some_and(|(_, answer)| cut_off(answer)),
             routed: None,

@@ -38,7 +38,7 @@ use grammar::{At, Difference, Faults, Findings, Map, object, values};
 pub use grammar::{Change, Detail, Effect, Enumeration, Fault, Key, Kind, Object, Value};
 pub(crate) use routed_vips::routing_loop;
 pub use routed_vips::{abandoned_groups, attach_changes, routing_loops};
-pub use warnings::{STRICT_PAIR, advice, advice_on_change, advice_on_voters, refused_by_dh};
+pub use warnings::{STRICT_PAIR, advice, advice_on_change, advice_on_voters, lint, refused_by_dh};
 
 use crate::model::Document;
 

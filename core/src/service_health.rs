@@ -332,6 +332,8 @@ pub struct Holder {
     pub unclaimable: BTreeMap<String, String>,
     /// VIP groups of which it has no address.
     pub silent: BTreeSet<String>,
+    /// VIP groups whose `ensure` script has not succeeded since the claim, each with the reason.
+    pub unconfirmed: BTreeMap<String, String>,
     /// VIP groups on whose network neither the gateway nor an arbiter answers.
     pub disconnected: BTreeSet<String>,
     /// Why an unweighted tracked item fails.
@@ -411,6 +413,7 @@ impl Facts {
         let unclaimed = holder.unclaimable.get(group).cloned().map(Reason::Unclaimed);
         unclaimed
             .or(holder.silent.contains(group).then_some(Reason::Silent))
+            .or_else(|| holder.unconfirmed.get(group).cloned().map(Reason::Unclaimed))
             .or(holder.disconnected.contains(group).then_some(Reason::Disconnected))
             .or_else(|| holder.failing.clone().map(Reason::TrackedItemFails))
             .or_else(|| holder.incomplete.get(group).cloned().map(Reason::AddressUnserved))

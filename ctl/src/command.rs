@@ -55,6 +55,7 @@ mod events;
 mod explain;
 mod export;
 mod failover;
+mod fleet;
 mod get;
 mod history;
 mod import;
@@ -124,6 +125,8 @@ commands! {
         Failover(failover::Failover),
         #[command(subcommand)]
         Vip(vip::Vip),
+        #[command(subcommand)]
+        Fleet(fleet::Fleet),
         #[command(subcommand)]
         Import(import::Import),
         #[command(subcommand)]

@@ -11,6 +11,13 @@ groups:
         annotations:
           summary: No director holds the VIPs
           description: "`lvsctl status` shows the cause. If quorum is lost, see docs/recovery.md."
+      - alert: LvsmeshFleetUnreachable
+        # While any agent is up, LvsmeshVipsDark reports the loss of all directors.
+        expr: max by (fleet) (up{job="lvsmesh"}) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: No agent of the fleet is reachable, so its VIPs are probably down
       - alert: LvsmeshVipNotAnnounced
         expr: max by (fleet, vip) (lvsmesh_route_wanted) unless on (fleet, vip) (lvsmesh_route_state{state!="withdrawn"} == 1 unless on (instance, vip) lvsmesh_route_exported == 0)
         for: 10s
@@ -140,6 +147,13 @@ groups:
         annotations:
           summary: Mail or a webhook is not delivered
           description: "`lvsctl status` shows the target and the error."
+      - alert: LvsmeshNotifyScriptFails
+        expr: lvsmesh_notify_scripts_failing > 0
+        for: 30s
+        labels: { severity: warning }
+        annotations:
+          summary: "A notify script has failed on {{ $labels.instance }}"
+          description: "`lvsctl status` shows the script and the error."
       - alert: LvsmeshPublishingFails
         expr: max by (fleet) (lvsmesh_publishing_failing) > 0
         for: 5m

@@ -33,7 +33,7 @@ fi
 if [ "$1" = 0 ]; then
   if [ -d /run/systemd/system ]; then
     systemctl disable lvs-drain.service lvs-agent.service || :
-    systemctl stop lvs-drain.service lvs-agent.service lvs-scripts.service || :
+    systemctl stop lvs-drain.service lvs-handover.service lvs-agent.service lvs-scripts.service || :
   fi
   # The machine stays in its fleet: it serves again if the package comes back.
   if lvs-agent in-fleet 2>/dev/null && ! lvs-agent withdraw; then

@@ -29,6 +29,7 @@ pub struct AgentFile {
 pub struct Section {
     pub priority: Option<u8>,
     pub fifo: Option<String>,
+    pub wait: Option<String>,
     /// `user`, the timing, and `notify.command`.
     #[serde(flatten)]
     pub usual: Entry,
@@ -74,6 +75,8 @@ pub struct Entry {
     pub fall: Option<u32>,
     pub rise: Option<u32>,
     pub weight: Option<i32>,
+    pub mandatory: Option<bool>,
+    pub ensure: Option<String>,
 }
 
 /// Whom a script runs as.

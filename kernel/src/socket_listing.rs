@@ -72,15 +72,25 @@ fn listed(list: impl io::BufRead, wanted: u8) -> Option<Vec<SocketAddr>> {
 /// Programs other than agents that receive VRRP here; `None` for one that cannot be named.
 #[must_use]
 pub fn vrrp_speakers() -> Vec<Option<Program>> {
-    let tables = [table("raw"), table("raw6")].concat();
-    let inodes = tables.lines().filter_map(read).filter(|socket| socket.local.port() == VRRP);
-    let inodes: BTreeSet<u64> = inodes.map(|socket| socket.inode).collect();
+    let inodes = vrrp_sockets();
     let owners = owners(&inodes);
     let strangers = inodes.iter().any(|inode| !owners.contains_key(inode));
     let named: BTreeSet<Program> = owners.into_values().filter(|(name, _)| name != AGENT).collect();
     let somebody = (strangers && named.is_empty())
         .then(|| processes().find(|(name, _)| SPEAKERS.contains(&name.as_str())));
     named.into_iter().map(Some).chain(somebody).collect()
+}
+
+/// The inodes of all VRRP sockets, including this process's.
+#[must_use]
+pub fn vrrp_sockets() -> BTreeSet<u64> {
+    let tables = [table("raw"), table("raw6")].concat();
+    tables
+        .lines()
+        .filter_map(read)
+        .filter(|socket| socket.local.port() == VRRP)
+        .map(|socket| socket.inode)
+        .collect()
 }
 
 /// The program that has a TCP or UDP port, if it can be named.

@@ -155,6 +155,7 @@ fn document(options: &Options, weight: u32) -> Document {
     let vip = Vip {
         prefixes: std::collections::BTreeMap::new(),
         unnumbered: false,
+        probe: true,
         routes: Vec::new(),
         rules: Vec::new(),
         name: "web".into(),

@@ -6,7 +6,7 @@ mod degraded;
 mod failback;
 mod fault_sequences;
 pub(crate) mod holder;
-mod partial_faults;
+pub(crate) mod partial_faults;
 mod reach;
 mod survival;
 mod timing;

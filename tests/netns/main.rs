@@ -7,6 +7,7 @@ mod changes;
 mod clients;
 mod failover;
 mod fencing;
+mod floating_ip;
 mod harness;
 mod health;
 mod import;

@@ -1,6 +1,6 @@
 //! Packages, installation, upgrades and stored data.
 
 mod package;
-mod readme;
+pub(crate) mod readme;
 mod stored;
 mod upgrade;

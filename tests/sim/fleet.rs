@@ -141,6 +141,7 @@ fn document(rng: &mut Rng) -> Document {
         vips: vec![Vip {
             prefixes: std::collections::BTreeMap::new(),
             unnumbered: false,
+            probe: true,
             routes: Vec::new(),
             rules: Vec::new(),
             name: "main".to_owned(),

@@ -18,8 +18,13 @@ pub const DIRECTORS: [(&str, Ipv4Addr); 3] =
 /// The second real server.
 pub const RS_2: (&str, Ipv4Addr) = ("rs-2", Ipv4Addr::new(192, 168, 3, 4));
 
-/// Appends its user and its arguments to `/run/calls`.
-const RECORD: &str = "printf '#!/bin/sh\necho $(id -un) $* >>/run/calls\n' >/usr/local/bin/record; chmod 755 /usr/local/bin/record";
+/// Appends its user and its arguments to `/run/calls`; for a VRRP state also the addresses and routes at that moment.
+const RECORD: &str = r#"install /dev/stdin /usr/local/bin/record <<'END'
+#!/bin/sh
+[ "$1" = rs-2 ] || kernel=$(printf 'address show scope global\nroute show table all\n' | ip -4 -o -batch - |
+  awk '$3 == "inet" { sub("/.*", "", $4); print $4 } / via / { print $1 }' | sort)
+echo $(id -un) $* $kernel >>/run/calls
+END"#;
 
 /// As in keepalived's own unit. Debian's kills `notify_stop` before it has done anything.
 const KILL_MODE: &str = "cd /etc/systemd/system; mkdir keepalived.service.d; printf '[Service]\\nKillMode=process\\n' >keepalived.service.d/kill.conf";
@@ -30,7 +35,7 @@ const ROUTES: &str = "(ip -4 route show table all | grep -v 'table local'; ip ru
 /// A configuration, and what happens to it.
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
-    /// `keepalived.conf`, in which `PRIORITY` and `OWN` stand for a director's priority and address.
+    /// `keepalived.conf`, in which `PRIORITY`, `OWN` and `PEER` are a director's priority, address and peer.
     pub config: &'static str,
     /// Of each director.
     pub priorities: &'static [u8],
@@ -94,7 +99,7 @@ impl Bench {
         let boot = |name: &'static str| {
             let machine = Machine::boot(&lab, name, Path::new("/"));
             std::fs::copy(package(), machine.file("/root/lvsmesh.deb")).expect("there is room");
-            machine.succeed(&format!("dpkg -i lvsmesh.deb; {RECORD}; {KILL_MODE}"));
+            machine.succeed(&format!("dpkg -i lvsmesh.deb; {RECORD}\n{KILL_MODE}"));
             (name, machine)
         };
         let machines = std::thread::scope(|scope| {
@@ -131,6 +136,7 @@ impl Bench {
         setup
             .config
             .replace("PRIORITY", &setup.priorities[place].to_string())
+            .replace("PEER", &DIRECTORS[usize::from(place == 0)].1.to_string())
             .replace("OWN", &self.lab.node(name).address.to_string())
     }
 
@@ -209,13 +215,8 @@ impl Bench {
             "test $(lvsctl node list -o json | grep -cE '\"(leader|follower|voter)\"') -ge {}",
             self.machines.len()
         );
-        for line in [voters.as_str(), "lvsctl apply -f out/web.yaml"] {
-            if within(Duration::from_secs(60), || first.run(line).status.success().then_some(()))
-                .is_none()
-            {
-                first.succeed(line);
-            }
-        }
+        first.eventually(&voters);
+        first.eventually("lvsctl apply -f out/web.yaml");
     }
 
     /// The views after the start and after each event: the first that lasts, or the one that is `expected`.
@@ -233,7 +234,16 @@ impl Bench {
             }
             let (mut last, mut since) = (None, Instant::now());
             let agreed = within(Duration::from_secs(40), || {
-                let view = self.view(setup, dead, matches!(event, Event::Returns(_)));
+                let mut view = self.view(setup, dead);
+                for (name, calls) in view.iter_mut().flat_map(|view| &mut view.calls) {
+                    if index == 0 && name == holder {
+                        // A fleet's leader can claim a new group without waiting as a backup first.
+                        calls.retain(|call| !call.to_lowercase().contains("backup"));
+                    } else if expected.is_none() {
+                        // keepalived runs `notify_master_rx_lower_pri` for each advert.
+                        calls.dedup();
+                    }
+                }
                 if view != last {
                     (last, since) = (view.clone(), Instant::now());
                 }
@@ -281,8 +291,7 @@ impl Bench {
         }
     }
 
-    /// `starting`: a daemon passes through states that depend on timing, so only the last state's calls count.
-    fn view(&self, setup: &Setup, dead: Option<&str>, starting: bool) -> Option<View> {
+    fn view(&self, setup: &Setup, dead: Option<&str>) -> Option<View> {
         let holder = ask(self.lab.node(CLIENT.0), VIP)?;
         let mut table = Vec::new();
         if setup.real_servers > 0 && setup.difference.is_none() {
@@ -298,13 +307,8 @@ impl Bench {
             routes.insert((*name).to_owned(), machine.succeed(ROUTES));
             let made = std::fs::read_to_string(machine.file("/run/calls")).ok()?;
             let mut made: Vec<String> = made.lines().map(str::to_owned).collect();
-            if starting {
-                let by_script = made
-                    .into_iter()
-                    .map(|call| (call.split(' ').take(2).collect::<String>(), call));
-                made = by_script.collect::<BTreeMap<_, _>>().into_values().collect();
-            }
-            made.sort();
+            // The calls of each script stay in order. Different scripts run at once.
+            made.sort_by_key(|call| call.split(' ').take(2).collect::<String>());
             calls.insert((*name).to_owned(), made);
         }
         Some(View { holder, table, routes, calls })

@@ -117,6 +117,20 @@ impl Machine {
         command.output().expect("nsenter can be started")
     }
 
+    /// Repeats the lines until they succeed.
+    ///
+    /// # Panics
+    ///
+    /// If they do not within a minute (scaled).
+    #[track_caller]
+    pub fn eventually(&self, lines: &str) {
+        if within(Duration::from_secs(60), || self.run(lines).status.success().then_some(()))
+            .is_none()
+        {
+            self.succeed(&format!("lvsctl status || true\n{lines}"));
+        }
+    }
+
     /// Expects success and returns what was printed.
     ///
     /// # Panics

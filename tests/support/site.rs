@@ -104,7 +104,7 @@ impl Site {
                 let said = machine.succeed(&line);
                 if line.starts_with("apt install") && pace::profile() != "default" {
                     machine.succeed(&format!(
-                        "sed -i 's/^#profile = .*/profile = {:?}/' /etc/lvsmesh/agent.toml",
+                        "sed -i 's/^#profile = .*/[beat]\\nprofile = {:?}/' /etc/lvsmesh/agent.toml",
                         pace::profile()
                     ));
                 }

@@ -1,56 +1,116 @@
-//! What is read again while the agent runs: certificates whenever their files change, and `telemetry.log` when somebody asks by SIGHUP.
+//! Reloads `agent.toml` on request, and certificates whenever their files change.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use lvsmesh_kernel::chain;
 use tokio::signal::unix::Signal;
+use tokio::sync::{Mutex, watch};
+use tokio::task::spawn_blocking;
 use tokio::time::interval;
-use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
+use crate::external_clients::tls;
+use crate::fleet::local_service_health::Observer;
+use crate::health::AllowedPrograms;
+use crate::scripts::Runner;
 use crate::telemetry::LogFilter;
 use crate::tls::credentials::{Credentials, TlsError};
 
-/// The files of the certificates are looked at this often. A look costs three short reads, also follows symbolic links, and misses nothing.
+/// The files are read this often. Unlike a watch, that follows symbolic links and misses nothing.
 const LOOK: Duration = Duration::from_secs(10);
 
-/// What the agent was started with, and what can take over something new.
 pub(super) struct Reloader {
     pub(super) path: PathBuf,
-    pub(super) config: Config,
+    /// The configuration in use.
+    pub(super) config: watch::Sender<Arc<Config>>,
+    pub(super) programs: Arc<AllowedPrograms>,
+    pub(super) observer: Observer,
     pub(super) credentials: Option<Credentials>,
     pub(super) log: LogFilter,
-    /// The last thing said about the certificates, so that it is said once.
+    /// The last warning about the certificates, so that it is logged once.
     pub(super) said: Option<String>,
 }
 
-impl Reloader {
-    /// Runs until `shutdown` is cancelled.
-    pub(super) async fn run(mut self, mut hangups: Signal, shutdown: CancellationToken) {
-        let mut looks = interval(LOOK);
-        loop {
-            let asked = tokio::select! {
-                biased;
-                () = shutdown.cancelled() => return,
-                asked = hangups.recv() => asked.is_some(),
-                _ = looks.tick() => false,
-            };
-            if asked {
-                let path = self.path.display();
-                tracing::info!(%path, "SIGHUP: reloading the configuration");
-                self.read_configuration();
-                self.said = None;
-            }
-            self.look_at_certificates().await;
+/// Reloads at SIGHUP, and checks the files regularly.
+pub(super) async fn run(reloader: Arc<Mutex<Reloader>>, mut hangups: Signal) {
+    let mut looks = interval(LOOK);
+    loop {
+        tokio::select! {
+            Some(()) = hangups.recv() => drop(reloader.lock().await.reload().await),
+            _ = looks.tick() => reloader.lock().await.check_files().await,
         }
+    }
+}
+
+impl Reloader {
+    /// Fails unless the whole file is in use afterwards.
+    pub(super) async fn reload(&mut self) -> Result<(), String> {
+        tracing::info!(path = %self.path.display(), "reloading the configuration");
+        tls::forget_system_roots();
+        let result = self.apply().await;
+        self.said = None;
+        self.check_files().await;
+        result.inspect_err(|error| tracing::error!(error, "cannot reload the configuration"))
+    }
+
+    async fn load(&self) -> Result<Config, String> {
+        let path = self.path.clone();
+        let loaded = spawn_blocking(move || Config::load(&path)).await;
+        loaded.map_err(|error| error.to_string())?.map_err(|error| chain(&error))
+    }
+
+    async fn apply(&self) -> Result<(), String> {
+        let (fresh, running) = (self.load().await?, Arc::clone(&self.config.borrow()));
+        let log = &fresh.telemetry.log;
+        if *log != running.telemetry.log {
+            self.log.replace(log).map_err(|error| format!("telemetry.log: {error}"))?;
+            self.config.send_modify(|config| Arc::make_mut(config).telemetry.log.clone_from(log));
+            tracing::info!(log, "telemetry.log reloaded");
+        }
+        if fresh.scripts().next().is_some() {
+            Runner::below(&running.run_dir).reload().await?;
+        }
+        let (keys, next) = (waiting(&running, &fresh).join(", "), reloaded(&running, fresh));
+        let is_configured = |key: &str| match key.strip_prefix("notify.script.") {
+            Some(name) => next.notify_scripts.contains_key(name),
+            None => !next.notify.is_empty(),
+        };
+        self.observer
+            .notify
+            .send_modify(|results| results.failing.retain(|(key, _), _| is_configured(key)));
+        self.programs.reload(&next);
+        self.config.send_replace(Arc::new(next));
+        if keys.is_empty() {
+            return Ok(());
+        }
+        Err(format!("restart the agent to apply {keys}; any other changes were applied"))
+    }
+
+    async fn check_files(&mut self) {
+        let (fresh, running) = (self.load().await, Arc::clone(&self.config.borrow()));
+        let warning = match fresh {
+            Ok(fresh) if fresh == *running => None,
+            Ok(fresh) => {
+                let verb = if waiting(&running, &fresh).is_empty() { "reload" } else { "restart" };
+                Some(format!("agent.toml has changed; apply it with `systemctl {verb} lvs-agent`"))
+            }
+            // The error quotes the file, which may contain passwords.
+            Err(_) => Some(
+                "agent.toml is invalid, so the agent cannot restart; see `lvs-agent check-config`"
+                    .into(),
+            ),
+        };
+        self.observer.faults.send_modify(|faults| faults.config = warning);
+        self.look_at_certificates().await;
     }
 
     async fn look_at_certificates(&mut self) {
         let Some(credentials) = self.credentials.clone() else { return };
         let looked = credentials.clone();
         // A file system that hangs must not stop a thread of the runtime.
-        let renewed = tokio::task::spawn_blocking(move || looked.renew()).await;
+        let renewed = spawn_blocking(move || looked.renew()).await;
         let news = match renewed {
             Ok(renewed) => news(renewed, credentials.warning(SystemTime::now())),
             Err(error) => Some(format!("cannot check the certificate files: {error}")),
@@ -62,35 +122,24 @@ impl Reloader {
             self.said = news;
         }
     }
+}
 
-    fn read_configuration(&mut self) {
-        let fresh = match Config::load(&self.path) {
-            Ok(fresh) => fresh,
-            Err(error) => {
-                tracing::error!(
-                    error = chain(&error),
-                    "cannot reload the configuration; keeping the previous one"
-                );
-                return;
-            }
-        };
-        if fresh.telemetry.log != self.config.telemetry.log {
-            let log = &fresh.telemetry.log;
-            match self.log.replace(log) {
-                Ok(()) => tracing::info!(log, "telemetry.log reloaded"),
-                Err(error) => tracing::error!(%error, log, "cannot reload telemetry.log"),
-            }
-        }
-        let waiting = waiting(&self.config, &fresh);
-        if !waiting.is_empty() {
-            let keys = waiting.join(", ");
-            tracing::warn!(
-                keys,
-                "restart the agent to apply these changes; on the VIP holder, a restart causes one planned failover"
-            );
-        }
-        self.config.telemetry.log = fresh.telemetry.log;
-    }
+/// `running` with the keys of `fresh` that need no restart.
+fn reloaded(running: &Config, fresh: Config) -> Config {
+    let mut next = Config {
+        notify: fresh.notify,
+        notify_pools: fresh.notify_pools,
+        notify_real_servers: fresh.notify_real_servers,
+        notify_fifo: fresh.notify_fifo,
+        notify_scripts: fresh.notify_scripts,
+        notify_wait: fresh.notify_wait,
+        notify_instances: fresh.notify_instances,
+        checks: fresh.checks,
+        track: fresh.track,
+        ..running.clone()
+    };
+    next.telemetry.log = fresh.telemetry.log;
+    next
 }
 
 /// What is to be said after a look at the certificates.
@@ -128,14 +177,8 @@ fn waiting(running: &Config, fresh: &Config) -> Vec<&'static str> {
         ("tls",                     running.tls != fresh.tls),
         ("certificate_lifetime",    running.certificate_lifetime != fresh.certificate_lifetime),
         ("beat",                    running.beat != fresh.beat),
-        ("notify",                  running.notify != fresh.notify),
-        ("notify.pools",            running.notify_pools != fresh.notify_pools),
-        ("notify.real_servers",     running.notify_real_servers != fresh.notify_real_servers),
-        ("notify.fifo",             running.notify_fifo != fresh.notify_fifo),
-        ("notify.script",           running.notify_scripts != fresh.notify_scripts),
-        ("notify.instances",        running.notify_instances != fresh.notify_instances),
-        ("checks",                  running.checks != fresh.checks),
-        ("track",                   running.track != fresh.track),
+        ("interfaces",              running.interfaces != fresh.interfaces),
+        ("routing",                 running.routing != fresh.routing),
         ("telemetry.otlp_endpoint", before.otlp_endpoint != after.otlp_endpoint),
         ("telemetry.log_format",    before.log_format != after.log_format),
         ("telemetry.real_servers",  before.real_servers != after.real_servers),

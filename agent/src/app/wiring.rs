@@ -16,9 +16,9 @@ use crate::api::{Changes, Handles, PoolSync, Traces};
 use crate::controllers::failover_readiness;
 use crate::controllers::{
     auto_rollback, cluster_event_recorder, director_ranking, divergence, election_priority,
-    failback, failover_trace, hash_scheduler_sync, local_journal_commit, membership,
-    override_expiry, real_server_readiness, routing_rollback, sole_voter_consent, uplinks,
-    vip_handover,
+    failback, failover_trace, hash_scheduler_sync, local_journal_commit, mandatory_tracking,
+    membership, override_expiry, real_server_readiness, routing_rollback, sole_voter_consent,
+    uplinks, vip_handover,
 };
 use crate::crash_guard::Guard;
 use crate::discovery::push_queue::PushQueues;
@@ -98,6 +98,7 @@ impl Wiring {
             },
             changes: Changes { fleet: fleet.clone(), observer: local.observer.clone() },
             handover: vip_handover::Handover {
+                config: local.reloaded.clone(),
                 fleet: fleet.clone(),
                 report: local.report.clone(),
                 tracked: local.tracked.clone(),
@@ -181,7 +182,7 @@ impl Wiring {
         &self,
         spawn: &mut Spawner<'_>,
         kernel: Linux,
-        report: watch::Sender<NodeReport>,
+        mut report: watch::Sender<NodeReport>,
         guard: Option<Guard>,
     ) -> watch::Receiver<reconcile::Links> {
         let (fleet, interfaces) = (&self.handles.fleet, &self.local.config.interfaces);
@@ -197,6 +198,13 @@ impl Wiring {
         let (applied_sender, applied) = watch::channel(initial);
         let (faults, routing_faults) = watch::channel(reconcile::routing::Faults::default());
         if self.is_director() {
+            let published = std::mem::take(&mut report);
+            let mandatory = mandatory_tracking::run(
+                report.subscribe(),
+                self.local.tracked.subscribe(),
+                published,
+            );
+            spawn.part("mandatory tracking", self.until_stopped(mandatory));
             let (sender, routing_state) = watch::channel(applied.borrow().clone());
             let rollback =
                 routing_rollback::run(self.fleet(), sender, self.local.observer.faults.clone());
@@ -272,7 +280,7 @@ impl Wiring {
         let means = health::CheckResources {
             own: self.local.identity.id,
             files: open_files(),
-            programs: Arc::new(health::AllowedPrograms::with_scripts(config)),
+            programs: Arc::clone(&self.handles.programs),
             channels: self.handles.fleet.channels.clone(),
         };
         let standby = health::standby_probing::run(
@@ -289,7 +297,11 @@ impl Wiring {
         spawn.part("slow start", slow_start::run(serving.clone(), self.stop()));
         spawn.part(
             "tracking",
-            health::track::run(Arc::clone(config), tracked.clone(), links, self.stop()),
+            self.until_stopped(health::track::follow(
+                self.local.reloaded.clone(),
+                tracked.clone(),
+                links,
+            )),
         );
     }
 
@@ -327,7 +339,8 @@ impl Wiring {
         let hooks = hooks::Hooks {
             routed: self.routed.clone(),
             fleet: self.fleet(),
-            config: Arc::clone(config),
+            config: self.local.reloaded.clone(),
+            results: observer.notify.clone(),
             report: self.local.report.clone(),
             tracked: self.local.tracked.clone(),
         };
@@ -336,13 +349,13 @@ impl Wiring {
             pools: config.notify_pools,
             real_servers: config.notify_real_servers,
         };
-        let fifo = config.notify_fifo.clone().map(|path| hooks::Subscriber {
-            way: hooks::Sink::Fifo(path),
+        let fifo = hooks::Subscriber {
+            way: hooks::Sink::Fifo(config.notify_fifo.clone().unwrap_or_default()),
             pools: true,
             real_servers: true,
-        });
+        };
         let scripts = hooks::Subscriber::of_scripts(&config.notify_scripts, stopping);
-        for subscriber in [command].into_iter().chain(fifo).chain(scripts) {
+        for subscriber in [command, fifo].into_iter().chain(scripts) {
             spawn.part("notify hooks", hooks::run(subscriber, hooks.clone(), self.stop()));
         }
     }
@@ -411,6 +424,7 @@ impl Wiring {
             undelivered: self.local.undelivered.clone(),
             unpublished: self.local.unpublished.clone(),
             faults: observer.faults.subscribe(),
+            notify: observer.notify.subscribe(),
             failover: observer.failover.subscribe(),
         };
         spawn.part("event monitor", self.once_needed(cluster_event_recorder::run(monitor, stop())));
@@ -429,7 +443,7 @@ impl Wiring {
         );
         let prober = failover_readiness::Prober {
             fleet: self.fleet(),
-            config: Arc::clone(config),
+            config: self.local.reloaded.clone(),
             survival: self.local.survival.clone(),
             doctor: handles.doctor.clone(),
         };

@@ -1,10 +1,11 @@
 //! `notify.script` and `notify.instances`.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::script::{self, Script};
 use super::toml_reader::{Section, text};
-use super::value_parsers::{list, name};
+use super::value_parsers::{duration_from, list, name};
 
 /// The states of a VIP group, as scripts are told them.
 const VIP_STATES: &[&str] = &["MASTER", "BACKUP", "FAULT", "STOP", "DELETED"];
@@ -21,6 +22,17 @@ pub struct NotifyScript {
     pub subject: Vec<String>,
     /// The states, in upper case.
     pub on: Vec<String>,
+    /// It is retried and repeated while this machine is master.
+    pub ensure: Option<Ensure>,
+}
+
+/// `ensure` and `timeout` of a notify script.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ensure {
+    /// Between the starts of two successful runs.
+    pub interval: Duration,
+    /// A run is killed after this time.
+    pub timeout: Duration,
 }
 
 impl NotifyScript {
@@ -45,6 +57,7 @@ pub(super) fn read_script(section: &mut Section<'_>) -> Option<NotifyScript> {
             format!("invalid state `{word}`: expected {}", states.join(", ").to_lowercase())
         })
     };
+    let ensure = read_ensure(section);
     let on = section.optional("on", |value| list(value)?.into_iter().map(state).collect());
     let subject = match (vip, service, real_server) {
         (Some(vip), None, None) => vec!["INSTANCE".to_owned(), vip],
@@ -58,8 +71,23 @@ pub(super) fn read_script(section: &mut Section<'_>) -> Option<NotifyScript> {
             return None;
         }
     };
-    let on = on.unwrap_or_else(|| states.iter().map(|&state| state.to_owned()).collect());
-    Some(NotifyScript { script: script?, subject, on })
+    let on: Vec<String> =
+        on.unwrap_or_else(|| states.iter().map(|&state| state.to_owned()).collect());
+    if ensure.is_some() && on != ["MASTER"] {
+        section.fault("ensure", "needs `vip` and `on = [\"master\"]`".to_owned());
+    }
+    Some(NotifyScript { script: script?, subject, on, ensure })
+}
+
+fn read_ensure(section: &mut Section<'_>) -> Option<Ensure> {
+    let faults = section.faults();
+    let [interval, timeout] = ["ensure", "timeout"]
+        .map(|key| section.optional(key, duration_from(Duration::from_secs(1))));
+    if interval.is_none() && timeout.is_some() && section.faults() == faults {
+        section
+            .fault("timeout", "needs `ensure`; other notify scripts are never killed".to_owned());
+    }
+    Some(Ensure { interval: interval?, timeout: timeout.unwrap_or(Duration::from_secs(30)) })
 }
 
 /// keepalived's notation.

@@ -232,3 +232,33 @@ fn what_cannot_be_tracked_is_refused_by_name() {
         assert_eq!(faults.iter().map(|fault| fault.key.as_str()).collect::<Vec<_>>(), [key]);
     }
 }
+
+#[test]
+fn the_snippets_of_the_manual_can_be_appended_to_the_packaged_file() {
+    let guides = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guides")).unwrap();
+    let text: String =
+        guides.map(|entry| std::fs::read_to_string(entry.unwrap().path()).unwrap()).collect();
+    let snippets: Vec<&str> =
+        text.split("```toml\n").skip(1).filter_map(|it| it.split("```").next()).collect();
+    assert!(snippets.len() > 5);
+    for snippet in snippets {
+        assert_eq!(Config::read(&format!("{DEFAULT}{snippet}")).err(), None, "{snippet}");
+    }
+}
+
+#[test]
+fn keys_that_would_have_no_effect_are_refused() {
+    for (line, key) in [
+        ("track.file.a = { path = '/a', mandatory = true, weight = 1 }", "track.file.a.mandatory"),
+        (
+            "notify.script.a = { vip = 'a', command = ['a'], ensure = '1s' }",
+            "notify.script.a.ensure",
+        ),
+        (
+            "notify.script.a = { vip = 'a', command = ['a'], timeout = '1s' }",
+            "notify.script.a.timeout",
+        ),
+    ] {
+        assert_eq!(parse(&format!("{LEAST}{line}")).unwrap_err()[0].key, key);
+    }
+}

@@ -92,6 +92,11 @@ impl<'a> Section<'a> {
         for key in self.table.keys() {
             let message = match nearest(key, self.taken.iter().copied()) {
                 Some(meant) => format!("unknown key; did you mean `{meant}`?"),
+                None if self.prefix.is_empty() => {
+                    format!(
+                        "unknown key; expected one of {known}; is its `[section]` line commented out?"
+                    )
+                }
                 None => format!("unknown key; expected one of {known}"),
             };
             self.faults.push(Fault { key: format!("{}{key}", self.prefix), message });

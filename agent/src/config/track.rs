@@ -6,12 +6,10 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use lvsmesh_core::model::text::parse_duration;
-
 use super::check_programs::{self, Checks};
 use super::script::{self, Script};
 use super::toml_reader::{Section, boolean, text};
-use super::value_parsers::{absolute, list, word};
+use super::value_parsers::{absolute, duration_from, list, word};
 
 /// What keepalived has in `track_script`, `track_process`, `track_file` and `track_interface`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +41,8 @@ pub struct Tracker {
     pub rise: u32,
     /// 0: a failure is a fault. Above: added to the priority while it passes. Below: added while it fails. A file's number is multiplied by it.
     pub weight: i32,
+    /// The director never holds the VIPs unless this item passes.
+    pub mandatory: bool,
 }
 
 /// What can be tracked.
@@ -93,7 +93,15 @@ pub(super) fn read(mut section: Section<'_>) -> Track {
     let rise = section.optional("rise", within(1..=100)).unwrap_or(2);
     let priority = section.optional("priority", within(1..=255));
     let programs = check_programs::programs(&mut section);
-    let usual = Tracker { target: Target::Command, interval, timeout, fall, rise, weight: 0 };
+    let usual = Tracker {
+        target: Target::Command,
+        interval,
+        timeout,
+        fall,
+        rise,
+        weight: 0,
+        mandatory: false,
+    };
     let mut items: BTreeMap<String, Tracker> =
         programs.commands.keys().map(|name| (name.clone(), usual.clone())).collect();
     for (kind, target) in KINDS {
@@ -112,12 +120,18 @@ pub(super) fn read(mut section: Section<'_>) -> Track {
 }
 
 fn tracker(section: &mut Section<'_>, target: ReadTarget, usual: &Tracker) -> Option<Tracker> {
+    let weight = section.optional("weight", within(-254..=254)).unwrap_or_default();
+    let mandatory = section.optional("mandatory", boolean).unwrap_or_default();
+    if mandatory && weight != 0 {
+        section.fault("mandatory", "cannot be combined with `weight`".to_owned());
+    }
     Some(Tracker {
         interval: section.optional("interval", span).unwrap_or(usual.interval),
         timeout: section.optional("timeout", span).unwrap_or(usual.timeout),
         fall: section.optional("fall", within(1..=100)).unwrap_or(usual.fall),
         rise: section.optional("rise", within(1..=100)).unwrap_or(usual.rise),
-        weight: section.optional("weight", within(-254..=254)).unwrap_or_default(),
+        weight,
+        mandatory,
         target: target(section)?,
     })
 }
@@ -145,12 +159,7 @@ fn endpoint(value: toml::Value) -> Result<SocketAddr, String> {
 }
 
 fn span(value: toml::Value) -> Result<Duration, String> {
-    let text = text(value)?;
-    let allowed = Duration::from_millis(100)..=Duration::from_secs(3600);
-    let span = parse_duration(&text).filter(|span| allowed.contains(span));
-    span.ok_or_else(|| {
-        format!("invalid duration `{text}`: expected 100ms to 1h, such as 2s or 500ms")
-    })
+    duration_from(Duration::from_millis(100))(value)
 }
 
 fn within<T: TryFrom<i64>>(

@@ -1,8 +1,10 @@
 //! Values that several sections have.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use lvsmesh_core::model::NodeName;
+use lvsmesh_core::model::text::{duration, parse_duration};
 
 use super::toml_reader::text;
 
@@ -52,5 +54,19 @@ pub(super) fn word(value: toml::Value, known: &[&str]) -> Result<String, String>
     match known.contains(&word.as_str()) {
         true => Ok(word),
         false => Err(format!("`{word}` is not one of {}", known.join(", "))),
+    }
+}
+
+/// A duration from `least` to one hour.
+pub(super) fn duration_from(
+    least: Duration,
+) -> impl FnOnce(toml::Value) -> Result<Duration, String> {
+    move |value| {
+        let text = text(value)?;
+        let parsed =
+            parse_duration(&text).filter(|it| (least..=Duration::from_secs(3600)).contains(it));
+        parsed.ok_or_else(|| {
+            format!("invalid duration `{text}`: expected {} to 1h, such as 2s", duration(least))
+        })
     }
 }

@@ -23,6 +23,7 @@ use crate::external_clients::delivery_failures::DeliveryFailures;
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local_service_health::FailoverState;
 use crate::fleet::node_faults::NodeFaults;
+use crate::fleet::notify_results::NotifyResults;
 use crate::lease::Tenure;
 use crate::raft::RaftStatus;
 
@@ -37,6 +38,7 @@ pub struct EventMonitor {
     pub(crate) undelivered: DeliveryFailures,
     pub(crate) unpublished: DeliveryFailures,
     pub(crate) faults: watch::Receiver<NodeFaults>,
+    pub(crate) notify: watch::Receiver<NotifyResults>,
     pub(crate) failover: watch::Receiver<FailoverState>,
 }
 
@@ -52,6 +54,8 @@ async fn keep(monitor: &EventMonitor) {
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut asked = Instant::now();
     let mut partners = Partners::default();
+    // By node: the failure of a notify script in its last answer.
+    let mut scripts: BTreeMap<NodeId, Option<String>> = BTreeMap::new();
     loop {
         tokio::select! {
             changed = tenure.changed() => if changed.is_err() { return },
@@ -74,10 +78,17 @@ async fn keep(monitor: &EventMonitor) {
         let state = monitor.fleet.serving.state();
         if monitor.fleet.serving.is_in_charge() && state.allows(Feature::FailureEvents) {
             let recorded = &state.events().known().failing;
-            tell(&monitor.fleet, partners.look(raw_now(), &failing(monitor, &state), recorded))
-                .await;
+            scripts.insert(monitor.fleet.identity.id, monitor.notify.borrow().reported());
+            let mut failing = failing(monitor, &state);
+            failing.extend(scripts.iter().filter_map(|(id, why)| {
+                Some((
+                    Partner::Target(format!("the scripts of {}", state.member(*id)?.name)),
+                    why.clone()?,
+                ))
+            }));
+            tell(&monitor.fleet, partners.look(raw_now(), &failing, recorded)).await;
         } else {
-            partners = Partners::default();
+            (partners, scripts) = Default::default();
         }
         if holds && leads != Leads::Own {
             let ask = asked.elapsed() >= ASK;
@@ -90,6 +101,8 @@ async fn keep(monitor: &EventMonitor) {
             asked = Instant::now();
             let answers = monitor.fleet.statuses().await;
             let answers = answers.into_iter().filter_map(|(id, answer)| Some((id, answer.ok()?)));
+            let answers = answers
+                .inspect(|(id, answer)| drop(scripts.insert(*id, answer.notify_failure.clone())));
             tell(&monitor.fleet, answers.flat_map(|(id, answer)| said(id, answer)).collect()).await;
         }
     }

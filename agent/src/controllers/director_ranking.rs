@@ -3,6 +3,7 @@
 //! *In*: this node's fitness, and the other voters' reports. *Out*: its own reports, the lease thread's posture, and
 //! planned moves.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lvsmesh_core::failover::{
@@ -37,6 +38,7 @@ pub async fn run(handover: Handover, interval: Duration, shutdown: CancellationT
         moves: JoinSet::new(),
         polls: JoinSet::new(),
         polled: Mono(0),
+        takeovers: BTreeMap::new(),
     };
     shutdown.run_until_cancelled(driver.run()).await;
 }
@@ -49,6 +51,8 @@ struct Driver {
     moves: JoinSet<()>,
     polls: JoinSet<Option<FitnessReport>>,
     polled: Mono,
+    /// The last count of each other voter.
+    takeovers: BTreeMap<NodeId, u64>,
 }
 
 impl Driver {
@@ -68,6 +72,8 @@ impl Driver {
     fn step(&mut self, now: Mono) {
         self.receive(now);
         let (view, mut node) = self.view();
+        self.detect_split();
+        self.controller.set_track_interval(self.handover.config.borrow().track.interval);
         let Handover { fleet, observer, tracked, .. } = &self.handover;
         let (own, leader) = (fleet.identity.id, fleet.raft.status.borrow().leader);
         let rival = fleet.lease.outlook.borrow().rival;
@@ -90,7 +96,11 @@ impl Driver {
         let tracked = tracked.borrow().failures();
         node.lowered = self.posture.is_lowered();
         if view.preemptive && view.voters.contains(&own) {
-            self.send(&encode(own, now.0, &node, &view.groups), &view);
+            let takeovers = fleet.lease.counters.takeovers.get();
+            self.send(
+                &FitnessReport { takeovers, ..encode(own, now.0, &node, &view.groups) },
+                &view,
+            );
         } else if node.hold == Hold::Leased
             && (!node.fitness.is_flawless() || now.since(self.polled) >= POLL)
         {
@@ -102,6 +112,17 @@ impl Driver {
             lagging: decision.lagging,
             tracked,
         });
+    }
+
+    /// The loser of a split may release the VIPs before any of its adverts has arrived here.
+    fn detect_split(&mut self) {
+        let holds = self.handover.fleet.lease.outlook.borrow().held().next().is_some();
+        for (id, report) in self.reports.iter().filter(|(_, it)| !holds || !it.holding) {
+            let known = self.takeovers.insert(id, report.takeovers).unwrap_or(0);
+            if holds && ![0, known].contains(&report.takeovers) {
+                self.handover.fleet.lease.inputs.order(Order::OtherMaster);
+            }
+        }
     }
 
     fn receive(&mut self, now: Mono) {

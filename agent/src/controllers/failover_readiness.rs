@@ -8,6 +8,8 @@ mod voter_connectivity;
 use std::sync::Arc;
 use std::time::Duration;
 
+use lvsmesh_core::model::Role;
+use lvsmesh_kernel::socket_listing;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -31,7 +33,7 @@ const LOOK: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub struct Prober {
     pub(crate) fleet: FleetHandle,
-    pub(crate) config: Arc<Config>,
+    pub(crate) config: watch::Receiver<Arc<Config>>,
     pub(crate) survival: watch::Sender<FailoverReadiness>,
     pub(crate) doctor: Doctor,
 }
@@ -45,6 +47,7 @@ pub async fn run(task: Prober, shutdown: CancellationToken) {
         () = test_disk(&task.fleet) => {}
         () = look_at_machine(&task) => {}
         () = verify_scripts(&task) => {}
+        () = find_vrrp_daemon(&task), if task.config.borrow().roles.contains(&Role::Director) => {}
         () = count_single_points(&task) => {}
     }
 }
@@ -85,7 +88,7 @@ async fn look_at_machine(task: &Prober) {
                 && task.survival.borrow().missing_modules.is_empty();
             let needed =
                 (own.is_real_server() && !known).then(|| task.doctor.needed_modules(&state));
-            let (config, document) = (task.config.clone(), state.document().clone());
+            let (config, document) = (Arc::clone(&task.config.borrow()), state.document().clone());
             let found = spawn_blocking(move || {
                 (prerequisites::lacks(&config, &document), needed.map(prerequisites::missing))
             });
@@ -103,18 +106,39 @@ async fn look_at_machine(task: &Prober) {
 }
 
 async fn verify_scripts(task: &Prober) {
-    let (config, runner) = (&task.config, Runner::below(&task.config.run_dir));
-    if config.notify.is_empty() && config.scripts().next().is_none() {
-        return std::future::pending().await;
-    }
+    let mut configs = task.config.clone();
     loop {
-        let mut scripts = Vec::from_iter(prerequisites::notify_command(config));
-        if config.scripts().next().is_some() {
+        let config = Arc::clone(&configs.borrow_and_update());
+        let mut scripts = Vec::from_iter(prerequisites::notify_command(&config));
+        let needs_runner = config.scripts().next().is_some();
+        if needs_runner {
             let stuck = |_| Some("the script runner is unreachable".to_owned());
-            scripts.extend(timeout(LOOK, runner.fault()).await.unwrap_or_else(stuck));
+            scripts.extend(
+                timeout(LOOK, Runner::below(&config.run_dir).fault()).await.unwrap_or_else(stuck),
+            );
         }
         task.survival.send_modify(|found| found.scripts = scripts);
-        sleep(LOOK).await;
+        tokio::select! {
+            () = sleep(LOOK), if needs_runner || !config.notify.is_empty() => {}
+            Ok(()) = configs.changed() => {}
+            else => std::future::pending().await,
+        }
+    }
+}
+
+/// Searches the processes only when the VRRP sockets have changed.
+async fn find_vrrp_daemon(task: &Prober) {
+    let (mut known, mut daemon) = (None, None);
+    loop {
+        let (sockets, previous) = (Some(socket_listing::vrrp_sockets()), daemon.clone());
+        if sockets != known {
+            let programs = spawn_blocking(socket_listing::vrrp_speakers).await.unwrap_or_default();
+            (known, daemon) =
+                (sockets, programs.into_iter().flatten().next().map(|(name, _)| name));
+        }
+        // One more round, for its STOP scripts.
+        task.survival.send_modify(|found| found.vrrp_daemon = daemon.clone().or(previous));
+        sleep(ROUND).await;
     }
 }
 

@@ -3,6 +3,7 @@
 //! *In*: a target, or none in particular. *Out*: the VIPs on the target. Runs on the leader, which is also the holder if there is one.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -21,6 +22,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tonic::Code;
 
+use crate::config::Config;
 use crate::fleet::call_error::CallError;
 use crate::fleet::failback_handle::FailbackHandle;
 use crate::fleet::failover_readiness::FailoverReadiness;
@@ -49,6 +51,7 @@ const WAY_BACK: Duration = Duration::from_millis(250);
 /// What a planned failover needs.
 #[derive(Clone, Debug)]
 pub struct Handover {
+    pub(crate) config: watch::Receiver<Arc<Config>>,
     pub(crate) fleet: FleetHandle,
     pub(crate) report: watch::Receiver<NodeReport>,
     pub(crate) tracked: watch::Sender<Tracked>,
@@ -210,7 +213,7 @@ pub async fn before_stop(handover: &Handover, deadline: Instant) {
     };
     let Some(successor) = successor else { return };
     tracing::info!(to = successor.name, "handing over leadership before stopping");
-    let held = !handover.report.borrow().vips_attached.is_empty();
+    let held = handover.fleet.lease.outlook.borrow().held().next().is_some();
     let why = format!("the agent of {} was stopped", handover.fleet.identity.name);
     let machine = begin(&handover.fleet, successor.id, Route::Direct).without_disk_test();
     let handover = async {
@@ -236,9 +239,10 @@ pub async fn before_stop(handover: &Handover, deadline: Instant) {
 async fn until_serving(fleet: &FleetHandle, successor: &Member) {
     loop {
         let answers = fleet.answers_of([successor.clone()]).await;
-        if heard(&answers)
-            .all(|(_, it)| !it.eligible || (it.holding && !it.vips_attached.is_empty()))
-        {
+        if heard(&answers).all(|(_, it)| {
+            !it.eligible
+                || (it.holding && !(it.vips_attached.is_empty() && it.claimed_groups.is_empty()))
+        }) {
             return;
         }
         sleep(Duration::from_millis(10)).await;
@@ -414,6 +418,10 @@ fn eligible(answer: Result<SelfResponse, NodeError>) -> Result<SelfResponse, Str
 ///
 /// What speaks against it.
 pub(crate) fn sound(fleet: &FleetHandle, answer: &SelfResponse) -> Result<(), String> {
+    // It cannot receive the adverts of an agent on its own machine, and would become master too.
+    if let Some(daemon) = &answer.vrrp_daemon {
+        return Err(format!("{daemon} still runs on it"));
+    }
     if !answer.doubt.is_empty() {
         return Err(answer.doubt.clone());
     }

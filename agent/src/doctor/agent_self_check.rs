@@ -87,9 +87,14 @@ impl Doctor {
             let what = format!("the Raft log cannot be written, so this node does not take part in the fleet: {fault}");
             Finding::fault(Check::Log, what, "check the disk; the agent recovers automatically")
         }));
+        let tracked = self.observer.failover.borrow().tracked.clone();
         // Whatever else it is: where the status has a complaint, a doctor has one, too.
         let unfit = [
-            (purpose.directs(), "hold the VIPs", report.ineligible),
+            (
+                purpose.directs(),
+                "hold the VIPs",
+                report.ineligible.filter(|why| !tracked.values().flatten().any(|it| it == why)),
+            ),
             (member.is_some_and(Member::is_real_server), "serve", report.real_server_fault),
         ];
         let known = findings.iter().any(|finding| finding.severity == Severity::Fault);
@@ -132,6 +137,13 @@ impl Doctor {
             .flatten()
             .map(|why| Finding::warning(Check::Tracking, why, remedy))
             .collect();
+        let remedy = "repair the script; without `ensure` it is not retried, so run it by hand";
+        let failed = self.observer.notify.borrow().by_script().into_values().collect::<Vec<_>>();
+        findings
+            .extend(failed.iter().map(|why| Finding::warning(Check::Configuration, why, remedy)));
+        let (config, remedy) =
+            (self.observer.faults.borrow().config.clone(), "the agent keeps its previous settings");
+        findings.extend(config.map(|what| Finding::warning(Check::Configuration, what, remedy)));
         findings.extend(failover.lagging.then(|| {
             Finding::warning(Check::Log, LAGGING, "stop no other voter until it has caught up")
         }));

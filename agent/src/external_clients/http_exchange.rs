@@ -86,6 +86,8 @@ where
 {
     let extent = extent.into();
     let (mut sender, connection) = http1::Builder::new()
+        .title_case_headers(true)
+        .max_headers(256)
         .allow_obsolete_multiline_headers_in_responses(true)
         .allow_spaces_after_header_name_in_responses(true)
         .ignore_invalid_headers_in_responses(true)

@@ -3,7 +3,7 @@
 mod unverified;
 
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use lvsmesh_core::model::{Secret, TlsFiles};
 use rustls::crypto::{CryptoProvider, ring};
@@ -20,7 +20,16 @@ use super::secret_files::Secrets;
 use unverified::unverified;
 
 /// What a refused handshake usually means.
-const UNSUPPORTED: &str = "; probably no common cipher suite: CBC, RSA or DHE key exchange and TLS below 1.2 are not supported. Enable ECDHE with AES-GCM on the server, or use a check of kind `tcp` or `command`";
+const UNSUPPORTED: &str = "; probably no common cipher suite or key type: CBC, RSA or DHE key exchange, RSA-PSS keys \
+    and TLS below 1.2 are not supported. Enable ECDHE with AES-GCM on the server, or use a check of kind `tcp` or \
+    `command`";
+
+/// `openssl req -x509` makes such certificates by default.
+const CA_AS_SERVER: &str = "its certificate is a CA certificate, which cannot identify a server; reissue it with \
+    `-addext basicConstraints=CA:FALSE` and a subjectAltName";
+
+/// The configuration that trusts the system's CAs, once it was needed.
+static SYSTEM: Mutex<Option<Option<Arc<ClientConfig>>>> = Mutex::new(None);
 
 /// Whom an HTTPS client trusts, and how it authenticates. The default trusts any server.
 #[derive(Clone, Debug, Default)]
@@ -70,20 +79,31 @@ impl Tls {
             let key = PrivateKeyDer::from_pem_slice(key.expose().as_bytes()).map_err(|_| {
                 ClientError::invalid("key_file", "expected an unencrypted private key in PEM")
             })?;
-            let certified =
-                CertifiedKey::from_der(certificates(certificate, "cert_file")?, key, &provider())
-                    .map_err(|error| {
-                    ClientError::invalid(
-                        "key_file",
-                        format!("it does not match cert_file: {error}"),
-                    )
-                })?;
+            let certified = certified_key(certificates(certificate, "cert_file")?, key)?;
             config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certified));
             // A session from the shared cache would stand for another identity.
             config.resumption = rustls::client::Resumption::disabled();
         }
         Ok(config)
     }
+}
+
+/// Unlike `CertifiedKey::from_der`, this accepts X.509 version 1, which `openssl x509 -req` makes.
+fn certified_key(
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+) -> Result<CertifiedKey, ClientError> {
+    let key = provider()
+        .key_provider
+        .load_private_key(key)
+        .map_err(|error| ClientError::invalid("key_file", error.to_string()))?;
+    let leaf = chain.first().and_then(|der| x509_parser::parse_x509_certificate(der).ok());
+    let (_, leaf) =
+        leaf.ok_or_else(|| ClientError::invalid("cert_file", "expected an X.509 certificate"))?;
+    if key.public_key().is_some_and(|public| *public != *leaf.public_key().raw) {
+        return Err(ClientError::invalid("key_file", "it does not match cert_file"));
+    }
+    Ok(CertifiedKey::new(chain, key))
 }
 
 /// How a server is spoken to.
@@ -189,6 +209,9 @@ pub(crate) fn reason(error: &Error) -> String {
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             "its certificate is for another name".to_owned()
         }
+        CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => {
+            CA_AS_SERVER.to_owned()
+        }
         other => format!("its certificate: {other}"),
     }
 }
@@ -198,10 +221,15 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::clone(PROVIDER.get_or_init(|| Arc::new(ring::default_provider())))
 }
 
-/// Trusts the authorities of this machine, as they were when the first was asked for.
+/// New connections read the system's CAs again.
+pub(crate) fn forget_system_roots() {
+    *SYSTEM.lock().unwrap_or_else(PoisonError::into_inner) = None;
+}
+
+/// Trusts the system's CAs.
 fn verified() -> Result<Arc<ClientConfig>, Unencrypted> {
-    static CONFIG: OnceLock<Option<Arc<ClientConfig>>> = OnceLock::new();
-    let config = CONFIG.get_or_init(|| {
+    let mut cached = SYSTEM.lock().unwrap_or_else(PoisonError::into_inner);
+    let config = cached.get_or_insert_with(|| {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         (!roots.is_empty()).then(|| Arc::new(trusting(roots)))

@@ -17,6 +17,8 @@ pub struct FailoverReadiness {
     pub missing_modules: Vec<String>,
     /// On the leader: how many nodes' failure would take VIPs down.
     pub single_points: Option<usize>,
+    /// Another program on this director that speaks VRRP, such as keepalived.
+    pub vrrp_daemon: Option<String>,
 }
 
 impl FailoverReadiness {

@@ -55,6 +55,7 @@ pub(crate) fn encode(
         node: id.0,
         sequence,
         relayed: false,
+        takeovers: 0,
         eligible: node.ineligible.is_none(),
         holding: node.hold != Hold::No,
         leased: node.hold == Hold::Leased,

@@ -21,8 +21,12 @@ pub(crate) fn facts(state: &State, answers: &Answers, quorum: bool) -> Facts {
         Some((id, answer)) => {
             let view = fleet_view::of_answers(state, &membership::voters(state.members()), answers);
             let mut holder = Holder::of(&view, id, Fitness::from(answer));
-            (holder.unleased, holder.silent) =
-                (!answer.unleased.is_empty(), silent(state, &answer.vips_attached));
+            (holder.unleased, holder.silent) = (
+                !answer.unleased.is_empty(),
+                silent(state, &answer.vips_attached, &answer.claimed_groups),
+            );
+            holder.unconfirmed.extend(answer.unconfirmed_groups.clone());
+            holder.failing = holder.failing.or_else(|| answer.failed_repeat.clone());
             holder.incomplete.extend(answer.unserved_addresses.clone());
             holder.refused = answer.refused.iter().cloned().collect();
             Holding::By(holder)

@@ -12,6 +12,7 @@ use lvsmesh_proto::internal::v1 as internal;
 use tokio::sync::watch;
 
 use super::node_faults::NodeFaults;
+use super::notify_results::NotifyResults;
 use super::route_announcement_status::OwnRoutes;
 use crate::lease::{LeaseHandle, LeaseStatus, Tenure};
 use crate::reconcile::NodeReport;
@@ -81,6 +82,7 @@ pub struct Observer {
     pub(crate) checks: watch::Sender<CheckProgress>,
     pub(crate) routes: watch::Sender<OwnRoutes>,
     pub(crate) faults: watch::Sender<NodeFaults>,
+    pub(crate) notify: watch::Sender<NotifyResults>,
     pub(crate) routed_results: watch::Sender<RoutedResults>,
 }
 
@@ -128,7 +130,13 @@ impl Observer {
         let outlook = self.outlook.borrow().clone();
         let claimed: Vec<String> =
             outlook.attached.union(&outlook.answering).map(ToString::to_string).collect();
-        (holder.unleased, holder.silent) = (outlook.unleased.is_some(), silent(state, &claimed));
+        (holder.unleased, holder.silent) = (
+            outlook.unleased.is_some(),
+            silent(state, &claimed, &Vec::from_iter(outlook.held().cloned())),
+        );
+        let notify = self.notify.borrow().clone();
+        (holder.unconfirmed, holder.failing) =
+            (notify.unconfirmed, holder.failing.or(notify.failed_repeat));
         holder.incomplete.extend(outlook.unserved_addresses);
         holder.unclaimable.clone_from(&self.report.borrow().unclaimable);
         holder.refused = self.report.borrow().refused.iter().map(ToString::to_string).collect();
@@ -150,15 +158,18 @@ impl Default for Observer {
             checks: watch::Sender::default(),
             routes: watch::Sender::default(),
             faults: watch::Sender::default(),
+            notify: watch::Sender::default(),
             routed_results: watch::Sender::default(),
         }
     }
 }
 
-pub(super) fn silent(state: &State, attached: &[String]) -> BTreeSet<String> {
+/// The groups of which a node has no address, and those without addresses that it has not claimed.
+pub(super) fn silent(state: &State, attached: &[String], claimed: &[String]) -> BTreeSet<String> {
     let attached: BTreeSet<&String> = attached.iter().collect();
-    let groups = state.document().held();
-    let silent =
-        groups.filter(|vip| !vip.addresses.iter().any(|it| attached.contains(&it.to_string())));
+    let silent = state.document().held().filter(|vip| match vip.addresses.as_slice() {
+        [] => !claimed.contains(&vip.name),
+        all => !all.iter().any(|it| attached.contains(&it.to_string())),
+    });
     silent.map(|vip| vip.name.clone()).collect()
 }

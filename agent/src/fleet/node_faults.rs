@@ -12,6 +12,8 @@ pub(crate) struct NodeFaults {
     pub(crate) reverted: Option<u64>,
     /// By key in `agent.toml`: why an optional listener is not bound. These are only warnings.
     pub(crate) listeners: BTreeMap<&'static str, String>,
+    /// The warning that `agent.toml` is invalid or not applied.
+    pub(crate) config: Option<String>,
 }
 
 /// The fault of a pair whose only voter has lost entries that the other director has.

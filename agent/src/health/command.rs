@@ -9,6 +9,7 @@ use std::sync::Arc;
 use lvsmesh_core::model::Secret;
 use lvsmesh_kernel::chain;
 use nix::unistd::{User, geteuid};
+use tokio::sync::watch;
 
 use super::connect::ProbeResult;
 use crate::config::{Checks, Config};
@@ -25,6 +26,8 @@ pub struct AllowedPrograms {
     secrets: Option<Secrets>,
     /// The names in `checks.script`, each with who starts it.
     scripts: BTreeMap<String, Runner>,
+    /// What health checks run since the last reload.
+    reloaded: watch::Sender<Option<Arc<Self>>>,
 }
 
 impl AllowedPrograms {
@@ -53,9 +56,13 @@ impl AllowedPrograms {
         Self {
             programs: programs.collect(),
             user: geteuid().is_root().then(ids),
-            secrets: None,
-            scripts: BTreeMap::new(),
+            ..Self::default()
         }
+    }
+
+    /// Health checks use the programs of that configuration from now on.
+    pub(crate) fn reload(&self, config: &Config) {
+        self.reloaded.send_replace(Some(Arc::new(Self::with_scripts(config))));
     }
 
     /// Why the program of that name could not be started, as far as that shows without starting it.
@@ -97,7 +104,9 @@ impl AllowedPrograms {
 
     /// Runs the program of that name for a real server. `dynamic`: an exit status from 2 on is a weight of 2 less.
     pub(super) async fn ask(&self, name: &str, target: SocketAddr, dynamic: bool) -> ProbeResult {
-        if let Some(runner) = self.scripts.get(name) {
+        let reloaded = self.reloaded.borrow().clone();
+        let current = reloaded.as_deref().unwrap_or(self);
+        if let Some(runner) = current.scripts.get(name) {
             let request = Request::Check { name: name.to_owned(), real_server: target };
             return found(
                 name,
@@ -105,7 +114,7 @@ impl AllowedPrograms {
                 dynamic,
             );
         }
-        self.run(name, &[target.ip().to_string(), target.port().to_string()], dynamic).await
+        current.run(name, &[target.ip().to_string(), target.port().to_string()], dynamic).await
     }
 
     /// The same with any last arguments.

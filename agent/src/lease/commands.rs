@@ -65,6 +65,8 @@ pub enum Order {
     Posture(Posture),
     /// The interfaces of these VIP groups have received frames since that time.
     Received(BTreeSet<String>, Mono),
+    /// Another director has held VIPs at the same time as this one.
+    OtherMaster,
     /// Release the VIPs and end the thread.
     Stop,
 }

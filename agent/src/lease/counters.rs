@@ -37,6 +37,8 @@ pub struct Counters {
     pub address_refreshes: Counter,
     /// Claims.
     pub claims: Counter,
+    /// Groups that were taken without a lease.
+    pub takeovers: Counter,
     /// Releases.
     pub releases: Counter,
     /// Times that a lease had run out and was renewed before anybody else had one.

@@ -93,6 +93,20 @@ pub struct LeaseStatus {
     pub yielding: bool,
     /// By claimed group: why one of its addresses is not served.
     pub unserved_addresses: BTreeMap<String, String>,
+    /// By group: why it is not claimed although this node has the lease and hears no other master.
+    pub blocked: BTreeMap<String, String>,
+    /// Groups of which another program on this machine has an address.
+    pub local_conflicts: BTreeSet<String>,
+}
+
+impl LeaseStatus {
+    /// The claimed groups.
+    pub(crate) fn held(&self) -> impl Iterator<Item = &String> {
+        self.claims
+            .iter()
+            .filter(|(_, claim)| matches!(claim, Claim::Held(_)))
+            .map(|(group, _)| group)
+    }
 }
 
 /// Why a VIP group has no deadline in the packet path.

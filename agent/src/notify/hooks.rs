@@ -1,49 +1,45 @@
-//! Tells this machine's programs when it takes or gives up a VIP group, and if they want to hear it, when a service's pool loses or regains its quorum and when
-//! a real server goes down or comes up: by running `notify.command`, as keepalived runs its `notify` scripts, and by lines in `notify.fifo`.
+//! Calls `notify.command` and `notify.script`, and writes `notify.fifo`, when a VIP group, a service or a real server
+//! changes its state. [`lvsmesh_core::notify::hooks`] decides what comes next.
 //!
-//! *In*: the claims, the applied state, and the reconciler's last report.
-//! *Out*: one run or line after the other, in the order of events.
-//! [`lvsmesh_core::notify::hooks`] says what comes next.
+//! The calls of one subscriber are sequential, except that `groups.rs` runs each VIP group's scripts independently.
 
 mod fifo;
+mod groups;
+mod inputs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use lvsmesh_core::kernel_planner;
-use lvsmesh_core::model::{Member, Vip};
-use lvsmesh_core::notify::hooks::{
-    Claim, NotifiedGroups, NotifiedQuorums, NotifiedRealServers, Part, Quorum, Standing,
-};
+use lvsmesh_core::notify::hooks::{NotifiedGroups, NotifiedQuorums, NotifiedRealServers, Part};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
-use crate::config::Config;
-use crate::config::NotifyScript;
+use crate::config::{Config, NotifyScript};
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::notify_results::NotifyResults;
 use crate::health::track::results::Tracked;
 use crate::reconcile::NodeReport;
+use crate::scripts::Runner;
 use crate::scripts::program::{Running, prepare};
-use crate::scripts::{Request, Runner};
 use fifo::Fifo;
+use inputs::Inputs;
 
-/// A command that runs longer is killed, so that the next news is not held up for good.
+/// `notify.command` is killed after this time.
 const LIMIT: Duration = Duration::from_secs(60);
-/// An agent that has just started has this long to find out whether it could hold.
-const START: Duration = Duration::from_secs(3);
-/// All of them together when the agent stops.
+/// For all calls together when the agent stops.
 const FAREWELL: Duration = Duration::from_secs(2);
 
 /// What notify hooks are called about.
 #[derive(Clone, Debug)]
 pub struct Hooks {
     pub(crate) fleet: FleetHandle,
-    pub(crate) config: Arc<Config>,
+    pub(crate) config: watch::Receiver<Arc<Config>>,
+    pub(crate) results: watch::Sender<NotifyResults>,
     pub(crate) report: watch::Receiver<NodeReport>,
     pub(crate) tracked: watch::Sender<Tracked>,
     /// The claimed VIP groups whose routes are installed.
@@ -66,7 +62,7 @@ pub struct Subscriber {
 pub enum Sink {
     /// It is run, with these first arguments; an empty list: nothing is.
     Command(Vec<String>),
-    /// It reads lines from the named pipe there.
+    /// It reads lines from the named pipe there; an empty path: there is none.
     Fifo(PathBuf),
     /// The script runner starts those of these scripts that are for the news. Once the flag is set the agent is stopping, and as under
     /// keepalived they hear nothing but `STOP`.
@@ -87,198 +83,158 @@ impl Subscriber {
             real_servers: servers,
         })
     }
+
+    /// Takes its settings from that configuration. Returns whether there is anything to call.
+    fn configure(&mut self, config: &Config) -> bool {
+        match &mut self.way {
+            Sink::Command(command) => {
+                (self.pools, self.real_servers) = (config.notify_pools, config.notify_real_servers);
+                command.clone_from(&config.notify);
+                !command.is_empty()
+            }
+            Sink::Fifo(path) => {
+                *path = config.notify_fifo.clone().unwrap_or_default();
+                config.notify_fifo.is_some()
+            }
+            Sink::Scripts(scripts, stopping) => {
+                scripts.clone_from(&config.notify_scripts);
+                scripts.retain(|_, script| script.vip().is_none());
+                !scripts.is_empty() && !*stopping.borrow()
+            }
+        }
+    }
 }
 
-/// A [`Sink`] that is ready for use.
-enum OpenSink {
-    Command(Vec<String>),
-    Fifo(Fifo),
-    Scripts(BTreeMap<String, NotifyScript>),
-}
-
-/// Runs until `shutdown` is cancelled, and says `STOP` then.
+/// Runs until `shutdown` is cancelled, and sends `STOP` then.
 pub async fn run(subscriber: Subscriber, hooks: Hooks, shutdown: CancellationToken) {
-    let mut told = NotifiedGroups::default();
-    let teller = match &subscriber.way {
-        Sink::Command(command) if command.is_empty() => None,
-        Sink::Command(command) => Some(OpenSink::Command(command.clone())),
-        Sink::Scripts(scripts, _) => {
-            (!scripts.is_empty()).then(|| OpenSink::Scripts(scripts.clone()))
-        }
-        Sink::Fifo(path) => match Fifo::open(path) {
-            Ok(fifo) => Some(OpenSink::Fifo(fifo)),
-            Err(error) => {
-                let path = path.display();
-                tracing::error!(%path, %error, "cannot use notify.fifo; nothing is written to it");
-                None
-            }
-        },
-    };
-    let Some(mut teller) = teller else {
-        shutdown.cancelled().await;
-        return;
-    };
-    shutdown.run_until_cancelled(follow(&mut teller, &subscriber, &hooks, &mut told)).await;
-    let end = Instant::now() + FAREWELL;
-    let vips = vips(&hooks.fleet);
-    while let Some(notice) = told.next(&vips, |_| Part::Stop) {
-        teller.tell(&hooks, &notice.arguments(), end).await;
+    if let Subscriber { way: Sink::Scripts(_, stopping), pools: false, .. } = subscriber {
+        return groups::run(hooks, stopping, shutdown).await;
+    }
+    let (mut groups, mut inputs) = (NotifiedGroups::default(), Inputs::new(&hooks));
+    let mut caller = Caller { subscriber, hooks, fifo: None };
+    shutdown.run_until_cancelled(caller.follow(&mut inputs, &mut groups)).await;
+    inputs.released().await;
+    let (vips, end) = (caller.hooks.vips(), Instant::now() + FAREWELL);
+    while let Some(notice) = groups.next(&vips, |_| Part::Stop) {
+        caller.call(&notice.arguments(), end).await;
     }
 }
 
-async fn follow(
-    teller: &mut OpenSink,
-    subscriber: &Subscriber,
-    hooks: &Hooks,
-    told: &mut NotifiedGroups,
-) {
-    let mut told_quorums = NotifiedQuorums::default();
-    // What is left to tell of real servers, the next one last, until the state changes.
-    let (mut told_standings, mut standings) = (NotifiedRealServers::default(), None);
-    let (mut routed, mut outlook) = (hooks.routed.subscribe(), hooks.fleet.lease.outlook.clone());
-    let (mut state, mut report) = (hooks.fleet.serving.subscribe(), hooks.report.clone());
-    let mut tracked = hooks.tracked.subscribe();
-    // Until the kernel was looked at, a node that could hold looks like one that could not.
-    drop(timeout(START, report.wait_for(|report| report.ineligible.is_none())).await);
-    loop {
-        if matches!(&subscriber.way, Sink::Scripts(_, stopping) if *stopping.borrow()) {
-            return std::future::pending().await;
-        }
-        let claims = outlook.borrow_and_update().claims.clone();
-        let installed = routed.borrow_and_update().clone();
-        let passes = tracked.borrow_and_update().fault().is_none();
-        let fit = report.borrow_and_update().ineligible.is_none() && passes;
-        let down = report.borrow().unclaimable.clone();
-        let claim = |vip: &Vip| match claims.get(&vip.name).copied() {
-            // A group without carrier stays claimed while the holder has others.
-            Some(Claim::Held(_)) if down.contains_key(&vip.name) => (Claim::Released, false),
-            Some(claim) if matches!(claim, Claim::Held(_)) == installed.contains(&vip.name) => {
-                (claim, fit && !down.contains_key(&vip.name))
+struct Caller {
+    subscriber: Subscriber,
+    hooks: Hooks,
+    /// The configured path, and the pipe if it could be opened.
+    fifo: Option<(PathBuf, Option<Fifo>)>,
+}
+
+impl Caller {
+    async fn follow(&mut self, inputs: &mut Inputs, groups: &mut NotifiedGroups) {
+        let (mut quorums, mut real_servers) =
+            (NotifiedQuorums::default(), NotifiedRealServers::default());
+        // The calls that are left for real servers, until the state changes.
+        let mut backlog = None;
+        self.configure();
+        inputs.started().await;
+        loop {
+            while !self.configure() {
+                if inputs.config.changed().await.is_err() {
+                    return;
+                }
             }
-            Some(_) | None => (Claim::Pending, fit),
-        };
-        // One that changed during a run.
-        if state.has_changed().unwrap_or(false) {
-            standings = None;
+            backlog.take_if(|_| inputs.state.borrow_and_update().has_changed());
+            let end = Instant::now() + LIMIT;
+            if let Some(notice) =
+                groups.next_for_claims(&self.hooks.vips(), |vip| inputs.claim(&vip.name))
+            {
+                self.call(&notice.arguments(), end).await;
+            } else if self.subscriber.pools
+                && let Some(quorum) = quorums.next(&self.hooks.read(kernel_planner::quorums))
+            {
+                self.call(&quorum.arguments(), end).await;
+            } else if self.subscriber.real_servers
+                && let Some(standing) = backlog
+                    .get_or_insert_with(|| {
+                        real_servers.news(self.hooks.read(kernel_planner::standings)).into_iter()
+                    })
+                    .next()
+            {
+                self.call(&standing.arguments(), end).await;
+                real_servers.told(&standing);
+            } else {
+                inputs.changed().await;
+                backlog = None;
+            }
         }
-        state.mark_unchanged();
-        if let Some(notice) = told.next_for_claims(&vips(&hooks.fleet), claim) {
-            teller.tell(hooks, &notice.arguments(), Instant::now() + LIMIT).await;
-            continue;
-        }
-        if subscriber.pools
-            && let Some(quorum) = told_quorums.next(&quorums(&hooks.fleet))
+    }
+
+    /// Follows a reload. Returns whether there is anything to call.
+    fn configure(&mut self) -> bool {
+        let active = self.subscriber.configure(&self.hooks.config.borrow());
+        if let Sink::Fifo(path) = &self.subscriber.way
+            && self.fifo.as_ref().is_none_or(|(known, _)| known != path)
         {
-            teller.tell(hooks, &quorum.arguments(), Instant::now() + LIMIT).await;
-            continue;
+            let failed = |error: &std::io::Error| {
+                tracing::error!(path = %path.display(), %error, "cannot use notify.fifo; nothing is written to it");
+            };
+            self.fifo = active.then(|| (path.clone(), Fifo::open(path).inspect_err(failed).ok()));
         }
-        if subscriber.real_servers {
-            let rest = standings.get_or_insert_with(|| {
-                let mut news = told_standings.news(real_servers(&hooks.fleet));
-                news.reverse();
-                news
-            });
-            if let Some(standing) = rest.pop() {
-                teller.tell(hooks, &standing.arguments(), Instant::now() + LIMIT).await;
-                told_standings.told(&standing);
-                continue;
-            }
-        }
-        let changed = tokio::select! {
-            changed = routed.changed() => changed,
-            changed = outlook.changed() => changed,
-            changed = state.changed() => changed,
-            changed = report.changed() => changed,
-            changed = tracked.changed() => changed,
-        };
-        if changed.is_err() {
-            return;
-        }
-        standings = None;
+        active
     }
-}
 
-/// The groups that this machine may hold.
-fn vips(fleet: &FleetHandle) -> Vec<Vip> {
-    let state = fleet.serving.state();
-    let director = state.member(fleet.identity.id).is_some_and(Member::is_director);
-    if director { state.document().held().cloned().collect() } else { Vec::new() }
-}
-
-/// The services that this machine may forward.
-fn quorums(fleet: &FleetHandle) -> Vec<Quorum> {
-    let state = fleet.serving.state();
-    let director = state.member(fleet.identity.id).is_some_and(Member::is_director);
-    if director { kernel_planner::quorums(&state) } else { Vec::new() }
-}
-
-/// The real servers that this machine may forward to.
-fn real_servers(fleet: &FleetHandle) -> Vec<Standing> {
-    let state = fleet.serving.state();
-    let director = state.member(fleet.identity.id).is_some_and(Member::is_director);
-    if director { kernel_planner::standings(&state) } else { Vec::new() }
-}
-
-impl OpenSink {
-    /// Tells one thing, in keepalived's words, until `end` at the latest.
-    async fn tell(&mut self, hooks: &Hooks, words: &[String], end: Instant) {
-        let config = &hooks.config;
-        let mut told = words.to_vec();
-        if let [kind, group, _, priority] = told.as_mut_slice()
+    /// Makes one call with keepalived's arguments. `notify.command` is killed at `end`.
+    async fn call(&mut self, words: &[String], end: Instant) {
+        let config = Arc::clone(&self.hooks.config.borrow());
+        let mut words = words.to_vec();
+        if let [kind, group, _, priority] = words.as_mut_slice()
             && kind == "INSTANCE"
         {
             *group = config.instance(group).to_owned();
-            if let Some(own) = hooks.tracked.borrow().score(config.track.priority).effective() {
+            if let Some(own) = self.hooks.priority() {
                 *priority = own.to_string();
             }
         }
-        match self {
-            Self::Command(command) => call(command, &told, end).await,
-            Self::Fifo(fifo) => fifo.write(&told),
-            Self::Scripts(scripts) => {
-                let priority = told.last().and_then(|word| word.parse().ok()).unwrap_or_default();
-                let runner = Runner::below(&config.run_dir);
-                let runs = scripts.iter().filter_map(|(name, script)| {
-                    let state = words.strip_prefix(script.subject.as_slice())?.first()?;
-                    let request =
-                        Request::Notify { name: name.clone(), state: state.clone(), priority };
-                    script.on.contains(state).then(|| start(&runner, name, request, end))
-                });
-                join_all(runs).await;
+        match (&self.subscriber.way, &mut self.fifo) {
+            (Sink::Command(command), _) if !command.is_empty() => {
+                record(&self.hooks, "notify.command", &words, execute(command, &words, end).await);
             }
+            (Sink::Fifo(_), Some((_, Some(fifo)))) => fifo.write(&words),
+            (Sink::Scripts(scripts, _), _) => {
+                let runs = scripts.iter().filter_map(|(name, script)| {
+                    let state = words.strip_prefix(script.subject.as_slice())?.first()?.clone();
+                    let (hooks, name, words) = (self.hooks.clone(), name.clone(), words.clone());
+                    let runner = Runner::below(&config.run_dir);
+                    script.on.contains(&state).then_some(async move {
+                        let result = runner.notify(&name, &state, 0).await;
+                        record(&hooks, &format!("notify.script.{name}"), &words, result);
+                    })
+                });
+                // A slower script keeps running, and its result still counts.
+                drop(timeout(config.notify_wait, join_all(runs.map(tokio::spawn))).await);
+            }
+            (Sink::Command(_) | Sink::Fifo(_), _) => {}
         }
     }
 }
 
-/// Has a script run, and waits for it until `end` at the latest.
-async fn start(runner: &Runner, script: &str, request: Request, end: Instant) {
-    match timeout_at(end, runner.run(&request)).await {
-        Ok(Ok(ended)) if ended.code == Some(0) => tracing::info!(script, "notify script succeeded"),
-        Ok(Ok(ended)) => tracing::error!(script, error = ended.report, "a notify script failed"),
-        Ok(Err(error)) => tracing::error!(script, %error, "cannot run a notify script"),
-        Err(_) => tracing::warn!(script, "a notify script is still running; not waiting for it"),
-    }
+/// A failure stays until the script next succeeds for the same VIP group, or for any service or real server.
+fn record(hooks: &Hooks, script: &str, words: &[String], result: Result<(), String>) {
+    let result = hooks.account(script, &words.join(" "), result);
+    let subject = if words[0] == "INSTANCE" { &words[1] } else { &words[0] };
+    let key = (script.to_owned(), subject.clone());
+    hooks.results.send_modify(|results| match result {
+        Err(why) if !words.iter().any(|word| word == Part::Deleted.name()) => {
+            drop(results.failing.insert(key, why))
+        }
+        Ok(()) | Err(_) => drop(results.failing.remove(&key)),
+    });
 }
 
-/// Runs the command until `end` at the latest.
-async fn call(command: &[String], arguments: &[String], end: Instant) {
-    let line = arguments.join(" ");
-    match outcome(command, arguments, end).await {
-        Ok(Some(status)) if status.success() => tracing::info!(line, "notify.command succeeded"),
-        Ok(Some(status)) => tracing::error!(line, %status, "notify.command failed"),
-        Ok(None) => tracing::error!(line, "notify.command timed out and was killed"),
-        Err(error) => tracing::error!(line, %error, "cannot run notify.command"),
-    }
-}
-
-/// `None`: it was killed.
-async fn outcome(
-    command: &[String],
-    arguments: &[String],
-    end: Instant,
-) -> std::io::Result<Option<ExitStatus>> {
-    let mut running = Running::start(&mut prepare(command, arguments))?;
-    timeout_at(end, running.0.wait()).await.ok().transpose()
+async fn execute(command: &[String], arguments: &[String], end: Instant) -> Result<(), String> {
+    let mut running =
+        Running::start(&mut prepare(command, arguments)).map_err(|error| error.to_string())?;
+    let status = timeout_at(end, running.0.wait()).await.map_err(|_| "timed out and was killed")?;
+    let status = status.map_err(|error| error.to_string())?;
+    if status.success() { Ok(()) } else { Err(status.to_string()) }
 }
 
 // Names of earlier releases.

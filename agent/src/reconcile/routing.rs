@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::model::{Vip, VipRoute, VipRule};
-use lvsmesh_core::notify::hooks::Claim;
 use lvsmesh_kernel::address::Addresses;
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::macvlan::{self, Device};
@@ -87,11 +86,7 @@ impl Routing {
                 Ok(()) = self.links.changed() => verify = true,
                 () = sleep_until(due) => verify = true,
             }
-            let claims = self.outlook.borrow().claims.clone().into_iter();
-            let claimed: BTreeSet<String> = claims
-                .filter(|(_, claim)| matches!(claim, Claim::Held(_)))
-                .map(|(group, _)| group)
-                .collect();
+            let claimed: BTreeSet<String> = self.outlook.borrow().held().cloned().collect();
             let groups = self.groups(&claimed);
             let report = || {
                 done.send_if_modified(|known| std::mem::replace(known, claimed.clone()) != claimed)
@@ -114,6 +109,7 @@ impl Routing {
         for fault in self.install(&[], &mut installed).await.warnings {
             tracing::error!(fault, "cannot remove a route, rule or device of a VIP group");
         }
+        done.send_replace(BTreeSet::new());
     }
 
     /// The groups that need anything, each with whether it is claimed.

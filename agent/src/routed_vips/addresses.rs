@@ -119,6 +119,9 @@ impl RouteController<'_> {
         let (own, freshness) = (&fleet.identity, *self.shared.freshness.borrow());
         let removed =
             fleet.membership.non_member().is_some() || fleet.applied().member(own.id).is_none();
+        let excluded = removed
+            .then(|| "it is no longer a fleet member".to_owned())
+            .or_else(|| self.shared.task.tracked.borrow().exclusion());
         let lost = freshness.has_lost_log(now) || fleet.raft.fault().is_some();
         let doubt = freshness.doubt(now).map(str::to_owned).or_else(|| self.local_doubt());
         let pending = self.shared.task.tracked.borrow().doubt();
@@ -152,12 +155,9 @@ impl RouteController<'_> {
                 drain: state.routes().drains.get(&own.name),
                 relieved: !lost && is_relieved(state, vip, own.id),
             };
-            let decision = match removed {
-                true => Decision {
-                    reason: "it is no longer a fleet member".to_owned(),
-                    ..Decision::default()
-                },
-                false => announcer.step(now, &inputs),
+            let decision = match excluded.clone() {
+                Some(reason) => Decision { reason, ..Decision::default() },
+                None => announcer.step(now, &inputs),
             };
             decisions.insert(vip.name.clone(), decision);
         }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::net::UnixStream;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::program::Ended;
 use super::protocol::{self, Request, Response};
@@ -39,7 +39,7 @@ impl Runner {
         Self(protocol::socket(run_dir))
     }
 
-    /// Has a script run. If the future is dropped, a check or a tracked script is killed; a notify script goes on.
+    /// Has a script run. If the future is dropped, the script is killed, except a notify script without `ensure`.
     ///
     /// # Errors
     ///
@@ -49,6 +49,34 @@ impl Runner {
         let patience =
             if matches!(request, Request::Check { .. }) { Duration::ZERO } else { RESTART };
         self.ask(request, patience).await?.ok_or(ScriptError::NotStarted)
+    }
+
+    /// Runs a notify script. An exit status other than 0 is an error.
+    pub(crate) async fn notify(&self, name: &str, state: &str, priority: u8) -> Result<(), String> {
+        let request = Request::Notify { name: name.to_owned(), state: state.to_owned(), priority };
+        let ended = self.run(&request).await.map_err(|error| error.to_string())?;
+        if ended.code == Some(0) { Ok(()) } else { Err(ended.report) }
+    }
+
+    /// Runs a tracked script, without waiting for a runner that is restarting.
+    pub(crate) async fn track(&self, name: &str) -> Result<Ended, ScriptError> {
+        self.ask(&Request::Track { name: name.to_owned() }, Duration::ZERO)
+            .await?
+            .ok_or(ScriptError::NotStarted)
+    }
+
+    /// Sends [`Request::Reload`].
+    pub(crate) async fn reload(&self) -> Result<(), String> {
+        let response = timeout(RESTART * 2, self.ask(&Request::Reload, RESTART)).await;
+        response
+            .map_err(|_| "the script runner does not respond")?
+            .map(drop)
+            .map_err(|error| error.to_string())
+    }
+
+    /// Sends [`Request::Started`]. A runner that starts later reads the file anyway.
+    pub(crate) async fn agent_started(&self) {
+        drop(timeout(RESTART, self.ask(&Request::Started, Duration::ZERO)).await);
     }
 
     /// Why some script could not be started.

@@ -26,6 +26,10 @@ pub enum Request {
     Notify { name: String, state: String, priority: u8 },
     /// Run nothing; refuse if any script would be refused.
     Verify,
+    /// Read `agent.toml` again, unless it or any of its scripts would be refused.
+    Reload,
+    /// The agent has started: read `agent.toml` again, as soon as the file is acceptable.
+    Started,
 }
 
 /// How the script ended, or why it was not started.
@@ -35,11 +39,11 @@ pub(super) fn socket(run_dir: &Path) -> PathBuf {
     run_dir.join("scripts.sock")
 }
 
-pub(super) async fn send(stream: &mut UnixStream, message: &impl Serialize) -> io::Result<()> {
+pub(crate) async fn send(stream: &mut UnixStream, message: &impl Serialize) -> io::Result<()> {
     stream.write_all(format!("{}\n", serde_json::to_string(message)?).as_bytes()).await
 }
 
-pub(super) async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> {
+pub(crate) async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> {
     let mut line = String::new();
     if BufReader::new(stream.take(LONGEST)).read_line(&mut line).await? == 0 {
         return Err(io::Error::other("the connection was closed"));

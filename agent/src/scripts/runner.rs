@@ -12,6 +12,7 @@ use sd_notify::NotifyState;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::process::Command;
+use tokio::sync::Mutex;
 
 use super::protocol::{self, Request, Response};
 use super::{executed_files, permissions, program, writers};
@@ -28,48 +29,52 @@ pub enum RunnerError {
     Listen(PathBuf, #[source] io::Error),
 }
 
-/// Serves until the process is ended; returns at once if there are no scripts. A changed file is read again before the next request.
+/// Serves until the process is ended; returns at once if there are no scripts.
 ///
 /// # Errors
 ///
 /// If it cannot start.
 pub async fn serve(path: &Path) -> Result<(), RunnerError> {
-    let mut version = stamp(path);
     let ready = || drop(sd_notify::notify(&[NotifyState::Ready]));
     // About an invalid file the agent has more to say.
     if Config::outline(path).is_ok_and(|config| config.scripts().next().is_none()) {
         ready();
         return Ok(());
     }
-    let mut config = load(path).map_err(RunnerError::Config)?;
+    let config = load(path).map_err(RunnerError::Config)?;
     let socket = protocol::socket(&config.run_dir);
     let listener = listen(&socket).map_err(|error| RunnerError::Listen(socket, error))?;
     ready();
-    let mut last_error = None;
+    let loaded = Arc::new(Mutex::new(Loaded { path: path.to_owned(), config, refusal: None }));
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
-        let present = stamp(path);
-        // The repair of a refused file may change only its directory.
-        if std::mem::replace(&mut version, present) != present || last_error.is_some() {
-            let error = load(path).map(|fresh| config = fresh).err();
-            if error.is_some() && error != last_error {
-                tracing::error!(
-                    error,
-                    "the script runner cannot reload agent.toml; keeping the previous configuration"
-                );
-            }
-            last_error = error;
-        }
-        tokio::spawn(answer(stream, Arc::clone(&config)));
+        tokio::spawn(answer(stream, Arc::clone(&loaded)));
     }
 }
 
-fn stamp(path: &Path) -> Option<(i64, i64, u64, u64)> {
-    let status = fs::metadata(path).ok()?;
-    Some((status.ctime(), status.ctime_nsec(), status.ino(), status.len()))
+/// The configuration in use. It changes when the agent's does.
+struct Loaded {
+    path: PathBuf,
+    config: Arc<Config>,
+    /// Why the file that the agent has started with is not loaded yet.
+    refusal: Option<String>,
+}
+
+impl Loaded {
+    fn for_request(&mut self, request: &Request) -> Result<Arc<Config>, String> {
+        if *request == Request::Reload {
+            let fresh = load(&self.path)?;
+            faults(&fresh).next().map_or(Ok(()), Err)?;
+            (self.config, self.refusal) = (fresh, None);
+        } else if *request == Request::Started || self.refusal.is_some() {
+            self.refusal = load(&self.path).map(|fresh| self.config = fresh).err();
+        }
+        let refusal = self.refusal.clone().filter(|_| *request == Request::Verify);
+        refusal.map_or_else(|| Ok(Arc::clone(&self.config)), Err)
+    }
 }
 
 fn load(path: &Path) -> Result<Arc<Config>, String> {
@@ -104,24 +109,31 @@ fn listen(socket: &Path) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-async fn answer(mut stream: UnixStream, config: Arc<Config>) {
+async fn answer(mut stream: UnixStream, loaded: Arc<Mutex<Loaded>>) {
     if !stream.peer_cred().is_ok_and(|peer| peer.uid() == geteuid().as_raw()) {
         return;
     }
-    let response: Response = match protocol::receive(&mut stream).await {
-        Err(error) => Err(format!("invalid request: {error}")),
-        Ok(request @ Request::Notify { .. }) => run(&config, &request).await,
-        Ok(request) => tokio::select! {
-            response = run(&config, &request) => response,
-            _ = stream.read_u8() => return,
-        },
-    };
+    let response = respond(&mut stream, &loaded).await;
     // The agent may have stopped waiting.
     drop(protocol::send(&mut stream, &response).await);
 }
 
+async fn respond(stream: &mut UnixStream, loaded: &Mutex<Loaded>) -> Response {
+    let request =
+        protocol::receive(stream).await.map_err(|error| format!("invalid request: {error}"))?;
+    let config = loaded.lock().await.for_request(&request)?;
+    let is_plain =
+        |name: &String| config.notify_scripts.get(name).is_some_and(|it| it.ensure.is_none());
+    let outlives_caller = matches!(&request, Request::Notify { name, .. } if is_plain(name));
+    tokio::select! {
+        response = run(&config, &request) => response,
+        _ = stream.read_u8(), if !outlives_caller => Ok(None),
+    }
+}
+
 async fn run(config: &Config, request: &Request) -> Response {
     let (section, name, script, values) = match request {
+        Request::Reload | Request::Started => return Ok(None),
         Request::Verify => return faults(config).next().map_or(Ok(None), Err),
         Request::Check { name, real_server } => {
             let values = vec![

@@ -213,7 +213,10 @@ async fn a_refused_configuration_is_loaded_once_it_is_repaired() {
     )
     .unwrap();
     let request = Request::Track { name: "new".into() };
+    assert!(runner.run(&request).await.is_err(), "saving the file applies nothing");
     chmod(directory.path(), 0o757);
+    assert!(runner.reload().await.unwrap_err().contains("other users can write"));
+    runner.agent_started().await;
     assert!(runner.run(&request).await.is_err());
     chmod(directory.path(), 0o755);
     assert_eq!(runner.run(&request).await.unwrap().code, Some(0));

@@ -168,7 +168,10 @@ impl Machine {
             (None, Some(agent)) => address_towards(agent)?,
             (None, None) => own_address()?,
         };
-        let undecided = lacks("roles") && said.roles.is_empty() && towards.is_some();
+        let needs_director = Config::outline(path)
+            .is_ok_and(|it| !it.track.items.is_empty() || it.routing.is_some());
+        let undecided =
+            lacks("roles") && said.roles.is_empty() && towards.is_some() && !needs_director;
         let roles = match said.roles.as_slice() {
             [] if undecided => vec!["realserver".to_owned()],
             [] => vec!["director".to_owned()],

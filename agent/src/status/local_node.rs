@@ -45,7 +45,10 @@ use crate::tls::credentials::Credentials;
 pub(crate) struct LocalNode {
     pub(crate) identity: Arc<Identity>,
     pub(crate) incarnation: u64,
+    /// As at the start.
     pub(crate) config: Arc<Config>,
+    /// As after the last reload.
+    pub(crate) reloaded: watch::Receiver<Arc<Config>>,
     pub(crate) differences: Arc<[String]>,
     pub(crate) raft: RaftHandle,
     pub(crate) serving: ServedState,
@@ -99,6 +102,8 @@ impl LocalStatus for LocalNode {
         let lagging = self.observer.failover.borrow().lagging;
         let reporting = self.observer.failover.borrow().view.nodes.keys().map(|id| id.0).collect();
         let listeners = self.observer.faults.borrow().listeners.values().cloned().collect();
+        let config = Vec::from_iter(self.observer.faults.borrow().config.clone());
+        let notify = self.observer.notify.borrow().clone();
         let unready = report
             .ineligible
             .clone()
@@ -121,6 +126,12 @@ impl LocalStatus for LocalNode {
                 lagging.then(|| LAGGING.to_owned()).into_iter().collect(),
                 report.warnings,
                 tracked.warnings(),
+                notify
+                    .by_script()
+                    .into_values()
+                    .filter(|why| !tracked.warnings().contains(why))
+                    .collect(),
+                config,
                 routes.warnings(),
                 checks.warnings(),
                 survival.warnings(&checks),
@@ -142,6 +153,18 @@ impl LocalStatus for LocalNode {
         };
         SelfResponse {
             status: Some(node),
+            claimed_groups: outlook.held().cloned().collect(),
+            blocked_groups: outlook.blocked.into_iter().collect(),
+            external_priorities: outlook
+                .foreign
+                .into_iter()
+                .map(|it| (it.vip, it.priority.into()))
+                .collect(),
+            local_conflicts: outlook.local_conflicts.into_iter().collect(),
+            vrrp_daemon: survival.vrrp_daemon,
+            notify_failure: notify.reported(),
+            unconfirmed_groups: notify.unconfirmed.into_iter().collect(),
+            failed_repeat: notify.failed_repeat,
             holding,
             epoch,
             unleased: unleased.map(Unleased::name).unwrap_or_default().to_owned(),
@@ -211,7 +234,7 @@ impl LocalStatus for LocalNode {
             None => Programs::Pass,
         };
         let real_servers = self.own_probes().unwrap_or_default();
-        let score = tracked.score(self.config.track.priority);
+        let score = tracked.score(self.reloaded.borrow().track.priority);
         let incomplete = self.report.borrow().incomplete.clone();
         let drained = is_drained(&self.raft.state.borrow().state, self.identity.id);
         Fitness {

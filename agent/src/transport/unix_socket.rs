@@ -34,8 +34,13 @@ impl LocalSocket {
     ///
     /// If the directory cannot be written to, or its path is too long for a socket (about 90 bytes).
     pub fn bind(run_dir: &Path) -> io::Result<Self> {
-        let path = run_dir.join(FILE);
-        let unfinished = run_dir.join(format!("{FILE}.new"));
+        Self::bind_as(run_dir, FILE)
+    }
+
+    /// The same with another file name.
+    pub(crate) fn bind_as(run_dir: &Path, file: &str) -> io::Result<Self> {
+        let path = run_dir.join(file);
+        let unfinished = run_dir.join(format!("{file}.new"));
         match fs::remove_file(&unfinished) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}

@@ -30,7 +30,7 @@ const CALM: Duration = Duration::from_secs(120);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damping {
     /// Between two runs of a tracked program.
-    track_interval: Duration,
+    pub(crate) track_interval: Duration,
     holding_since: Option<Mono>,
     /// Who has been better at every look, why, and since when.
     better: Option<(NodeId, Criterion, Mono)>,

@@ -226,6 +226,7 @@ fn vip() -> impl Strategy<Value = Vip> {
                 Vip {
                     prefixes: std::collections::BTreeMap::new(),
                     unnumbered: false,
+                    probe: true,
                     routes: Vec::new(),
                     rules: Vec::new(),
                     routed: Routed::default(),

@@ -32,6 +32,12 @@ pub fn needs(document: &Document) -> Vec<Need> {
         for (key, value) in vip::newer_keys(group) {
             needs.add(4, format!("vips[{index}].{key}"), value);
         }
+        if !group.probe {
+            needs.add(5, format!("vips[{index}].probe"), false);
+        }
+        if group.addresses.is_empty() {
+            needs.add(5, format!("vips[{index}].addresses"), "[]");
+        }
     }
     for (index, pool) in pools.iter().enumerate() {
         pool::needs(index, pool, &mut needs);

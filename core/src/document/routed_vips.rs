@@ -30,7 +30,8 @@ const WARM_UP: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(3
 pub(super) const ADDRESSES: RangeInclusive<usize> = 1..=200;
 
 /// Keys of a VIP group that only a holder could act on, each with the reason.
-pub(super) const REFUSED: [(&str, &str); 9] = [
+pub(super) const REFUSED: [(&str, &str); 10] = [
+    ("probe", "it does not use ARP or NDP"),
     ("excluded", "it sends no VRRP adverts, so list every address in `addresses`"),
     ("interface", "its addresses are on the devices lvs-quiet, lvs-spare and lvs-ready"),
     ("preference", "all directors carry traffic; `routed.directors` selects them"),

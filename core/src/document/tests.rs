@@ -323,7 +323,7 @@ fn limits_say_the_value_and_the_range() {
     fleet.name: is 64 characters long: expected 1 to 63 characters
     vips[0].name: invalid name "web_1"; use only a-z, 0-9 and `-`
     services[0].vip: no VIP group is named "web"; did you mean "web_1"?
-    vips[0].addresses: 0 addresses: expected 1 to 20
+    services[0].vip: VIP group `web` has no address to listen on
     vips[0].addresses[0]: 127.0.0.1 is a loopback address, which other machines cannot reach
     vips[0].addresses[0]: 224.0.0.18 is not a unicast address
     vips[0].interface: is empty: expected 1 to 15 bytes

@@ -14,12 +14,12 @@ use super::grammar::{
 };
 use super::{routed_vips, routes_and_rules, vrrp};
 use crate::document::grammar::{Key, Kind};
-use crate::model::{Attach, Document, Garp, Routed, Vip, Vrrp, text};
+use crate::model::{Attach, Document, Garp, NoQuorum, Routed, Vip, Vrrp, text};
 
 #[rustfmt::skip]
 pub(crate) const VIP: Object = Object { name: "Vip", planned: &[], keys: &[
     Key::new("name", Kind::Name, "Name of the VIP group").required(),
-    Key::new("addresses", Kind::List(&Kind::Text("address")), "IPv4 and IPv6 addresses: 1 to 20 (the most that keepalived reads from an advert), or up to 200 in a routed group. A prefix length gives the holder a route to that network, and is not allowed in a routed group. If all addresses are IPv6, the first may be link-local: it appears in adverts, but no service listens on it").required(),
+    Key::new("addresses", Kind::List(&Kind::Text("address")), "IPv4 and IPv6 addresses: up to 20 (the most that keepalived reads from an advert), or 1 to 200 in a routed group. With `[]`, the group only runs notify scripts and adds routes. A prefix length gives the holder a route to that network, and is not allowed in a routed group. If all addresses are IPv6, the first may be link-local: it appears in adverts, but no service listens on it").required(),
     Key::new("excluded", Kind::List(&Kind::Text("address")), "Up to 200 more addresses that are left out of VRRP adverts, like `virtual_ipaddress_excluded`"),
     Key::new("interface", Kind::Text("1 to 15 bytes"), "Network interface for the VIPs on each director").default("required, unless routed"),
     Key::new("attach", Kind::Word(&ATTACH), "Whether the holder answers ARP and NDP for the addresses, or adds them to the interface, or all directors announce them by BGP").default("`responder`"),
@@ -31,6 +31,8 @@ pub(crate) const VIP: Object = Object { name: "Vip", planned: &[], keys: &[
     Key::new("routes", Kind::List(&Kind::Map(&routes_and_rules::ROUTE)), "Up to 1000 routes that the holder adds"),
     Key::new("rules", Kind::List(&Kind::Map(&routes_and_rules::RULE)), "Up to 1000 policy rules that the holder adds"),
     Key::new("routed", Kind::Map(&routed_vips::ROUTED), "Settings for `attach: routed`. The only other keys allowed in such a group are `name` and `addresses`"),
+    Key::new("probe", Kind::Boolean, "Claims the addresses only if no other host answers ARP or NDP for them. Turn it \
+        off if the network answers every request. That needs `no_quorum: strict` or `sticky`").default("`true`"),
 ] };
 
 /// `garp` of a VIP group.
@@ -45,7 +47,7 @@ pub(crate) const ATTACH: Words<Attach> =
     Words { noun: "attach mode", all: &Attach::ALL, name: Attach::name, planned: &[] };
 
 /// Addresses of a VIP group that adverts name: keepalived reads no more from one (`VRRP_MAX_VIP`).
-pub const VIP_ADDRESSES: RangeInclusive<usize> = 1..=20;
+pub const VIP_ADDRESSES: RangeInclusive<usize> = 0..=20;
 
 /// Addresses of a VIP group that adverts do not name: each is refreshed twice a second.
 pub const EXCLUDED: RangeInclusive<usize> = 0..=200;
@@ -106,6 +108,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vip {
         routes: map.list("routes", routes_and_rules::read_route),
         rules: map.list("rules", routes_and_rules::read_rule),
         routed: Routed::default(),
+        probe: map.optional("probe", boolean).unwrap_or(true),
     }
 }
 
@@ -159,6 +162,7 @@ pub(super) fn write(vip: &Vip) -> Value {
             (!vip.routes.is_empty()).then(|| values(&vip.routes, routes_and_rules::write_route)),
             (!vip.rules.is_empty()).then(|| values(&vip.rules, routes_and_rules::write_rule)),
             (!held).then(|| routed_vips::write(&vip.routed)),
+            (!vip.probe).then_some(Value::Bool(false)),
         ],
     )
 }
@@ -189,6 +193,22 @@ pub(super) fn rules(document: &Document, found: &mut Findings) {
         vrrp::unicast_peers(&path, vip, vips, found);
         arbiters(&path, vip, vips, found);
         routes_and_rules::rules(&path, vip, found);
+        let policy = document.fleet.no_quorum;
+        if !vip.probe && matches!(policy, NoQuorum::VrrpFallback | NoQuorum::Auto) {
+            found
+                .add(
+                    format!("{path}.probe"),
+                    format!("`no_quorum: {}` relies on the probe", policy.name()),
+                )
+                .hint("use `no_quorum: strict` with three voters, or a group with `addresses: []`")
+                .about(["fleet.no_quorum".to_owned()]);
+        }
+        if vip.advertised().is_empty() && vip.excluded > 0 {
+            found.add(
+                format!("{path}.addresses"),
+                "must not be empty if there are `excluded` addresses",
+            );
+        }
         if vip.vrrp.virtual_mac && vip.attach != Attach::Responder {
             found
                 .add(format!("{path}.vrrp.virtual_mac"), "needs `attach: responder`")
@@ -292,6 +312,7 @@ pub(super) fn differences(old: &Vip, new: &Vip, difference: &mut Difference) {
     difference.list("route", &old.routes, &new.routes, ToString::to_string);
     difference.list("rule", &old.rules, &new.rules, ToString::to_string);
     difference.field("unnumbered", old.unnumbered, new.unnumbered);
+    difference.field("probe", old.probe, new.probe);
     difference.field("interface", &old.interface, &new.interface);
     difference.field("attach", old.attach.name(), new.attach.name());
     difference.field("preference", names(&old.preference), names(&new.preference));

@@ -1,8 +1,8 @@
 //! What a sound document will not do, though its author may expect it.
 
 use crate::model::{
-    Connections, Discovery, Document, Failback, NoQuorum, Pool, PoolSource, Registry, Scheduler,
-    Service, text,
+    Attach, Connections, Discovery, Document, Failback, NoQuorum, Pool, PoolSource, Registry,
+    Scheduler, Service, text,
 };
 
 /// One line for each expectation that the document does not meet; none of them is a fault.
@@ -10,6 +10,7 @@ use crate::model::{
 pub fn advice(document: &Document) -> Vec<String> {
     let mut lines = [without_quorum(document), connections(document)].concat();
     lines.extend(failback(document));
+    lines.extend(addressless(document));
     lines.extend(conflicting_preferences(document));
     lines.extend(brief(hashing(document)));
     lines.extend(brief(counted_per_director(document)));
@@ -89,6 +90,35 @@ pub fn advice_on_change(before: &Document, document: &Document) -> Vec<String> {
         before.fleet.no_quorum == document.fleet.no_quorum && before.held().next().is_some();
     let known = if chosen { without_quorum(document) } else { Vec::new() };
     advice(document).into_iter().filter(|line| !known.contains(line)).collect()
+}
+
+fn addressless(document: &Document) -> Option<String> {
+    let policy = document.fleet.no_quorum;
+    let groups: Vec<&str> =
+        document.held().filter(|it| it.addresses.is_empty()).map(|it| it.name.as_str()).collect();
+    (!groups.is_empty() && matches!(policy, NoQuorum::VrrpFallback | NoQuorum::Auto)).then(|| format!(
+        "vips[].addresses: {} has no address to probe, so under `no_quorum: {}` a split runs MASTER twice, \
+             once on each side; `strict` with three voters prevents that",
+        names(&groups), policy.name()
+    ))
+}
+
+/// [`advice`], and what is normal while a document is built up, but suspect in a finished one.
+#[must_use]
+pub fn lint(document: &Document) -> Vec<String> {
+    let responders =
+        document.held().filter(|vip| vip.attach == Attach::Responder && !vip.vrrp.virtual_mac);
+    let unused = responders.filter(|vip| {
+        !vip.addresses.is_empty() && document.services.iter().all(|it| it.vip != vip.name)
+    });
+    let unused: Vec<&str> = unused.map(|vip| vip.name.as_str()).collect();
+    let mut lines = advice(document);
+    lines.extend((!unused.is_empty()).then(|| format!(
+        "vips[].attach: no service uses {}; with `responder`, a standby that connects to the VIP reaches \
+         itself, so use `attach: address` for a daemon on the directors",
+        names(&unused)
+    )));
+    lines
 }
 
 fn conflicting_preferences(document: &Document) -> Option<String> {
@@ -480,5 +510,14 @@ mod tests {
         assert_eq!(advice_on_change(&Document::default(), &document).len(), 3);
         let again = advice_on_change(&document, &document);
         assert!(matches!(&again[..], [line] if line.contains("`mail` prefers lvs-2")), "{again:?}");
+    }
+
+    #[test]
+    fn lint_warns_of_a_responder_group_without_services() {
+        let vips = vec![Vip::new("api", "eth0", 1, vec![[192, 0, 2, 1].into()])];
+        let mut document = Document { vips, ..Document::default() };
+        assert!(lint(&document).concat().contains("no service uses api"));
+        document.vips[0].attach = Attach::Address;
+        assert_eq!(lint(&document), [""; 0]);
     }
 }

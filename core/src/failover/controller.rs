@@ -115,6 +115,11 @@ impl Controller {
         }
     }
 
+    /// Follows a reload.
+    pub const fn set_track_interval(&mut self, interval: Duration) {
+        (self.track_interval, self.damping.track_interval) = (interval, interval);
+    }
+
     /// The handover has succeeded or failed.
     pub const fn move_ended(&mut self) {
         self.moving = None;

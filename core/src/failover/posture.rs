@@ -71,6 +71,7 @@ impl Posture {
             // A deaf holder may keep advertising only if its standby can preempt it.
             gateway_optional: self.preemptive && !arbitrated,
             pair: voters == 2,
+            addressless: false,
             preempts_below: self
                 .preempts
                 .map_or(0, |own| own.priority(configured).unwrap_or(configured)),

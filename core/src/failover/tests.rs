@@ -145,14 +145,19 @@ fn a_handover_needs_working_disks_and_a_complete_log() {
         loop {
             match handover.step(now, &progress) {
                 Step::Wait(until) => now = until,
-                Step::SyncLogs => progress.synced = [(HOLDER, true), (STANDBY, written)].into(),
+                Step::SyncLogs => {
+                    progress.synced = [(HOLDER, true), (STANDBY, written), (NodeId(9), true)].into()
+                }
                 end @ (Step::Abdicate(_) | Step::Refuse(_)) => return (end, now),
             }
         }
     };
+    let (mut hung, none) = (Handover::new(at(0), STANDBY, Route::Direct, 3), Progress::default());
+    let steps = [500, 4499, 4500].map(|ms| hung.step(at(ms), &none));
+    assert_eq!(steps, [Step::SyncLogs, Step::Wait(at(4500)), Step::Refuse(Refusal::Disks)]);
     assert_eq!(ends(true, 7), (Step::Abdicate(STANDBY), at(500)));
     assert_eq!(ends(true, 6), (Step::Refuse(Refusal::Behind(7)), at(2500)));
-    assert_eq!(ends(false, 7), (Step::Refuse(Refusal::Disks), at(4500)));
+    assert_eq!(ends(false, 7), (Step::Refuse(Refusal::Disks), at(500)));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use super::routes_and_rules::{VipRoute, VipRule};
 pub struct Vip {
     /// 1 to 63 characters of `[a-z0-9-]`, unique among VIP groups.
     pub name: String,
-    /// All of them, first those that adverts name: at least one of these, at most 20 (an advert that keepalived reads). No address is in two
+    /// All of them, first those that adverts name: at most 20 (an advert that keepalived reads). No address is in two
     /// groups. IPv4 and IPv6 in any mixture. Where adverts name IPv6 addresses alone the first may be link-local: it is announced as RFC
     /// 9568 §5.2.9 asks, and [serves](Self::served) nothing.
     pub addresses: Vec<IpAddr>,
@@ -45,6 +45,8 @@ pub struct Vip {
     pub rules: Vec<VipRule>,
     /// With [`Attach::Routed`].
     pub routed: Routed,
+    /// A claim waits until no other host answers ARP or NDP for the addresses.
+    pub probe: bool,
 }
 
 impl Vip {
@@ -63,6 +65,7 @@ impl Vip {
             arbiters: Vec::new(),
             prefixes: BTreeMap::new(),
             unnumbered: false,
+            probe: true,
             routes: Vec::new(),
             rules: Vec::new(),
             routed: Routed::default(),
@@ -129,6 +132,12 @@ impl Vip {
     pub fn advertised(&self) -> &[IpAddr] {
         let named = self.addresses.len().saturating_sub(self.excluded);
         self.addresses.get(..named).unwrap_or_default()
+    }
+
+    /// The addresses that are probed before a claim. Without any, only adverts show another master.
+    #[must_use]
+    pub fn probed(&self) -> &[IpAddr] {
+        if self.probe { self.advertised() } else { &[] }
     }
 
     /// Whether adverts have no IPv4 address to name. VRRP then announces the group over IPv6, in which a VRID is another than the same number

@@ -3,12 +3,14 @@
 //! *In*: the groups, and what this machine is for each of them now. *Out*: the next thing that the script does not know yet. While it runs, things may
 //! change again; it is then told how they are, not how they were in between.
 
+mod group;
 mod quorum;
 mod real_server;
 
 use std::collections::BTreeMap;
 
 pub use crate::kernel_planner::{Quorum, Standing};
+pub use group::{Action, GroupScripts, Observation, ScriptState, Trigger};
 pub use quorum::NotifiedQuorums;
 pub use real_server::NotifiedRealServers;
 
@@ -36,6 +38,9 @@ pub enum Part {
 }
 
 impl Part {
+    /// All of them.
+    pub const ALL: [Self; 5] = [Self::Master, Self::Backup, Self::Fault, Self::Stop, Self::Deleted];
+
     /// keepalived's word.
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -80,6 +85,18 @@ pub enum Claim {
     Held(u64),
 }
 
+impl Claim {
+    /// The state for scripts, with the number of a claim; `None` while it is changing.
+    #[must_use]
+    pub const fn state(self, fit: bool) -> Option<(Part, u64)> {
+        match self {
+            Self::Pending => None,
+            Self::Held(number) => Some((Part::Master, number)),
+            Self::Released => Some((if fit { Part::Backup } else { Part::Fault }, 0)),
+        }
+    }
+}
+
 /// What the script knows, by group: the state, the priority, and the claim behind a MASTER.
 #[derive(Clone, Debug, Default)]
 pub struct NotifiedGroups(BTreeMap<String, (Part, u8, u64)>);
@@ -91,10 +108,9 @@ impl NotifiedGroups {
         vips: &[Vip],
         claim: impl Fn(&Vip) -> (Claim, bool),
     ) -> Option<Notice> {
-        self.advance(vips, |vip| match claim(vip) {
-            (Claim::Pending, _) => None,
-            (Claim::Held(number), _) => Some((Part::Master, number)),
-            (Claim::Released, fit) => Some((if fit { Part::Backup } else { Part::Fault }, 0)),
+        self.advance(vips, |vip| {
+            let (claim, fit) = claim(vip);
+            claim.state(fit)
         })
     }
 

@@ -124,6 +124,8 @@ pub struct Coexist {
     /// The addresses were with this node or another member lately, and no foreign router has been heard since: until then they are claimed without
     /// asking.
     sure_until: Mono,
+    /// Until then a master may exist whose adverts have not arrived yet, and which no probe would find.
+    listens_until: Mono,
     /// Under another configuration this node was seen already.
     was_active: bool,
     /// It was, and is to give the addresses back now.
@@ -183,6 +185,7 @@ impl Coexist {
             state: State::NoLease,
             foreign: None,
             sure_until: Mono(0),
+            listens_until: Mono(0),
             was_active: false,
             stands_back: false,
             wake: None,
@@ -199,6 +202,7 @@ impl Coexist {
     pub fn succeed(&mut self, old: &Self) {
         self.foreign = old.foreign;
         self.sure_until = old.sure_until;
+        self.listens_until = self.listens_until.min(old.listens_until);
         let active = old.state == State::Active;
         self.stands_back = active && (old.policy, self.policy) == (Policy::Contest, Policy::Yield);
         self.was_active = active && !self.stands_back;
@@ -210,6 +214,11 @@ impl Coexist {
         if self.foreign(now).is_none() {
             self.sure_until = now.after(REMEMBERED.max(self.down_time(self.interval)));
         }
+    }
+
+    /// For a new group that cannot be probed: it listens for as long as a VRRP backup would before its first claim.
+    pub fn listen_first(&mut self, now: Mono) {
+        self.listens_until = now.after(self.down_time(self.interval));
     }
 
     /// Sets the priority that this node advertises under a lease.
@@ -319,6 +328,11 @@ impl Coexist {
             Some(_) if was_active && !self.outranked(now) => self.claim(),
             Some(foreign) => self.meet(now, foreign),
             None if was_active => self.claim(),
+            None if (self.sure_until..self.listens_until).contains(&now) => {
+                self.enter(State::Yielding);
+                (self.wake, self.unsure) = (Some(self.listens_until), !alone);
+                None
+            }
             None if !alone => {
                 self.unsure = true;
                 self.begin_contest(now, Duration::ZERO)

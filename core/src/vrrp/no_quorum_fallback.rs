@@ -494,6 +494,7 @@ impl Fallback {
             self.sign = now;
         }
         let standby = self.stance.pair
+            && !self.stance.addressless
             && self.terms.policy == Policy::Vrrp
             && self.fit
             && self.state == State::Idle;
@@ -555,7 +556,9 @@ impl Fallback {
         let stagger = self.probe_interval(Attempt::NoQuorum) * u32::from(rank);
         let no_quorum = self.contact.after(patience);
         // The probes are over when a VRRP backup would take over.
-        let mut next = (no_quorum.max(self.sign.after(2 * interval + stagger)), Attempt::NoQuorum);
+        let missed = if self.stance.addressless { 3 } else { 2 };
+        let mut next =
+            (no_quorum.max(self.sign.after(missed * interval + stagger)), Attempt::NoQuorum);
         if self.goodbye || self.heartbeat.is_some() {
             let stagger = if self.stance.pair { Duration::ZERO } else { stagger };
             next = next.min((

@@ -63,7 +63,7 @@ pub(crate) struct Remove {
 }
 
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct Settings {
+pub(crate) struct Settings {
     /// Document keys, such as scheduler=rr, persistence=50s or 'addresses=[192.0.2.1]'. An empty value restores the default.
     #[arg(value_name = "KEY=VALUE", required = true, value_parser = setting, add = Names::Keys)]
     settings: Vec<Setting>,
@@ -111,6 +111,21 @@ impl Set {
     pub(super) async fn run(self, kind: Kind, options: &Options) -> Result<Done, Failure> {
         let Self { name, settings: Settings { settings, consent } } = self;
         change(kind, &name, &settings, consent, options).await
+    }
+}
+
+impl Settings {
+    /// Changes keys of `fleet`.
+    pub(super) async fn apply_to_fleet(self, options: &Options) -> Result<Done, Failure> {
+        let given: Vec<&str> = self.settings.iter().map(|setting| setting.given.as_str()).collect();
+        let change = |document: &Document| {
+            let mut tree = document::encode(document);
+            self.settings.iter().try_for_each(|setting| setting.put(entry(&mut tree, "fleet")))?;
+            document::decode(&tree)
+                .map_err(|faults| Failure::faults("the changed document", &faults))
+        };
+        submit(options, self.consent, &format!("set {} of the fleet", given.join(" ")), change)
+            .await
     }
 }
 

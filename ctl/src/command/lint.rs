@@ -30,7 +30,7 @@ impl Lint {
     pub(super) async fn run(self, options: &Options) -> Result<Done, Failure> {
         let document = manifest::read(&self.file)?;
         super::submit_revision::check_length(&lvsmesh_proto::v1::Document::from(&document))?;
-        let warnings = document::advice(&document);
+        let warnings = document::lint(&document);
         let json = Json { warnings: &warnings };
         let table = || {
             let lines: String = warnings.iter().map(|line| format!("warning: {line}\n")).collect();

@@ -69,12 +69,31 @@ impl Vip {
                 again.answer(options, status).await
             }
             Self::Take { group, priority } => {
+                can_preempt(&client, &group, priority).await?;
                 set(&client, format, &group, Coexist::Contest, Some(priority)).await
             }
             Self::Yield { group, priority } => {
                 set(&client, format, &group, Coexist::Yield, priority).await
             }
         }
+    }
+}
+
+/// Fails if the group's external master has a higher priority.
+async fn can_preempt(client: &Client, group: &str, priority: u8) -> Result<(), Failure> {
+    let request = v1::StatusRequest::default();
+    let status = client
+        .call(Repeat::Freely, request, async |control, request| control.status(request).await)
+        .await?;
+    match status.vips.iter().find(|vip| vip.name == group).map(|vip| vip.external_priority) {
+        Some(other) if other > priority.into() => {
+            let message = format!(
+                "priority {priority} cannot preempt the external VRRP master, which has {other}"
+            );
+            Err(Failure::new(Exit::Failed, message)
+                .hint("lower its priority, or stop it: the fleet then takes over"))
+        }
+        Some(_) | None => Ok(()),
     }
 }
 

@@ -62,6 +62,8 @@ pub(super) fn there(names: Names, line: &Line) -> Vec<CompletionCandidate> {
                 "Vip"
             } else if line.begins("pool") {
                 "Pool"
+            } else if line.begins("fleet") {
+                "Fleet"
             } else {
                 "Service"
             };

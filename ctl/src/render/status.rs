@@ -258,7 +258,15 @@ pub(crate) fn degraded(status: &StatusResponse) -> Vec<String> {
         } else if vip.holder.is_empty() {
             lines.push(routed_vips::dark(vip));
         } else if vip.silent {
-            lines.push(format!("VIP group {name} is held but not announced by {}", vip.holder));
+            let why = if vip.unclaimed_reason.is_empty() {
+                ""
+            } else {
+                &format!(": {}", vip.unclaimed_reason)
+            };
+            lines
+                .push(format!("VIP group {name} is held but not announced by {}{why}", vip.holder));
+        } else if let Some(reason) = vip.reasons.first().filter(|_| vip.verdict == "down") {
+            lines.push(format!("VIP group {name} is down: {}", reason.message));
         } else if vip.disconnected {
             lines.push(format!("VIP group {name} may be down: its holder {} reaches neither the gateway nor an arbiter", vip.holder));
         } else if let Some(reason) = vip.reasons.first().filter(|_| vip.verdict == "unknown") {

@@ -50,7 +50,16 @@ pub fn export(document: &Document, node: Option<&str>, known: &Known) -> Exporte
         .iter()
         .filter(|vip| !vip.is_routed())
     {
-        out.instance(document, vip, node, others.as_deref());
+        let mut vip = vip.clone();
+        if let Peers::Unicast(listed) = &mut vip.vrrp.peers {
+            listed.retain(|peer| {
+                !known
+                    .directors
+                    .iter()
+                    .any(|(name, own)| Some(name.as_str()) == node && own.contains(peer))
+            });
+        }
+        out.instance(document, &vip, node, others.as_deref());
     }
     for service in &document.services {
         let (Some(vip), Some(pool)) = (document.vip(&service.vip), document.pool(&service.pool))
@@ -280,7 +289,7 @@ impl Writer {
         if let Peers::Unicast(listed) = &vip.vrrp.peers {
             if others.is_none() {
                 self.note(format!(
-                    "VIP group {}: add the addresses of the other directors to unicast_peer",
+                    "VIP group {}: add the addresses of the other directors to unicast_peer, but not this one's",
                     vip.name
                 ));
             }

@@ -285,6 +285,7 @@ fn reference_vip() -> Vip {
     Vip {
         prefixes: std::collections::BTreeMap::new(),
         unnumbered: false,
+        probe: true,
         routes: Vec::new(),
         rules: Vec::new(),
         name: "web".into(),

@@ -169,6 +169,7 @@ fn build(
                     .filter_map(|(it, _)| Some((*it, *group.prefixes.get(it)?)))
                     .collect(),
                 unnumbered: group.unnumbered,
+                probe: true,
                 routed: Routed::default(),
                 routes: if index == 0 { group.routes.clone() } else { Vec::new() },
                 rules: if index == 0 { group.rules.clone() } else { Vec::new() },

@@ -7,10 +7,12 @@ mod keywords;
 mod lex;
 mod merge_director_configs;
 mod preprocess;
+mod script_contents;
 mod source_positions;
 mod syntax_tree;
 mod translate_virtual_servers;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub use lex::without_comment;
@@ -42,6 +44,7 @@ pub fn import(sources: &[Source], files: &dyn Files, id: Option<&str>, names: &N
     let mut trees = Vec::new();
     let mut order: Vec<Arc<str>> = Vec::new();
     let mut next = 0;
+    let mut scripts = BTreeSet::new();
     for source in sources {
         let id = id.or(source.name.as_deref());
         let reader = preprocess::Reader::new(files, id, next, &mut report);
@@ -49,6 +52,7 @@ pub fn import(sources: &[Source], files: &dyn Files, id: Option<&str>, names: &N
         next = after;
         let label: Arc<str> = source.text.name.as_str().into();
         directors.push(interpret::director(source.name.clone(), &label, &nodes, &mut outcomes));
+        script_contents::inspect(&nodes, files, &mut scripts, &mut outcomes);
         trees.push(nodes);
         order.extend(opened.into_iter().filter(|file| !order.contains(file)).collect::<Vec<_>>());
     }

@@ -243,6 +243,7 @@ impl Site {
         let vip = |name: &str, vrid, address| Vip {
             prefixes: BTreeMap::new(),
             unnumbered: false,
+            probe: true,
             routes: Vec::new(),
             rules: Vec::new(),
             name: name.into(),

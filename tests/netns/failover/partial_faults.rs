@@ -30,7 +30,7 @@ pub(super) fn stays_on(clients: &NewClients, name: &str) {
     clients.await_answer_of(name);
 }
 
-pub(super) fn await_metric(cluster: &Cluster, name: &str, sample: &str) {
+pub(crate) fn await_metric(cluster: &Cluster, name: &str, sample: &str) {
     let scrape = || {
         let (mut stream, mut page) = (TcpStream::connect("127.0.0.1:7402").ok()?, String::new());
         stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").ok()?;

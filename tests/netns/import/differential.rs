@@ -1,12 +1,8 @@
 //! Setups without IPVS behave under lvsmesh as under keepalived. Those with it are in `lab/ipvs_differential.rs`.
 
-use std::time::Duration;
-
 use lvsmesh_tests::differential::Event::{Dies, On, Returns, Switch};
 use lvsmesh_tests::differential::{Bench, Setup};
 use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, VIP};
-use lvsmesh_tests::eventually;
-use lvsmesh_tests::machine::Machine;
 
 const A: &str = LVS_1.0;
 const B: &str = LVS_2.0;
@@ -49,6 +45,39 @@ vrrp_instance VI_1 {
         (Returns(A), A, 0),
     ],
     difference: None,
+};
+
+const STANDBY_FAULTS: Setup = Setup {
+    config: r#"
+vrrp_instance VI_1 {
+    interface eth0
+    virtual_router_id 51
+    priority PRIORITY
+    higher_prio_send_advert true
+    virtual_ipaddress {
+        192.168.3.100/24
+    }
+    virtual_routes {
+        172.16.0.0/16 via 192.168.3.3
+    }
+    notify_master "/usr/local/bin/record role master"
+    notify_master_rx_lower_pri "/usr/local/bin/record role master"
+    notify_backup "/usr/local/bin/record role backup"
+    notify_fault "/usr/local/bin/record role fault"
+    notify_stop "/usr/local/bin/record role stop"
+}"#,
+    prepare: "",
+    events: &[
+        (On(B, "systemctl stop DAEMON"), A, 0),
+        (Returns(B), A, 0),
+        (Dies(B), A, 0),
+        (Returns(B), A, 0),
+        (Switch("ip link set port1 nomaster; sleep 8"), A, 0),
+        (Switch("ip link set port1 master br0; sleep 5"), A, 0),
+        (On(A, "systemctl stop DAEMON"), B, 0),
+        (Returns(A), A, 0),
+    ],
+    ..HAPROXY
 };
 
 const GATEWAY: Setup = Setup {
@@ -178,6 +207,11 @@ fn a_haproxy_pair() {
 }
 
 #[test]
+fn restarts_of_the_standby_and_a_healed_split() {
+    Bench::boot(2).compare(&STANDBY_FAULTS);
+}
+
+#[test]
 fn a_nat_gateway_with_routes() {
     Bench::boot(2).compare(&GATEWAY);
 }
@@ -205,12 +239,6 @@ fn a_virtual_mac_also_through_a_takeover_from_keepalived() {
     }
     bench.held_by(A);
     bench.machines[A].succeed("ip -o link show up | grep -q lvsvr");
-}
-
-fn until(machine: &Machine, lines: &str) {
-    eventually(lines, Duration::from_secs(30), || {
-        machine.run(lines).status.success().then_some(())
-    });
 }
 
 /// What a sandbox would forbid or change.
@@ -255,7 +283,7 @@ fn scripts_run_as_in_a_root_shell_and_the_agent_keeps_its_sandbox() {
     let machine = &bench.machines[A];
     std::fs::write(machine.file("/usr/local/bin/promote"), SCRIPT).unwrap();
     bench.start_lvsmesh(&SCRIPTS);
-    until(machine, "test -e /run/done; lvsctl status");
+    machine.eventually("test -e /run/done; lvsctl status");
     assert_eq!(machine.succeed("cat /tmp/state; stat -c %a /run/state"), "master\n644\n");
 
     machine.succeed(
@@ -263,8 +291,8 @@ fn scripts_run_as_in_a_root_shell_and_the_agent_keeps_its_sandbox() {
         sed -i '0,/^\[track\]/s//[track]\nuser = "root"/' /etc/lvsmesh/agent.toml
         chmod 777 /usr/local/bin/promote; systemctl restart lvs-scripts lvs-agent"#,
     );
-    until(machine, "lvsctl status | grep -q 'other users can write /usr/local/bin/promote'");
-    until(machine, "lvsctl status | grep -q '`etc`: exit status: 1: .*Read-only file system'");
+    machine.eventually("lvsctl status | grep -q 'other users can write /usr/local/bin/promote'");
+    machine.eventually("lvsctl status | grep -q '`etc`: exit status: 1: .*Read-only file system'");
     machine.succeed("! lvsctl status | grep '`ping`'");
     assert_eq!(
         machine.succeed("curl -s --noproxy '*' 127.0.0.1:81"),

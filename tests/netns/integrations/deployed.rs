@@ -52,7 +52,9 @@ fn an_etcd_that_requires_client_certificates_fills_a_pool() {
     let certificates = format!(
         "{new} -subj /CN=ca -keyout ca.key -out ca.pem
          {new} {leaf} -subj /O=etcd -addext subjectAltName=IP:{at} -keyout etcd.key -out etcd.pem
-         {new} {leaf} -subj /O=lvsmesh -keyout own.key -out own.pem"
+         # X.509 version 1.
+         openssl req -newkey rsa:2048 -nodes -subj /O=lvsmesh -keyout own.key |
+           openssl x509 -req -CA ca.pem -CAkey ca.key -out own.pem"
     );
     run(node, &files, &certificates).expect("openssl is installed");
     let url = format!("https://{at}:2379");
@@ -84,9 +86,9 @@ fn an_etcd_that_requires_client_certificates_fills_a_pool() {
 }
 
 #[test]
-fn alertmanager_takes_an_alert_and_its_recovery() {
-    let fleet = Fleet::start();
-    let (node, directory, at) = (fleet.client(), fleet.lab.directory(CLIENT.0), CLIENT.1);
+fn alertmanager_has_the_active_alerts_also_after_its_restart() {
+    let mut fleet = Fleet::start();
+    let (node, directory, at) = (&fleet.client().clone(), fleet.lab.directory(CLIENT.0), CLIENT.1);
     let url = format!("http://{at}:9093/api/v2/alerts");
     fleet.apply(&Document {
         fleet: format!(", notifications: {{ webhooks: [{{ url: '{url}', format: alertmanager }}] }}"),
@@ -101,21 +103,62 @@ fn alertmanager_takes_an_alert_and_its_recovery() {
         "route: { receiver: none }\nreceivers: [{ name: none }]\n",
     )
     .expect("the lab's directory is writable");
-    let _alertmanager = start(
-        node,
-        &directory,
-        "prometheus-alertmanager --config.file=alerts.yml --storage.path=. --cluster.listen-address=",
-    );
-    let firing = |wanted: bool| {
-        eventually(&format!("the alert fires: {wanted}"), PATIENCE, || {
+    let line = "prometheus-alertmanager --config.file=alerts.yml --storage.path=. --cluster.listen-address=";
+    let alertmanager = start(node, &directory, line);
+    let firing = |labels: &str, wanted: bool| {
+        eventually(&format!("{labels} fires: {wanted}"), PATIENCE, || {
             let alerts = run(node, &directory, &format!("curl -sf --noproxy '*' {url}"))?;
-            let labels = r#""alertname":"drained","fleet":"lab","real_server":"10.9.0.1"#;
             (alerts.contains(labels) == wanted).then_some(())
         });
     };
-    firing(true);
+    let drained = r#""alertname":"drained","fleet":"lab","real_server":"10.9.0.1"#;
+    firing(drained, true);
+    fleet.kill("rs-1");
+    firing("node-lost", true);
+    happens(&fleet, ":9093 have recovered");
+    drop(alertmanager);
+    let _restarted = start(node, &directory, line);
+    firing(drained, true);
+    firing("node-lost", true);
+    let _removed = fleet.ctl.run(&["node", "remove", "rs-1", "--force", "--yes"]).succeeded();
     let _undrained = fleet.ctl.run(&["undrain", "10.9.0.1"]).succeeded();
-    firing(false);
+    firing(drained, false);
+    firing("node-lost", false);
+}
+
+#[test]
+fn a_reload_trusts_a_new_system_ca_and_a_ca_as_server_is_explained() {
+    let mut cluster = Cluster::fleet("auto", false);
+    let (node, files, at) =
+        (cluster.lab.node(CLIENT.0).clone(), cluster.lab.directory(CLIENT.0), CLIENT.1);
+    let new = format!(
+        "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=sd -addext subjectAltName=IP:{at}"
+    );
+    let certificates = format!(
+        "{new} -keyout 1.key -out 1.pem; {new} -addext basicConstraints=CA:FALSE -keyout 2.key -out 2.pem
+         cp 1.pem system.pem; echo '[{{\"targets\": [\"10.9.0.1:80\"]}}]' >web
+         printf 'HTTP/1.0 200 OK\\r\\nContent-Length: %s\\r\\n\\r\\n' $(wc -c <web) | cat - web >sd"
+    );
+    run(&node, &files, &certificates).expect("openssl is installed");
+    let _servers = [1, 2].map(|n| {
+        start(
+            &node,
+            &files,
+            &format!("openssl s_server -HTTP -port 844{n} -cert {n}.pem -key {n}.key"),
+        )
+    });
+    cluster.restart_with(LVS_1.0, &format!("export SSL_CERT_FILE={}/system.pem", files.display()));
+    cluster.settle();
+    for (n, error) in [(1, "basicConstraints=CA:FALSE"), (2, "not signed by a trusted CA")] {
+        let add = format!(
+            "pool add p{n} discovery.http.url=https://{at}:844{n}/sd discovery.http.interval=1s"
+        );
+        cluster.await_output(LVS_1.0, &add, 0, "");
+        cluster.until(LVS_1.0, error, |status| format!("{status:?}").contains(error));
+    }
+    run(&node, &files, "cat 2.pem >>system.pem").unwrap();
+    cluster.agents[LVS_1.0].succeed(&["reload"]);
+    cluster.until(LVS_1.0, "the pool is filled", |status| status.pools[1].real_servers == 1);
 }
 
 #[test]

@@ -68,8 +68,9 @@ fn the_package_takes_over_from_programs_installed_by_hand_and_an_upgrade_hands_t
     for name in [LVS_2.0, RS_1.0] {
         site.machine(name).succeed(INSTALL);
         // So that a busy machine does not move the VIP by itself.
-        site.machine(name)
-            .succeed("sed -i 's/^#profile = .*/profile = \"wan\"/' /etc/lvsmesh/agent.toml");
+        site.machine(name).succeed(
+            "sed -i 's/^#profile = .*/[beat]\\nprofile = \"wan\"/' /etc/lvsmesh/agent.toml",
+        );
         let start = site
             .machine(name)
             .succeed("systemctl start lvs-agent; systemctl is-active lvs-agent || true");

@@ -2,7 +2,7 @@
 //! systemd and have only the package. `tests/lab/ipvs_readme.rs` does the same where the kernel can forward.
 
 #[path = "../../tidy/manual/markdown.rs"]
-mod markdown;
+pub(crate) mod markdown;
 
 use std::path::Path;
 use std::time::Duration;
@@ -84,7 +84,7 @@ fn the_packaged_agent_reads_bird_as_the_guide_says() {
 fn a_program_that_hangs_is_killed(site: &Site) {
     let director = site.machine(LVS_1.0);
     director.succeed(
-        r#"sed -i '/^.track.$/a commands.hangs = ["/bin/sleep", "600"]\ntimeout = "1s"\ninterval = "1h"' /etc/lvsmesh/agent.toml
+        r#"sed -i '$a [track]\ncommands.hangs = ["/bin/sleep", "600"]\ntimeout = "1s"\ninterval = "1h"' /etc/lvsmesh/agent.toml
         systemctl restart lvs-agent"#,
     );
     eventually("its time is over", Duration::from_secs(30), || {

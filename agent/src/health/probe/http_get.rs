@@ -333,4 +333,19 @@ mod tests {
             prop_assert!(found != ProbeResult::Well || answer.ends_with(b"ready"), "{:?}", answer);
         }
     }
+
+    #[tokio::test]
+    async fn a_server_may_need_a_capitalized_host_and_send_many_headers() {
+        let (listener, at) = listen().await;
+        tokio::spawn(async move {
+            let (mut stream, mut request) = (listener.accept().await.unwrap().0, Vec::new());
+            stream.read_buf(&mut request).await.unwrap();
+            assert!(String::from_utf8_lossy(&request).contains("\nHost: "));
+            stream
+                .write_all(format!("HTTP/1.0 200 OK\r\n{}\r\n", "A: b\r\n".repeat(110)).as_bytes())
+                .await
+                .unwrap();
+        });
+        assert_eq!(probe(at, page("/"), Duration::from_secs(20)).await, ProbeResult::Well);
+    }
 }

@@ -60,6 +60,10 @@ impl Thread {
                     group.step_fallback(FallbackInput::Received(since), tools);
                 }
             }),
+            Order::OtherMaster => {
+                self.with_groups(|group, tools| group.note_other_master(tools.clock.now()));
+                self.publish();
+            }
             Order::Opened => self.take_opened(),
             Order::InterfacesPolled => self.take_polled(),
             Order::Peers(peers) => {

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use lvsmesh_core::failover::Penalty;
+use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::address_conflicts::AddressConflicts;
 use lvsmesh_core::vrrp::no_quorum_fallback::{Effect, Input};
 use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE};
@@ -31,6 +32,7 @@ impl Group {
                     self.emit(tools);
                 } else {
                     tools.counters.claims.add();
+                    tools.counters.takeovers.add();
                     self.attach(tools);
                 }
             }
@@ -75,6 +77,13 @@ impl Group {
         }
     }
 
+    /// Makes a holder repeat its MASTER notice, once for each split.
+    pub(crate) fn note_other_master(&mut self, now: Mono) {
+        let (count, last) = self.other_masters;
+        let is_new = last.is_none_or(|last| !self.is_recent(now, last));
+        self.other_masters = (count + u64::from(is_new), Some(now));
+    }
+
     /// Tells the machine about an advert, whoever sent it.
     pub(super) fn fallback_heard(
         &mut self,
@@ -85,9 +94,7 @@ impl Group {
     ) {
         let priority = advert.priority;
         if priority != PRIORITY_GOODBYE {
-            let (now, (count, last)) = (tools.clock.now(), self.other_masters);
-            let is_new = last.is_none_or(|last| !self.is_recent(now, last));
-            self.other_masters = (count + u64::from(is_new), Some(now));
+            self.note_other_master(tools.clock.now());
         }
         if member {
             self.member_heard = (priority != PRIORITY_GOODBYE).then(|| tools.clock.now());

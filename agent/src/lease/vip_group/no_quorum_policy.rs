@@ -49,7 +49,13 @@ impl NodeTerms {
     }
 
     pub(super) fn stance(&self, vip: &Vip) -> Stance {
-        self.posture.stance(&vip.name, vip.vrrp.priority, !vip.arbiters.is_empty(), self.voters)
+        let stance = self.posture.stance(
+            &vip.name,
+            vip.vrrp.priority,
+            !vip.arbiters.is_empty(),
+            self.voters,
+        );
+        Stance { addressless: vip.addresses.is_empty(), ..stance }
     }
 
     pub(super) fn for_group(&self, vip: &Vip, segment: Option<&Segment>) -> Terms {

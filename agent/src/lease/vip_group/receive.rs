@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use lvsmesh_core::model::Peers;
 use lvsmesh_core::vrrp::foreign_master_coexistence::{Foreign, Input, State};
 use lvsmesh_core::vrrp::no_quorum_fallback::{self, Policy};
 use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE, TTL};
@@ -40,6 +41,7 @@ impl Group {
             let Ok(segment) = &self.segment else { return news };
             let Some(said) = segment.sighted(self.is_attached()) else { return news };
             let sighting = match said {
+                Transmission::Vip(_) if !self.vip.probe => continue,
                 Transmission::Vip(sighting) => sighting,
                 Transmission::Arbiter => {
                     self.step_fallback(no_quorum_fallback::Input::Arbiter, tools);
@@ -109,7 +111,10 @@ impl Group {
             }
             news = true;
             // Routers that the document names may be further away, as with keepalived's unicast peers.
-            if ttl != TTL && !self.vip.vrrp.peers.listed().contains(&source) {
+            let peers = &self.vip.vrrp.peers;
+            let is_peer = peers.listed().contains(&source)
+                || (*peers != Peers::Multicast && members.contains(&source));
+            if ttl != TTL && !is_peer {
                 self.odd(source, Reason::Ttl, &format!("TTL {ttl} instead of {TTL}"), tools);
                 continue;
             }

@@ -86,7 +86,10 @@ impl Group {
             .as_ref()
             .map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |segment| segment.interface.source);
         let Vrrp { coexist, priority, version, advert_interval, .. } = vip.vrrp;
-        let coexist = Coexist::new(coexist, priority, version, advert_interval, source);
+        let mut coexist = Coexist::new(coexist, priority, version, advert_interval, source);
+        if vip.probed().is_empty() {
+            coexist.listen_first(now);
+        }
         let mut group = Self {
             heard_by: now.after(advert_interval * 6 / 5),
             advertised: now,

@@ -120,7 +120,7 @@ impl Group {
             }
         }
         self.conflicts.probed();
-        for address in self.vip.advertised() {
+        for address in self.vip.probed() {
             if !tools.may_emit(&self.fallback, self.armed.as_ref()) {
                 return;
             }

@@ -58,6 +58,8 @@ impl Group {
             (false, false) => Claim::Released,
         };
         outlook.claims.insert(self.vip.name.clone(), claim);
+        outlook.blocked.extend(self.blocker(now).map(|why| (self.vip.name.clone(), why)));
+        outlook.local_conflicts.extend(self.lodged.map(|_| self.vip.name.clone()));
         outlook.rival = outlook.rival.max(self.rival(now));
         outlook.yielding |= self.coexist.state() == State::Yielding;
         outlook.hears_member |= self.member_heard.is_some_and(|at| self.is_recent(now, at));
@@ -84,6 +86,16 @@ impl Group {
                 .unserved_addresses
                 .extend(self.unserved_address().map(|why| (self.vip.name.clone(), why)));
         }
+    }
+
+    fn blocker(&self, now: Mono) -> Option<String> {
+        let waits = !matches!(self.coexist.state(), State::NoLease | State::Active);
+        (waits && self.coexist.foreign(now).is_none()).then(|| match self.sighting {
+            Some(ForeignClaim { address, mac }) => {
+                format!("{} answers ARP or NDP for {address}", Hex(mac))
+            }
+            None => "it is checking for another master".to_owned(),
+        })
     }
 
     /// Warnings about adverts and foreign masters, one line each.

@@ -7,12 +7,12 @@ use std::mem::take;
 
 use super::vip::newer_keys;
 use crate::document::pool::{SETTINGS, check_name};
-use crate::model::Pool;
 use crate::model::{
     Check, ConsulAgent, ConsulSource, Discovery, Document, EtcdSource, HttpSource,
     KubernetesSource, NacosSource, PoolSource, Registry, TlsFiles, Webhook, WebhookFormat,
     WebhookUrl,
 };
+use crate::model::{Pool, Vip};
 use crate::version::UNDECLARED;
 
 /// Older clients refuse a webhook without `url`, so one with `url_file` is hidden whole.
@@ -36,6 +36,10 @@ pub fn for_client(document: &Document, level: u32) -> Document {
         }
         visible.pools.iter_mut().for_each(|pool| pool.checks.retain(|check| !is_newer(check)));
     }
+    if level < 5 {
+        visible.vips.retain(|vip| !vip.addresses.is_empty());
+        visible.vips.iter_mut().for_each(|vip| vip.probe = true);
+    }
     let default = Pool::new("", Vec::new());
     for pool in &mut visible.pools {
         for setting in SETTINGS.beyond(level.max(UNDECLARED), pool) {
@@ -57,7 +61,6 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
     }
     if level < 4 {
         keep_in_vips(sent, current, &mut kept);
-        keep_routed(sent, current, &mut kept);
         keep_checks(sent, current, &mut kept);
         let mut hidden = take_keys(&mut current.clone());
         for mut owner in owners(sent) {
@@ -67,6 +70,9 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
                 owner.put(keys);
             }
         }
+    }
+    if level < 5 {
+        keep_groups(sent, current, level, &mut kept);
     }
     for (index, pool) in current.pools.iter().enumerate() {
         for setting in SETTINGS.beyond(level.max(UNDECLARED), pool) {
@@ -108,10 +114,17 @@ fn keep_in_vips(sent: &mut Document, current: &Document, kept: &mut Vec<String>)
     }
 }
 
-fn keep_routed(sent: &mut Document, current: &Document, kept: &mut Vec<String>) {
-    for (index, vip) in current.vips.iter().enumerate().filter(|(_, vip)| vip.is_routed()) {
+/// Keeps `probe`, and the groups that are hidden whole.
+fn keep_groups(sent: &mut Document, current: &Document, level: u32, kept: &mut Vec<String>) {
+    let is_hidden = |vip: &Vip| vip.addresses.is_empty() || (level < 4 && vip.is_routed());
+    for (index, vip) in current.vips.iter().enumerate() {
+        let mut own = sent.vips.iter_mut().find(|own| own.name == vip.name);
+        if let Some(own) = own.as_mut().filter(|own| !vip.probe && own.probe && !own.is_routed()) {
+            own.probe = false;
+            kept.push(format!("vips[{index}].probe"));
+        }
         // A generic gRPC client may send the group itself.
-        if sent.routed().any(|own| own.name == vip.name) {
+        if !is_hidden(vip) || own.is_some_and(|own| is_hidden(own)) {
             continue;
         }
         sent.vips.insert(index.min(sent.vips.len()), vip.clone());

@@ -128,3 +128,16 @@ fn routes_virtual_macs_and_checks_for_some_real_servers_are_kept_from_and_for_ol
     );
     assert_eq!(sent, current);
 }
+
+#[test]
+fn an_older_client_neither_sees_nor_removes_unprobed_and_addressless_groups() {
+    let plain = crate::model::Vip::new("web", "eth0", 1, vec![[192, 0, 2, 1].into()]);
+    let mut document = Document { vips: vec![plain.clone(), plain.clone()], ..Document::default() };
+    (document.vips[0].name, document.vips[0].addresses, document.vips[1].probe) =
+        ("role".into(), vec![], false);
+    assert_eq!((needs(&document).len(), level(&document)), (2, 5));
+    let mut visible = for_client(&document, 4);
+    assert_eq!(visible.vips, [plain]);
+    assert_eq!(keep_hidden(&mut visible, &document, 4), ["vips[0]", "vips[1].probe"]);
+    assert_eq!(visible, document);
+}

@@ -37,6 +37,8 @@ pub(super) fn newer_keys(vip: &Vip) -> Vec<(&'static str, String)> {
         vrrp,
         attach,
         routed: _,
+        // Level 5.
+        probe: _,
         name: _,
         addresses: _,
         excluded: _,

@@ -17,6 +17,11 @@ pub(super) fn rules(path: &str, service: &Service, document: &Document, found: &
         Some(at) => format!("vips[{index}].excluded[{at}]"),
     });
     let of = format!("{path}.vip");
+    if vip.addresses.is_empty() && !vip.is_routed() {
+        found
+            .add(of.clone(), format!("VIP group `{}` has no address to listen on", vip.name))
+            .about([format!("vips[{index}].addresses")]);
+    }
     for (at, address) in service.addresses.iter().enumerate() {
         let path = format!("{path}.addresses[{at}]");
         if service.addresses[..at].contains(address) {

@@ -65,7 +65,7 @@ fn what_cannot_be_announced_so_is_refused() {
         text.push('\n');
     }
     assert_snapshot!(text, @r#"
-    vips[0].addresses: 0 addresses: expected 1 to 20
+    vips[0].addresses: must not be empty if there are `excluded` addresses
     vips[0].excluded[0]: 192.0.2.100 is already listed as vips[0].addresses[0]
     vips[0].excluded[1]: ::1 is a loopback address, which other machines cannot reach
     vips[0].excluded[2]: fe80::1 is link-local, and so not unique across links; use a global or unique local address; only an IPv6-only group may list a link-local address first, for VRRP to advertise

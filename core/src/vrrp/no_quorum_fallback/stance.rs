@@ -19,6 +19,8 @@ pub struct Stance {
     pub gateway_optional: bool,
     /// There are two voters, so no election follows the holder's death.
     pub pair: bool,
+    /// The group has no address to probe, so only missing adverts show that the holder is gone.
+    pub addressless: bool,
     /// An unfit member below this priority is preempted.
     pub preempts_below: u8,
     /// What applies while there is a leader.

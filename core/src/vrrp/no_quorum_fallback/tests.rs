@@ -339,7 +339,13 @@ proptest! {
 fn standby(arbiters: bool, takeover: Takeover) -> Fallback {
     let mut machine =
         fit(Terms { arbiters, patience: Duration::from_millis(200), ..terms(Policy::Vrrp) });
-    let stance = Stance { gateway_optional: true, pair: true, preempts_below: 200, takeover };
+    let stance = Stance {
+        gateway_optional: true,
+        pair: true,
+        addressless: false,
+        preempts_below: 200,
+        takeover,
+    };
     assert_eq!(machine.step(T0, Input::Stance(stance)), None);
     machine
 }
@@ -407,4 +413,15 @@ fn a_standby_preempts_only_with_its_table_ready_and_claims_only_after_the_releas
             if releases { State::Master { sticky: false } } else { State::Idle }
         );
     }
+}
+
+#[test]
+fn a_group_without_addresses_is_taken_only_after_three_missed_adverts() {
+    let mut machine = standby(false, Takeover::Forbidden);
+    for input in
+        [Input::Stance(Stance { addressless: true, ..machine.stance }), Input::Asked, ADVERT]
+    {
+        assert_eq!(machine.step(at(0), input), None);
+    }
+    assert_eq!(run(&mut machine, 60_000).unwrap().0, 3600);
 }

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use lvsmesh_core::service_health::Reason as Why;
-use lvsmesh_proto::v1::{RealServerStatus, StatusRequest, StatusResponse};
+use lvsmesh_proto::v1::{RealServerStatus, StatusRequest, StatusResponse, VipStatus};
 
 use crate::client::{Client, Repeat};
 use crate::error::{Exit, Failure};
@@ -15,7 +15,7 @@ use crate::render::service_health;
 pub(in crate::command) enum Until {
     /// Every node has applied the revision to its kernel.
     Applied,
-    /// In addition, every health check has a result, and every real server that should get traffic does.
+    /// In addition, every VIP is served, every health check has a result, and every real server that should get traffic does.
     Ready,
 }
 
@@ -24,10 +24,14 @@ const LOOK: Duration = Duration::from_millis(500);
 /// Whatever takes longer does not come by itself.
 const PATIENCE: Duration = Duration::from_secs(5 * 60);
 
+/// A host that answers for a VIP and sends no advert for this long is not a VRRP master.
+const UNCLAIMED: Duration = Duration::from_secs(20);
+
 /// Returns when that revision has come so far.
 pub(super) async fn wait(client: &Client, revision: u64, until: Until) -> Result<(), Failure> {
     let began = Instant::now();
     let mut told = String::new();
+    let mut unblocked = began;
     loop {
         let status = client
             .call(Repeat::Freely, StatusRequest::default(), async |control, request| {
@@ -49,7 +53,11 @@ pub(super) async fn wait(client: &Client, revision: u64, until: Until) -> Result
             tell(&progress.line);
             told.clone_from(&progress.line);
         }
-        if began.elapsed() >= PATIENCE {
+        if until == Until::Applied || status.vips.iter().all(|vip| vip.unclaimed_reason.is_empty())
+        {
+            unblocked = Instant::now();
+        }
+        if began.elapsed() >= PATIENCE || unblocked.elapsed() >= UNCLAIMED {
             let message =
                 format!("revision {revision} is committed; timed out waiting for the rollout");
             let failure = Failure::new(Exit::TimedOut, message);
@@ -113,16 +121,25 @@ impl Progress {
                     missing.push(format!("service {name} is {verdict}"));
                 }
             }
-            missing.extend(
-                status
-                    .vips
-                    .iter()
-                    .filter(|vip| vip.holder.is_empty())
-                    .map(crate::render::routed_vips::dark),
-            );
+            line.extend(status.vips.iter().find_map(unserved).map(|why| format!("; {why}")));
+            missing.extend(status.vips.iter().filter_map(unserved));
         }
         Self { line, missing }
     }
+}
+
+/// Why nobody serves that group. One that is left to another VRRP router is served.
+fn unserved(vip: &VipStatus) -> Option<String> {
+    if vip.holder.is_empty() {
+        return Some(crate::render::routed_vips::dark(vip));
+    }
+    let tracked = Why::TrackedItemFails(String::new());
+    let failure =
+        vip.reasons.first().filter(|it| vip.verdict == "down" || it.kind == tracked.kind());
+    let why = failure
+        .filter(|_| !vip.silent || vip.external_priority == 0)
+        .map_or(&vip.unclaimed_reason, |it| &it.message);
+    (!why.is_empty()).then(|| format!("VIP group {} is not served: {why}", vip.name))
 }
 
 const fn gets_traffic(real: &RealServerStatus) -> bool {

@@ -38,6 +38,8 @@ fn reference() -> StatusResponse {
         quorum: true,
         revision: 7,
         vips: vec![VipStatus {
+            external_priority: 0,
+            unclaimed_reason: String::new(),
             name: "web".into(),
             addresses: strings(&["192.168.3.100"]),
             holder: "lvs-1".into(),

@@ -19,6 +19,8 @@ fn document(attach: &str) -> Document {
 
 fn status(holder: &str) -> StatusResponse {
     let vip = VipStatus {
+        external_priority: 0,
+        unclaimed_reason: String::new(),
         name: "web".into(),
         addresses: vec!["192.0.2.100".into()],
         holder: holder.into(),

@@ -198,6 +198,11 @@ impl Writer {
                 .then(|| Entry { user: Some(User::One("root".into())), ..notify.usual.clone() }),
         );
         for mut entry in notify.script.into_values().filter(|it| it.vip.as_deref() == Some(group)) {
+            if entry.ensure.is_some() {
+                self.note(format!(
+                    "VIP group {group}: keepalived has no `ensure`, and runs the script once"
+                ));
+            }
             match &mut entry.command {
                 Some(words)
                     if entry.on.is_none() && words.ends_with(&APPENDED.map(str::to_owned)) =>

@@ -24,7 +24,7 @@ pub(super) fn parts(group: &Group) -> Vec<Part> {
     let mut named = rest.len();
     rest.extend(unnamed);
     let mut parts = Vec::new();
-    while !rest.is_empty() {
+    while !rest.is_empty() || parts.is_empty() {
         let first = if named == 0 { rest.len() } else { named }.min(most);
         let size = rest.len().min(first + most_excluded);
         let after = rest.split_off(size);

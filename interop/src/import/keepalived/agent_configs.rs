@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use lvsmesh_core::model::{CheckKind, Document};
+use lvsmesh_core::model::{CheckKind, Document, Vip};
 
 use super::interpret::{Director, Instance, Listen, Virtual, generalise, span};
 use crate::agent_config::{AgentFile, Entries, Entry, Section};
@@ -152,11 +152,20 @@ pub(super) fn files(
     directors.iter().enumerate().map(file).collect()
 }
 
+fn group_of<'a>(instance: &Instance, document: &'a Document) -> Option<&'a Vip> {
+    let groups = document.vips.iter().filter(|vip| match instance.main_address() {
+        Some(address) => vip.addresses.contains(&address),
+        None => vip.addresses.is_empty() && vip.vrrp.vrid == instance.vrrp.vrid,
+    });
+    groups.min_by_key(|vip| vip.interface != instance.interface)
+}
+
 /// The document has the first file's names.
 fn interfaces(director: &Director, document: &Document) -> BTreeMap<String, String> {
     let own = |instance: &Instance| {
-        let address = instance.addresses.iter().find(|it| it.interface.is_none())?.address;
-        let vip = document.vips.iter().find(|vip| vip.addresses.contains(&address))?;
+        let elsewhere =
+            instance.addresses.iter().map(|it| it.interface.is_some()).min() == Some(true);
+        let vip = group_of(instance, document).filter(|_| !elsewhere)?;
         (vip.interface != instance.interface)
             .then(|| (vip.interface.clone(), instance.interface.clone()))
     };
@@ -164,25 +173,23 @@ fn interfaces(director: &Director, document: &Document) -> BTreeMap<String, Stri
 }
 
 fn notify(director: &Director, document: &Document) -> Section {
-    let group = |address| {
-        Some(document.vips.iter().find(|vip| vip.addresses.contains(&address))?.name.clone())
-    };
+    let group = |instance: &Instance| Some(group_of(instance, document)?.name.clone());
     let (mut section, mut names) =
         (Section { fifo: director.fifo.clone(), ..Section::default() }, object_names::Taken::new());
     for notify in &director.notifies {
-        let vip = notify.address.and_then(group);
-        if vip.is_some() == notify.address.is_some() {
+        let vip =
+            director.instances.iter().find(|it| Some(it.origin) == notify.instance).and_then(group);
+        if vip.is_some() == notify.instance.is_some() {
             section.script.insert(
                 object_names::unique(&notify.label, "notify", &mut names),
                 Entry { vip, ..notify.entry.clone() },
             );
         }
     }
+    // keepalived waits for no script. A second keeps quick ones in order.
+    section.wait = (!section.script.is_empty()).then(|| "1s".to_owned());
     if section != Section::default() {
-        let named = director
-            .instances
-            .iter()
-            .filter_map(|it| Some((group(it.main_address()?)?, it.name.clone())));
+        let named = director.instances.iter().filter_map(|it| Some((group(it)?, it.name.clone())));
         let plain =
             |name: &str| !name.is_empty() && !name.chars().any(|c| c.is_control() || c == '"');
         section.instances =

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use lvsmesh_core::model::{Attach, CheckKind, Document, NoQuorum};
 
 use super::interpret::Director;
+use crate::agent_config::Section;
 use crate::import::behaviour_differences::some;
 
 /// A line for each.
@@ -25,13 +26,21 @@ pub(super) fn directors(directors: &[Director], document: &Document) -> Vec<Stri
         );
     }
     lines.extend(links(directors));
+    lines.extend(ineffective_weights(directors));
+    if directors.iter().any(|it| !it.notifies.is_empty()) {
+        lines.push(
+            "a notify script waits up to `notify.wait` (1s) for that of the previous state"
+                .to_owned(),
+        );
+    }
     if document.fleet.no_quorum == NoQuorum::VrrpFallback {
         lines.push("`fleet.no_quorum: vrrp-fallback` lets the last surviving director hold the VIPs, as keepalived does; `strict` rules out a split brain, and needs a majority".to_owned());
     }
     let tracked: BTreeSet<&String> = directors.iter().flat_map(|it| it.track.names()).collect();
     if !tracked.is_empty() {
         lines.push(format!(
-            "tracked: {}. If a tracked item fails on every director, the VIPs stay where they are, whereas keepalived releases them. A script must report through its exit status: stopping keepalived has no effect",
+            "tracked: {}. A script must report through its exit status: stopping keepalived has no effect. Only \
+             scripts on this machine were checked for that",
             some(&Vec::from_iter(tracked))
         ));
     }
@@ -61,6 +70,30 @@ pub(super) fn directors(directors: &[Director], document: &Document) -> Vec<Stri
         ));
     }
     lines
+}
+
+/// Weights that cannot bridge the lead of the preferred director.
+fn ineffective_weights(directors: &[Director]) -> Option<String> {
+    let weights = |track: &Section| -> Vec<i32> {
+        let entries = [&track.script, &track.process, &track.interface].into_iter().flatten();
+        // A file's weight is multiplied by any number.
+        let files = track.file.values().filter(|it| it.weight.is_some()).flat_map(|_| [-254, 254]);
+        entries.filter_map(|(_, it)| it.weight).chain(files).collect()
+    };
+    let mut all: Vec<(i32, Vec<i32>)> = directors
+        .iter()
+        .filter_map(|it| Some((it.track.priority?.into(), weights(&it.track))))
+        .collect();
+    all.sort();
+    let (priority, own) = all.pop().filter(|(_, own)| !own.is_empty())?;
+    let lowest = priority + own.iter().filter(|it| **it < 0).sum::<i32>();
+    let highest = all
+        .iter()
+        .map(|(priority, its)| priority + its.iter().filter(|it| **it > 0).sum::<i32>())
+        .max()?;
+    (lowest >= highest).then(|| format!(
+        "the weights can never move the VIPs: the master keeps at least {lowest}, a backup reaches {highest}"
+    ))
 }
 
 /// Instances that announce their addresses on another link than that of the addresses.

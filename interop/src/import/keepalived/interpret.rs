@@ -111,6 +111,7 @@ pub(super) fn director(
             _ => {}
         }
     }
+    director.letters.drop_if_dormant(nodes, outcomes);
     scripts(nodes, &mut director, outcomes);
     unused_groups(nodes, outcomes);
     director

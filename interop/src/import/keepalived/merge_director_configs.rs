@@ -132,8 +132,6 @@ struct MergedGroup {
     /// As the first director has it.
     instance: Instance,
     directors: Vec<Holder>,
-    /// Where the directors' adverts come from, as far as they say.
-    sources: BTreeSet<IpAddr>,
 }
 
 /// A director that has a VIP group.
@@ -160,12 +158,10 @@ fn gather(
             && group.directors.iter().all(|other| other.index != holder.index)
     };
     let Some(group) = groups.iter_mut().find(same) else {
-        let sources = instance.source.into_iter().collect();
-        groups.push(MergedGroup { instance: instance.clone(), directors: vec![holder], sources });
+        groups.push(MergedGroup { instance: instance.clone(), directors: vec![holder] });
         return;
     };
     group.directors.push(holder);
-    group.sources.extend(instance.source);
     let known = &mut group.instance;
     let first = places.name(known.origin);
     let mut differences = Vec::new();
@@ -241,18 +237,22 @@ impl MergedGroup {
         // The highest first; directors of one priority in the order of their files.
         self.directors.sort_by_key(|holder| std::cmp::Reverse(holder.priority));
         let mut vrrp = self.instance.vrrp.clone();
-        vrrp.priority = self.directors.first().map_or(vrrp.priority, |holder| holder.priority);
+        vrrp.priority =
+            self.directors.first().map_or(vrrp.priority, |holder| holder.priority).min(254);
         let preference: Vec<String> =
             self.directors.into_iter().filter_map(|holder| holder.name).collect();
         let Instance { name, interface, addresses, garp, origin, routes, rules, .. } =
             self.instance;
         let prefixes = addresses.iter().filter_map(|it| Some((it.address, it.prefix?))).collect();
         if let Peers::Unicast(listed) = &mut vrrp.peers {
-            // Directors are known without that.
-            listed.retain(|peer| !self.sources.contains(peer));
+            // Directors stay listed: they may join the fleet with other addresses.
             listed.truncate(*limits::UNICAST_PEERS.end());
         }
         let mut groups: Vec<Group> = Vec::new();
+        if addresses.is_empty() {
+            let bare = Group::bare(&name, &interface, vrrp.vrid, origin);
+            groups.push(Group { vrrp: vrrp.clone(), preference: preference.clone(), ..bare });
+        }
         for address in addresses {
             let on = address.interface.unwrap_or_else(|| interface.clone());
             let member = (address.address, address.origin);

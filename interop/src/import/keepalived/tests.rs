@@ -1,3 +1,4 @@
+mod floating_ip;
 mod groups;
 mod mail;
 mod review;
@@ -167,17 +168,11 @@ fn statements(text: &str) -> usize {
     let mut report = Report::default();
     let source = source(None, "k.conf", text);
     let (nodes, ..) = preprocess::Reader::new(&Alone, None, 0, &mut report).read(&source.text);
-    Places::of(&[nodes])
-        .0
-        .values()
-        .map(|place| place.line)
-        .collect::<std::collections::BTreeSet<_>>()
-        .len()
+    Places::of(&[nodes]).0.values().map(|place| place.line).collect::<BTreeSet<_>>().len()
 }
 
 fn reported(import: &Import) -> usize {
-    let lines: std::collections::BTreeSet<_> =
-        import.report.lines.iter().map(|line| line.place.line).collect();
+    let lines: BTreeSet<_> = import.report.lines.iter().map(|line| line.place.line).collect();
     lines.len()
 }
 
@@ -283,8 +278,7 @@ fn how_a_pair_announces_itself_is_carried() {
     let vip = &made.document.vips[0];
     assert_eq!(vip.addresses.len(), 3, "{report}");
     assert_eq!(vip.advertised(), ["10.0.0.1".parse::<std::net::IpAddr>().unwrap()]);
-    // The pair knows itself; 10.0.0.9 is somebody else.
-    let listed = vec!["10.0.0.9".parse().unwrap()];
+    let listed = [102, 9, 101].map(|last| [10, 0, 0, last].into()).into();
     assert_eq!(vip.vrrp.peers, lvsmesh_core::model::Peers::Unicast(listed));
     let millis = [vip.garp.refresh, vip.garp.interval].map(|span| span.as_millis());
     assert_eq!((vip.garp.repeat, millis), (6, [60_000, 1000]));

@@ -26,6 +26,7 @@ pub(super) fn tree(wire: &v1::Vip) -> Value {
         ("routes", (!wire.routes.is_empty()).then(|| values(&wire.routes, route))),
         ("rules", (!wire.rules.is_empty()).then(|| values(&wire.rules, rule))),
         ("routed", wire.routed.as_ref().map(routed)),
+        ("probe", wire.probe.map(Value::Bool)),
     ])
 }
 
@@ -159,6 +160,7 @@ impl From<&Vip> for v1::Vip {
             routed: vip.is_routed().then(|| (&vip.routed).into()),
             arbiters: vip.arbiters.iter().map(ToString::to_string).collect(),
             unnumbered: vip.unnumbered,
+            probe: (!vip.probe).then_some(false),
             routes: vip.routes.iter().map(Into::into).collect(),
             rules: vip.rules.iter().map(Into::into).collect(),
         }

@@ -60,6 +60,9 @@ tests:
       - { series: 'lvsmesh_lease_claims_total{fleet="HoldersChange",instance="n1"}', values: 0+1x20 }
       - { series: 'lvsmesh_drift_repaired_total{fleet="Drift",instance="n1"}', values: 0+1x20 }
       - { series: 'lvsmesh_certificate_expiring{fleet="CertificateEnds",instance="n1"}', values: 1+0x20 }
+      - { series: 'up{fleet="NodeDown",instance="n2",job="lvsmesh"}', values: 1+0x20 }
+      - { series: 'up{fleet="FleetUnreachable",instance="n1",job="lvsmesh"}', values: 0+0x20 }
+      - { series: 'lvsmesh_notify_scripts_failing{fleet="NotifyScriptFails",instance="n1"}', values: 1+0x20 }
       # Routed groups need no holder, and a drained director is no alarm.
       - { series: 'lvsmesh_holding{fleet="routed",instance="n1"}', values: 0+0x20 }
       - { series: 'lvsmesh_vip_groups{fleet="routed",instance="n1",attach="routed"}', values: 1+0x20 }
@@ -99,3 +102,6 @@ tests:
           - { labels: '{alertname="LvsmeshServiceUnknown",fleet="ServiceUnknown"}', value: 1 }
           - { labels: '{alertname="LvsmeshSinglePointOfFailure",fleet="SinglePointOfFailure"}', value: 1 }
           - { labels: '{alertname="LvsmeshNotReadyToTakeOver",fleet="NotReadyToTakeOver"}', value: 1 }
+          - { labels: '{alertname="LvsmeshFleetUnreachable",fleet="FleetUnreachable"}', value: 1 }
+          - { labels: '{alertname="LvsmeshNodeDown",fleet="FleetUnreachable"}', value: 1 }
+          - { labels: '{alertname="LvsmeshNotifyScriptFails",fleet="NotifyScriptFails"}', value: 1 }

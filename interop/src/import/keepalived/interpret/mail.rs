@@ -60,6 +60,25 @@ impl MailSettings {
         }
     }
 
+    /// Forgets the settings of instances that send no mail.
+    pub(super) fn drop_if_dormant(&mut self, nodes: &[Node], outcomes: &mut Outcomes) {
+        // Real servers have `smtp_alert` by default.
+        let alerts = |node: &Node| {
+            node.keyword() == "real_server"
+                || (node.keyword().starts_with("smtp_alert")
+                    && !matches!(node.value(1), Some("false" | "off" | "no")))
+        };
+        let statements = || nodes.iter().flat_map(|block| &block.children);
+        if nodes.iter().any(|node| node.keyword() == "vrrp_instance") && !statements().any(alerts) {
+            *self = Self::default();
+            for node in statements().filter(|it| {
+                ["notification_email", "smtp_"].iter().any(|start| it.keyword().starts_with(start))
+            }) {
+                outcomes.set(node.id, Outcome::Idle, "no mail is sent without smtp_alert");
+            }
+        }
+    }
+
     /// The statement that says who gets mail.
     pub(crate) const fn origin(&self) -> Option<usize> {
         self.block

@@ -1,7 +1,5 @@
 //! Notify scripts of instances, sync groups, virtual servers and real servers.
 
-use std::net::IpAddr;
-
 use lvsmesh_core::model::Protocol;
 
 use super::listen::Listen;
@@ -18,8 +16,8 @@ use crate::import::statement_results::Outcomes;
 pub(crate) struct Notify {
     /// What its name is made of.
     pub label: String,
-    /// An address of the VIP group that it is about; `None`: it is about a server.
-    pub address: Option<IpAddr>,
+    /// The `origin` of the instance that it is about; `None`: it is about a server.
+    pub instance: Option<usize>,
     /// The block that it is in, at the top level.
     pub owner: usize,
     pub entry: Entry,
@@ -48,11 +46,19 @@ pub(super) fn of_instances(
                         script::of_notify(node, &[], outcomes)
                             .map(|entry| Entry { on: Some(vec![state[1..].to_owned()]), ..entry })
                     }
+                    Some("_master_rx_lower_pri")
+                        if owner
+                            .child("notify_master")
+                            .is_some_and(|it| it.words[1..] == node.words[1..]) =>
+                    {
+                        outcomes.changed(node.id, "notify_master runs again after a split");
+                        None
+                    }
                     Some(_) | None => None,
                 };
                 found.extend(entry.map(|entry| Notify {
                     label: format!("{called}{}", node.keyword().trim_start_matches("notify")),
-                    address: instance.main_address(),
+                    instance: Some(instance.origin),
                     owner: owner.id,
                     entry: script::with_default_user(entry, blocks.script_user),
                 }));
@@ -99,7 +105,7 @@ pub(super) fn of_virtual(
             };
             found.push(Notify {
                 label: format!("{}-{state}", owner.words[1..].join("-")),
-                address: None,
+                instance: None,
                 owner: block.id,
                 entry: script::with_default_user(entry, blocks.script_user),
             });

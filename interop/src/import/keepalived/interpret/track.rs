@@ -148,7 +148,14 @@ pub(super) fn section(
     let first = instances.first().map(|(instance, _)| instance.vrrp.priority);
     let mut section = Section { priority: priority.or(first), ..Section::default() };
     let mut names = object_names::Taken::new();
-    for ((kind, called), entry) in all {
+    for ((kind, called), mut entry) in all {
+        match (entry.weight, units.iter().find(|(_, unit)| !unit.contains(&(kind, called)))) {
+(Some(_), _) => {}
+(None, None) => entry.mandatory = Some(true),
+(None, Some((id, _))) => outcomes.differs(*id, format!(
+                "`{called}` is not mandatory, because this instance does not track it: a director on which it \
+                     fails holds the VIPs if no other is healthier")),
+}
         let entries = match kind {
             "track_script" => &mut section.script,
             "track_process" => &mut section.process,
@@ -169,7 +176,7 @@ fn weighted(line: &Node, instance: &Instance, group: Option<&Node>, outcomes: &m
             line.id,
             "in lvsmesh, a tracking weight can cause a failover; keepalived ignores it in a sync group",
         );
-    } else if instance.preempt.is_none() && instance.vrrp.priority < u8::MAX {
+    } else if instance.preempt.is_none() {
         outcomes.differs(
             line.id,
             "in lvsmesh, a tracking weight can move the VIPs to this director; keepalived with `nopreempt` leaves them where they are",
@@ -186,6 +193,14 @@ fn entry(
 ) -> Option<Entry> {
     let (name, own) = (line.keyword(), weight(line, outcomes));
     let block = blocks.defined(definitions, name);
+    if block.is_some_and(|block| block.id > line.id) {
+        outcomes.set(
+            line.id,
+            Outcome::Idle,
+            "keepalived ignores it, because it is defined further down",
+        );
+        return None;
+    }
     let usual = block.and_then(|block| block.child("weight"));
     let reversed = |node: &Node| node.words.last().is_some_and(|word| word == "reverse");
     if reversed(line) || (own.is_none() && usual.is_some_and(reversed)) {

@@ -30,8 +30,6 @@ pub(crate) struct Instance {
     pub vrrp: Vrrp,
     pub addresses: Vec<Address>,
     pub garp: Garp,
-    /// Where its adverts come from, if it says so.
-    pub source: Option<IpAddr>,
     /// After how long it takes over from a master of lower priority; `None`: never.
     pub preempt: Option<Duration>,
     pub routes: Vec<VipRoute>,
@@ -82,7 +80,7 @@ pub(super) fn instance(
     let mut checksum = Checksum::default();
     let mut addresses = Vec::new();
     let mut garp = defaults.garp;
-    let (mut source, mut peers) = (None, Peers::Multicast);
+    let mut peers = Peers::Multicast;
     for node in &block.children {
         match node.keyword() {
             "virtual_router_id" => vrid = value::number(node, 1u8, 255, outcomes),
@@ -91,7 +89,7 @@ pub(super) fn instance(
             "version" => version = value::version(node, outcomes),
             "v3_checksum_as_v2" => checksum = Checksum::Plain,
             word if word.starts_with("garp_") => garp.take(node, outcomes),
-            "unicast_src_ip" => source = value::address(node, outcomes),
+            "unicast_src_ip" => _ = value::address(node, outcomes),
             "unicast_peer" => peers = unicast(node, outcomes),
             "authentication" => auth = authentication(node, outcomes),
             "virtual_ipaddress" | "virtual_ipaddress_excluded" => {
@@ -108,14 +106,19 @@ pub(super) fn instance(
     // keepalived's own default, which is no question of order.
     let priority = match priority {
         Some((255, id)) => {
-            outcomes.changed(id, "255 is reserved for the address owner; lvsmesh advertises 254");
-            254
+            outcomes.differs(
+                id,
+                "priority 255 cannot be preempted, so `vip take` fails: stop keepalived instead",
+            );
+            255
         }
         Some((priority, _)) => priority,
         None => 100,
     };
-    if addresses.is_empty() {
-        outcomes.unsupported(block.id, "no usable address: a VIP group needs at least one");
+    let mut lists =
+        block.children.iter().filter(|node| node.keyword().starts_with("virtual_ipaddress"));
+    if addresses.is_empty() && lists.any(|list| !list.children.is_empty()) {
+        outcomes.unsupported(block.id, "no usable address");
         return None;
     }
     let Some(vrid) = vrid else {
@@ -144,7 +147,8 @@ pub(super) fn instance(
         fits
     });
     // keepalived ignores both words in an instance that starts as master.
-    let backup = block.child("state").and_then(|node| node.value(1)) != Some("MASTER");
+    let backup =
+        block.child("state").and_then(|node| node.value(1)) != Some("MASTER") && priority < 255;
     let delay = block
         .child("preempt_delay")
         .filter(|_| backup)
@@ -182,7 +186,6 @@ pub(super) fn instance(
         vrrp,
         addresses,
         garp: garp.finish(),
-        source,
         preempt,
         routes,
         rules,

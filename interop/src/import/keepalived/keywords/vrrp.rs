@@ -28,9 +28,15 @@ pub(super) const INSTANCE: &[Keyword] = &[
     taken("virtual_ipaddress_excluded", "`vips[].excluded`").listing(),
     taken("authentication", "`vips[].vrrp.auth`").holding(Context::Authentication),
     not("auth_hmac", HMAC).holding(Context::AuthHmac).newer(),
-    idle("state", "an election chooses the master; `vips[].preference` lists the preferred directors"),
+    idle(
+        "state",
+        "an election chooses the master; `vips[].preference` lists the preferred directors",
+    ),
     taken("nopreempt", "`fleet.failback: never`"),
-    taken("preempt", "`fleet.failback: immediate`, which is also imported without this keyword, because keepalived preempts by default"),
+    taken(
+        "preempt",
+        "`fleet.failback: immediate`, which is also imported without this keyword, because keepalived preempts by default",
+    ),
     taken("preempt_delay", "`fleet.failback`, delayed"),
     changed(
         "old_unicast_checksum",
@@ -39,20 +45,19 @@ pub(super) const INSTANCE: &[Keyword] = &[
     changed("v3_checksum_as_v2", "`vips[].vrrp.checksum: plain`").newer(),
     not("mcast_dst_ip", "adverts go to 224.0.0.18 (RFC 9568 §5.1.1.2)"),
     not("mcast_src_ip", SOURCE),
-    changed(
-        "unicast_src_ip",
-        "adverts come from the interface's first address; a peer with this address in another file is recognized as a director",
-    ),
+    changed("unicast_src_ip", "adverts come from the interface's first address"),
     idle("track_src_ip", SOURCE),
-    taken(
-        "unicast_peer",
-        "`vips[].vrrp.peers: unicast`; directors are included automatically, other peers go in `vips[].vrrp.unicast_peers`",
-    )
-    .listing(),
+    taken("unicast_peer", "`vips[].vrrp.peers: unicast` and `vips[].vrrp.unicast_peers`").listing(),
     idle("unicast_ttl", "adverts are sent with TTL 255"),
     idle("unicast_fault_no_peer", "`lvsctl status` warns if there is no peer"),
-    idle("check_unicast_src", "any router outside the fleet counts as external, whether or not it is listed as a unicast peer"),
-    taken("use_vmac", "`vips[].vrrp.virtual_mac`; lvsmesh names the device, and the VIP is on `lo`"),
+    idle(
+        "check_unicast_src",
+        "any router outside the fleet counts as external, whether or not it is listed as a unicast peer",
+    ),
+    taken(
+        "use_vmac",
+        "`vips[].vrrp.virtual_mac`; lvsmesh names the device, and the VIP is on `lo`",
+    ),
     not("use_vmac_addr", MAC),
     idle("vmac_xmit_base", "adverts always leave by the parent interface"),
     idle("netlink_notify_msg", MAC).newer(),
@@ -61,7 +66,7 @@ pub(super) const INSTANCE: &[Keyword] = &[
     idle("native_ipv6", "the address family follows from the addresses"),
     idle("accept", "the holder always accepts packets for the VIP"),
     not("no_accept", "the holder always accepts packets for the VIP; virtual services need that"),
-    not("no_virtual_ipaddress", "a VIP group must have at least one address").newer(),
+    taken("no_virtual_ipaddress", "`addresses: []`").newer(),
     taken("virtual_routes", "`vips[].routes`").listing(),
     taken("virtual_rules", "`vips[].rules`").listing(),
     idle("promote_secondaries", "VIPs are /32 addresses, so none is a secondary address"),
@@ -76,8 +81,14 @@ pub(super) const INSTANCE: &[Keyword] = &[
     idle("skip_check_adv_addr", ADVERTS),
     idle("strict_mode", ADVERTS),
     idle("owner_ignore_adverts", ADVERTS).newer(),
-    changed("garp_master_delay", "gratuitous ARP is always spread over five seconds; a delay of 0 halves `garp.repeat`"),
-    changed("garp_master_repeat", "`vips[].garp.repeat`, doubled because keepalived sends a second burst after garp_master_delay"),
+    changed(
+        "garp_master_delay",
+        "gratuitous ARP is always spread over five seconds; a delay of 0 halves `garp.repeat`",
+    ),
+    changed(
+        "garp_master_repeat",
+        "`vips[].garp.repeat`, doubled because keepalived sends a second burst after garp_master_delay",
+    ),
     idle("garp_lower_prio_delay", GARP),
     idle("garp_lower_prio_repeat", GARP),
     taken("garp_master_refresh", "`vips[].garp.refresh`"),
@@ -107,10 +118,7 @@ pub(super) const NOTIFY: &[Keyword] = &[
     taken("notify_stop", SCRIPTS),
     taken("notify_deleted", SCRIPTS),
     taken("notify", SCRIPTS),
-    not(
-        "notify_master_rx_lower_pri",
-        "no script is run on received adverts; `lvsctl events` reports a VRRP master outside the fleet",
-    ),
+    not("notify_master_rx_lower_pri", "use notify_master, which runs again after a split"),
     idle(
         "notify_priority_changes",
         "the VRRP priority is the same for the whole fleet, and does not change",
@@ -148,7 +156,10 @@ pub(super) const SCRIPT: &[Keyword] = &[
     taken("rise", "`track.script.NAME.rise`"),
     taken("fall", "`track.script.NAME.fall`"),
     taken("user", "`track.script.NAME.user`"),
-    idle("init_fail", "a director is not eligible until its tracked scripts have passed"),
+    changed(
+        "init_fail",
+        "a mandatory script always starts as failed; a weight counts only from the first result",
+    ),
 ];
 
 pub(super) const TRACK_PROCESS: &[Keyword] = &[

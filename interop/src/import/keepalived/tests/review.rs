@@ -111,6 +111,7 @@ fn a_tracked_script_becomes_lines_for_the_agents_configuration() {
     timeout = "2s"
     fall = 3
     rise = 1
+    mandatory = true
 
     [track.script.disk]
     command = ["/etc/k/free.sh", "/var"]
@@ -119,6 +120,7 @@ fn a_tracked_script_becomes_lines_for_the_agents_configuration() {
     timeout = "1s"
     fall = 1
     rise = 1
+    mandatory = true
     "#);
 }
 

@@ -1,0 +1,24 @@
+//! Makes a director ineligible while a mandatory tracked item does not pass.
+
+use tokio::sync::watch;
+
+use crate::health::track::results::Tracked;
+use crate::reconcile::NodeReport;
+
+/// Passes the reconciler's reports on to `report`. A task of its own, so that a slow round delays no release.
+pub(crate) async fn run(
+    mut reconciled: watch::Receiver<NodeReport>,
+    mut tracked: watch::Receiver<Tracked>,
+    report: watch::Sender<NodeReport>,
+) {
+    loop {
+        tokio::select! {
+            Ok(()) = reconciled.changed() => {}
+            Ok(()) = tracked.changed() => {}
+            else => return,
+        }
+        let mut latest = reconciled.borrow_and_update().clone();
+        latest.ineligible = latest.ineligible.or_else(|| tracked.borrow().exclusion());
+        report.send_replace(latest);
+    }
+}

@@ -1,0 +1,34 @@
+//! A VIP without services, with tracking and notify scripts.
+
+mod guide;
+mod provider;
+mod scripts;
+mod takeover;
+
+use std::process::Command;
+
+use lvsmesh_tests::cluster::{Cluster, DIRECTORS};
+use lvsmesh_tests::document::{LVS_1, LVS_2};
+use lvsmesh_tests::process::{Process, program};
+
+const A: &str = LVS_1.0;
+const B: &str = LVS_2.0;
+
+/// Appends to both directors' `agent.toml`, in which `DIR` is a director's directory. Returns their script runners.
+fn reload_with(cluster: &Cluster, text: &str) -> [Process; 2] {
+    DIRECTORS.map(|name| {
+        let agent = &cluster.agents[name];
+        agent.configure(&text.replace("DIR", &cluster.lab.directory(name).to_string_lossy()));
+        let runner = start_runner(cluster, name);
+        agent.succeed(&["reload"]);
+        runner
+    })
+}
+
+fn start_runner(cluster: &Cluster, name: &str) -> Process {
+    let (mut command, log) =
+        (Command::new(program("lvs-agent")), cluster.lab.directory(name).join("runner.log"));
+    command.args(["scripts", "--config"]).arg(cluster.agents[name].config());
+    Process::start(&cluster.lab.node(name).namespace, "runner", &mut command, &log)
+        .expect("it is built")
+}

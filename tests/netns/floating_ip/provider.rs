@@ -1,0 +1,131 @@
+//! An address that a provider's API routes to whoever called it last.
+
+use std::io::Write as _;
+use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use lvsmesh_tests::cluster::{Cluster, GATEWAY, NewClients};
+use lvsmesh_tests::document::{CLIENT, Document};
+use lvsmesh_tests::process::Process;
+use lvsmesh_tests::{eventually, pace};
+
+use super::{A, B, reload_with};
+
+const FLOATING: Ipv4Addr = Ipv4Addr::new(203, 0, 113, 9);
+
+const SCRIPT: &str = "[notify.script.assign]
+vip = 'web'
+on = ['master']
+ensure = '2s'
+timeout = '1h'
+command = ['bash', '-c', 'read answer </dev/tcp/API/8080; echo $answer; test $answer = 200']
+";
+
+#[derive(Default)]
+struct Provider {
+    fails: AtomicBool,
+    /// The next call gets no answer, and its caller is kept in `delayed`.
+    delays: AtomicBool,
+    delayed: OnceLock<IpAddr>,
+    assignments: AtomicU32,
+}
+
+/// In the client's namespace.
+fn route_to(director: IpAddr) {
+    let line = format!("route replace {FLOATING} via {director}");
+    assert!(Command::new("ip").args(line.split(' ')).status().is_ok_and(|status| status.success()));
+}
+
+fn document(more: &str) -> String {
+    Document {
+        addresses: FLOATING.to_string(),
+        vip: format!("\n    {more}"),
+        ..Document::vip_alone()
+    }
+    .yaml()
+}
+
+fn serve(cluster: &Cluster) -> (Arc<Provider>, [Process; 2]) {
+    let (provider, client) = (Arc::new(Provider::default()), &cluster.lab.node(CLIENT.0).namespace);
+    let (api, listener) =
+        (Arc::clone(&provider), client.inside(|| TcpListener::bind((CLIENT.1, 8080))));
+    client.thread(move || {
+        let mut unanswered = Vec::new();
+        for (mut call, from) in (0..1000).map_while(|_| listener.as_ref().ok()?.accept().ok()) {
+            if api.delays.swap(false, SeqCst) {
+                api.delayed.get_or_init(|| from.ip());
+                unanswered.push(call);
+            } else if api.fails.load(SeqCst) {
+                drop(call.write_all(b"503\n"));
+            } else {
+                route_to(from.ip());
+                api.assignments.fetch_add(1, SeqCst);
+                drop(call.write_all(b"200\n"));
+            }
+        }
+    });
+    (provider, reload_with(cluster, &SCRIPT.replace("API", &CLIENT.1.to_string())))
+}
+
+#[test]
+fn a_stray_call_is_repaired_by_the_next_run_in_a_network_that_answers_all_arp() {
+    let cluster = Cluster::fleet("strict", true);
+    cluster.lab.on(GATEWAY.0, &format!("ip address add {FLOATING}/32 dev lo"));
+    let _removed = cluster.ctl(A).run(&["vip", "remove", "web", "--yes"]).succeeded();
+    let (provider, [runner, _other]) = serve(&cluster);
+    let blocked = cluster.ctl(A).apply(&document(""), &["--yes", "--wait", "ready"]);
+    assert!(
+        blocked.code != 0 && blocked.err.contains("answers ARP or NDP for 203.0.113.9"),
+        "{blocked:?}"
+    );
+    assert_eq!(provider.assignments.load(SeqCst), 0, "no MASTER without the VIP");
+    let _ready = cluster.ctl(A).apply(&document("probe: false"), &["--wait", "ready"]).succeeded();
+    assert_ne!(provider.assignments.load(SeqCst), 0);
+    cluster.await_output(A, "fleet set no_quorum=auto", 1, "relies on the probe");
+    let clients = NewClients::start(cluster.lab.node(CLIENT.0), FLOATING);
+    clients.await_answer_of(A);
+
+    provider.delays.store(true, SeqCst);
+    let stray =
+        eventually("a call hangs", Duration::from_secs(20), || provider.delayed.get().copied());
+    cluster.await_output(A, "failover --to lvs-2", 0, "");
+    clients.await_answer_of(B);
+    eventually("the old holder's script is killed", Duration::from_secs(20), || {
+        std::fs::read(format!("/proc/{0}/task/{0}/children", runner.pid()))
+            .ok()
+            .filter(Vec::is_empty)
+    });
+    cluster.lab.node(CLIENT.0).namespace.inside(|| route_to(stray));
+    let calls = provider.assignments.load(SeqCst);
+    eventually("the next run", Duration::from_secs(6), || {
+        (provider.assignments.load(SeqCst) > calls).then_some(())
+    });
+    eventually("clients are served", Duration::from_secs(20), || {
+        clients.are_served().then_some(())
+    });
+}
+
+#[test]
+fn an_outage_of_the_provider_is_reported_and_causes_one_handover() {
+    let cluster = Cluster::fleet("strict", true);
+    let _applied = cluster.ctl(A).apply(&document(""), &["--yes"]).succeeded();
+    let (provider, _runners) = serve(&cluster);
+    let clients = NewClients::start(cluster.lab.node(CLIENT.0), FLOATING);
+    clients.await_answer_of(A);
+    provider.fails.store(true, SeqCst);
+    cluster.await_output(B, "status", 3, "may be down: on the holder, notify.script.assign failed");
+    let epoch =
+        cluster.until(A, "the VIP moves", |status| status.vips[0].holder == B).vips[0].epoch;
+    cluster.await_output(A, "status -o json", 3, "vip-unclaimed");
+    pace::throughout("it stays, and status fails", Duration::from_secs(15), || {
+        let (run, status) = (cluster.ctl(A).run(&["status"]), cluster.ctl(A).status()?);
+        (run.code != 3 || status.vips[0].epoch != epoch).then_some(run.out)
+    });
+    cluster.await_output(A, "events", 0, "the scripts of lvs-2 are failing");
+    provider.fails.store(false, SeqCst);
+    clients.await_answer_of(B);
+    cluster.await_output(A, "status", 0, "");
+}

@@ -1,0 +1,113 @@
+//! The takeover of `docs/migrate.md`, with an imported document, preemption and scripts.
+
+use std::time::Duration;
+
+use lvsmesh_tests::differential::{Bench, Setup};
+use lvsmesh_tests::document::{CLIENT, VIP};
+use lvsmesh_tests::pace;
+use lvsmesh_tests::probe::ask;
+
+use super::{A, B};
+use crate::releases::readme::markdown::{blocks, section};
+
+const PAIR: Setup = Setup {
+    config: r"
+vrrp_instance web {
+    interface eth0
+    virtual_router_id 51
+    priority PRIORITY
+    virtual_ipaddress {
+        192.168.3.100
+    }
+    notify /usr/local/bin/record
+}
+vrrp_instance six {
+    interface eth0
+    virtual_router_id 52
+    priority PRIORITY
+    unicast_src_ip fd00::OWN
+    unicast_peer {
+        fd00::PEER
+    }
+    virtual_ipaddress {
+        fd00::100
+    }
+}",
+    priorities: &[110, 100],
+    prepare: "",
+    real_servers: 0,
+    events: &[],
+    difference: None,
+};
+
+/// Both programs run, and keepalived is master.
+fn side_by_side(setup: &Setup) -> Bench {
+    let bench = Bench::boot(2);
+    for name in [A, B] {
+        let enable = "sysctl -q net.ipv6.conf.eth0.disable_ipv6=0";
+        bench.lab.on(
+            name,
+            &format!(
+                "{enable}; ip address add fd00::{}/64 dev eth0 nodad",
+                bench.lab.node(name).address
+            ),
+        );
+    }
+    bench.start_keepalived(setup);
+    bench.start_lvsmesh(setup);
+    bench.machines[A].eventually("test $(lvsctl status | grep -c 'yielding to it') = 2");
+    bench.machines[A].succeed(
+        "lvsctl apply -f out/web.yaml --wait ready; ! lvsctl status | grep -E 'TTL|no recipient'",
+    );
+    bench
+}
+
+fn ends_as_master(bench: &Bench, holder: &str) {
+    bench.held_by(holder);
+    pace::throughout("the VIP stays", Duration::from_secs(8), || {
+        ask(bench.lab.node(CLIENT.0), VIP).filter(|by| by != holder)
+    });
+    for (name, machine) in &bench.machines {
+        let calls = machine.succeed("cat /run/calls");
+        let has_vip = |call: &str| call.contains("192.168.3.100");
+        assert!(
+            calls.lines().filter(|call| call.contains("MASTER")).all(has_vip),
+            "{name}: {calls}"
+        );
+        assert_eq!(
+            calls.lines().last().is_some_and(|it| it.contains("MASTER")),
+            *name == holder,
+            "{name}: {calls}"
+        );
+    }
+}
+
+#[test]
+fn the_vip_does_not_fail_back_until_keepalived_has_stopped() {
+    let bench = side_by_side(&PAIR);
+    bench.machines[B].succeed("! grep MASTER /run/calls");
+    let steps = section(include_str!("../../../docs/migrate.md"), "### Take over the VIP").unwrap();
+    for (block, holder) in blocks(steps, Some("sh")).iter().zip([B, A]) {
+        for (command, name) in block.lines().map(|line| line.split_once("# on ").unwrap()) {
+            bench.machines[name]
+                .succeed(&command.replace("take web", "take web; lvsctl vip take six"));
+        }
+        ends_as_master(&bench, holder);
+        bench.machines[holder].succeed("ip address show dev eth0 | grep fd00::100/");
+    }
+    bench.machines[B].succeed("lvsctl status; ! lvsctl status | grep external");
+}
+
+#[test]
+fn an_address_owner_is_taken_over_by_stopping_it() {
+    let bench = side_by_side(&Setup {
+        priorities: &[255, 254],
+        difference: Some("cannot be preempted"),
+        ..PAIR
+    });
+    bench.machines[B]
+        .succeed("systemctl stop keepalived; lvsctl vip take web 2>&1 | grep 'which has 255'");
+    bench.machines[A].succeed("systemctl stop keepalived");
+    bench.machines[A].eventually("tail -1 /run/calls | grep MASTER");
+    ends_as_master(&bench, A);
+}
