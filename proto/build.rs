@@ -11,6 +11,7 @@ const SERIALIZED: &str = "\
     IpvsConnection IpvsConnectionTimeouts IpvsDaemon IpvsDestination IpvsService IpvsStatistics KernelWeight ListCertificatesResponse \
     ListIpvsConnectionsResponse ListIpvsResponse NodeCertificate NodeStatus NodeVersion OpenPageResponse Operator OverrideStatus \
     PlanResponse PlannedNode PlannedOperation PoolStatus RealServerStatus RealServerTraffic Reason RemoveNodeResponse \
+    ProbeServiceResponse ProbedHop ProbedPath \
     RestoreIpvsResponse Revision RotateAuthorityResponse Rotation RoutedStatus ServiceStatus ServiceTraffic SetOverrideResponse SorryStatus \
     StatusResponse Token TraceResponse TraceStep TracedNode Traffic Trial VipStatus WhoAmIResponse";
 
@@ -29,7 +30,7 @@ const FIELDS: [(&str, &str); 5] = [
     ),
     (
         r#"skip_serializing_if = "Option::is_none""#,
-        "StatusResponse.trial VipStatus.routed ExplainResponse.routed PlanResponse.connections_cut",
+        "StatusResponse.trial VipStatus.routed ExplainResponse.routed PlanResponse.connections_cut Reason.fix",
     ),
     (
         r#"skip_serializing_if = "Vec::is_empty""#,

@@ -23,6 +23,7 @@ mod overrides;
 pub mod peer_service;
 mod pending_change;
 mod plan;
+mod probe_service;
 mod push_pool_members;
 mod read_desired_state;
 mod real_server_readiness;

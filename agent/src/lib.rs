@@ -25,6 +25,7 @@
 //! | [`api`] | the gRPC server: authorization, and one file for each request |
 //! | [`ui`] | the web UI |
 //! | [`status`] | the status of this node and of the fleet |
+//! | `data_path` | probes and samples the way of clients' packets |
 //! | `routed_vips` | announces routed VIP groups |
 //! | [`controllers`] | background tasks: failover, failback, membership, rollback |
 //! | [`doctor`] | diagnoses this machine |
@@ -52,6 +53,7 @@ pub mod arguments;
 pub mod config;
 pub mod controllers;
 pub mod crash_guard;
+mod data_path;
 pub mod discovery;
 pub mod doctor;
 pub mod external_clients;

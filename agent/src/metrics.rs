@@ -213,6 +213,9 @@ const MEASURES: &[Measure] = &[
         "1 for the service's current health: serving, degraded, down or unknown; exported only by the holder and the \
          leader",
         |s| verdicts(s, services)),
+    gauge("service.path_failing",
+        "1 while clients' connections or probes of the service fail through this director; absent otherwise",
+        |s| s.observer.paths.borrow().keys().flat_map(|name| labelled(&[("service", name)], 1.0)).collect()),
     gauge("vip.verdict", "1 for the VIP group's current health, with the same values and exporters as for a service",
         |s| verdicts(s, fleet_state::groups)),
     gauge("track.failing", "1 while that tracked item fails on this director, with or without a weight", tracked),

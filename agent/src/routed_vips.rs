@@ -24,6 +24,7 @@ pub(crate) async fn run(task: RoutedVips, shutdown: CancellationToken) {
     let shared = Shared {
         task,
         freshness: watch::Sender::new(Freshness::new(raw_now())),
+        frr_10: watch::Sender::default(),
         exports: watch::Sender::default(),
         unordered: watch::Sender::default(),
     };

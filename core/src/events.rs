@@ -114,11 +114,15 @@ pub enum Kind {
     TrackingFailed,
     /// All of them pass again.
     TrackingRecovered,
+    /// Connections or probes to a service do not complete.
+    PathFailed,
+    /// There is no such evidence any more.
+    PathRecovered,
 }
 
 impl Kind {
     /// All of them.
-    pub const ALL: [Self; 32] = [
+    pub const ALL: [Self; 34] = [
         Self::VipsMoved,
         Self::VipsLost,
         Self::RealServerDown,
@@ -151,6 +155,8 @@ impl Kind {
         Self::LocalChangeDropped,
         Self::TrackingFailed,
         Self::TrackingRecovered,
+        Self::PathFailed,
+        Self::PathRecovered,
     ];
 
     /// The word for it, which stays.
@@ -189,6 +195,8 @@ impl Kind {
             Self::LocalChangeDropped => "change-dropped",
             Self::TrackingFailed => "tracking-failed",
             Self::TrackingRecovered => "tracking-recovered",
+            Self::PathFailed => "path-failed",
+            Self::PathRecovered => "path-recovered",
         }
     }
 
@@ -255,6 +263,10 @@ impl fmt::Display for Event {
             Kind::LocalChangeDropped => format!(
                 "an uncommitted change to real server {real_server}{alone} was dropped{because}"
             ),
+            Kind::PathFailed => format!("service {service}{because}"),
+            Kind::PathRecovered => {
+                format!("service {service} no longer has failing connections or probes")
+            }
             Kind::TrackingFailed => format!("director {node}{because}"),
             Kind::TrackingRecovered => format!("the tracked items of director {node} pass again"),
             Kind::DirectorsDisagree => format!("director {node} {reason}"),

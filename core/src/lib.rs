@@ -16,6 +16,7 @@ pub mod auto_rollback;
 pub mod change_preview;
 pub mod change_trace;
 pub mod command;
+pub mod data_path;
 pub mod director_ranking;
 pub mod discovery;
 pub mod doctor;

@@ -1,6 +1,7 @@
 //! The nouns of the desired state, as validated values: a [`Document`] that exists satisfies every rule that can be checked without
 //! knowing the fleet.
 
+pub(crate) mod address_families;
 mod discovery;
 mod document_delta;
 mod forwarding;

@@ -9,10 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::command::{Announcement, Export, Route};
+use crate::data_path::Fault;
 use crate::director_ranking::{Fitness, Programs};
 use crate::failover::FleetView;
 use crate::kernel_planner::{RealServerView, ServiceView};
 use crate::model::{NodeId, Vip};
+use crate::plan::ServiceKey;
 use crate::routed_vips::directors;
 use crate::state::State;
 
@@ -106,6 +108,10 @@ pub enum Reason {
     AddressUnserved(String),
     /// No standby receives the holder's adverts, and no gateway shows that it is connected.
     AdvertsMissed,
+    /// Clients' connections or probes do not complete.
+    Path(Fault),
+    /// No director announces the addresses of this family: `IPv4` or `IPv6`.
+    FamilyNotAnnounced(&'static str),
 }
 
 impl Reason {
@@ -132,6 +138,9 @@ impl Reason {
             Self::TrackedItemFails(_) => "tracked-item-fails",
             Self::AddressUnserved(_) => "address-unserved",
             Self::AdvertsMissed => "adverts-missed",
+            Self::Path(Fault { clients_fail: true, .. }) => "clients-fail",
+            Self::Path(_) => "path-suspect",
+            Self::FamilyNotAnnounced(_) => "family-not-announced",
         }
     }
 
@@ -153,11 +162,14 @@ impl Reason {
             | Self::TrackedItemFails(_)
             | Self::AddressUnserved(_)
             | Self::AdvertsMissed
+            | Self::Path(Fault { clients_fail: true, .. })
+            | Self::FamilyNotAnnounced(_)
             | Self::Unchecked { all: true, .. } => Level::Unknown,
             Self::Unleased
             | Self::DirectorsNotReady { .. }
             | Self::BelowQuorum(_)
             | Self::RealServersDown { .. }
+            | Self::Path(_)
             | Self::Unchecked { all: false, .. } => Level::Degraded,
         }
     }
@@ -176,6 +188,7 @@ impl Reason {
                 | Self::AddressUnserved(_)
                 | Self::AdvertsMissed
                 | Self::Unleased
+                | Self::FamilyNotAnnounced(_)
                 | Self::NotAnnounced
                 | Self::AnnouncementUnknown
                 | Self::DirectorsNotReady { .. }
@@ -225,6 +238,10 @@ impl fmt::Display for Reason {
                 write!(f, "the holder does not serve every address: {why}")
             }
             Self::AdvertsMissed => f.write_str("no standby receives the holder's VRRP adverts"),
+            Self::Path(fault) => f.write_str(&fault.message),
+            Self::FamilyNotAnnounced(family) => {
+                write!(f, "no director announces the {family} addresses to a router")
+            }
             Self::NotInKernel => f.write_str("the director's kernel refuses the service"),
             Self::NoRealServer => f.write_str("no real server gets traffic"),
             Self::Sorry { pool, because } => write!(f, "on sorry pool {pool}: {because}"),
@@ -277,6 +294,8 @@ pub struct Facts {
     pub unchecked: BTreeMap<String, (usize, String)>,
     /// By routed VIP group. [`Self::holding`] says nothing about these.
     pub routed: BTreeMap<String, Announced>,
+    /// By service: the worst evidence from the directors that forward it.
+    pub paths: BTreeMap<String, Fault>,
 }
 
 /// What is wrong with a routed VIP group. The default: nothing.
@@ -284,6 +303,8 @@ pub struct Facts {
 pub struct Announced {
     /// With its routes.
     pub reason: Option<Reason>,
+    /// With those of IPv4 and of IPv6, if they differ.
+    pub by_family: Option<[Option<Reason>; 2]>,
     /// IPVS services that a director with traffic lacks, as they are displayed.
     pub refused: BTreeSet<String>,
 }
@@ -292,6 +313,36 @@ impl Announced {
     /// From each director's route, if it is known, and whether it is drained.
     #[must_use]
     pub fn by(directors: impl Iterator<Item = (Option<Route>, bool)>) -> Self {
+        let all: Vec<(Option<Route>, bool)> = directors.collect();
+        let families = [false, true].map(|ipv6| {
+            Self::judge(
+                all.iter().map(|(route, drained)| (route.map(|it| it.of_family(ipv6)), *drained)),
+            )
+        });
+        let reason = match &families {
+            [ipv4, ipv6] if ipv4 == ipv6 => {
+                return Self { reason: ipv4.clone(), ..Self::default() };
+            }
+            [Some(Reason::NotAnnounced), _] => Some(Reason::FamilyNotAnnounced("IPv4")),
+            [_, Some(Reason::NotAnnounced)] => Some(Reason::FamilyNotAnnounced("IPv6")),
+            both => both.iter().flatten().max_by_key(|it| it.level()).cloned(),
+        };
+        Self { reason, by_family: Some(families), refused: BTreeSet::new() }
+    }
+
+    fn of_service(&self, listens: &[ServiceKey]) -> Option<Reason> {
+        let is_ipv6 = |key: &ServiceKey| match key {
+            ServiceKey::Address { address, .. } => address.is_ipv6(),
+            ServiceKey::Mark { ipv6, .. } => *ipv6,
+        };
+        match &self.by_family {
+            Some([ipv4, _]) if !listens.iter().any(is_ipv6) => ipv4.clone(),
+            Some([_, ipv6]) if listens.iter().all(is_ipv6) => ipv6.clone(),
+            _ => self.reason.clone(),
+        }
+    }
+
+    fn judge(directors: impl Iterator<Item = (Option<Route>, bool)>) -> Option<Reason> {
         let (mut known, mut possible, mut ready, mut total) = (false, false, 0, 0);
         for (route, drained) in directors {
             let announces = route.is_none_or(|it| it.effective() != Announcement::Withdrawn);
@@ -300,14 +351,13 @@ impl Announced {
             total += usize::from(!drained);
             ready += usize::from(!drained && route.is_some_and(Route::is_dependable));
         }
-        let reason = match (possible, known) {
+        match (possible, known) {
             (false, _) => Some(Reason::NotAnnounced),
             (true, false) => Some(Reason::AnnouncementUnknown),
             (true, true) => {
                 (ready < total.max(1)).then_some(Reason::DirectorsNotReady { ready, total })
             }
-        };
-        Self { reason, refused: BTreeSet::new() }
+        }
     }
 }
 
@@ -424,7 +474,10 @@ impl Facts {
     /// The verdict on a service.
     #[must_use]
     pub fn verdict(&self, view: &ServiceView) -> Verdict {
-        let mut reasons: Vec<Reason> = self.of_group(&view.vip).into_iter().collect();
+        let mut reasons = Vec::from_iter(match self.routed.get(&view.vip) {
+            Some(announced) => announced.of_service(&view.listens),
+            None => self.of_group(&view.vip),
+        });
         let refused = match (self.routed.get(&view.vip), &self.holding) {
             (Some(Announced { refused, .. }), _) | (None, Holding::By(Holder { refused, .. })) => {
                 Some(refused)
@@ -438,6 +491,7 @@ impl Facts {
             reasons.push(Reason::NotInKernel);
         }
         reasons.extend(of_pools(view));
+        reasons.extend(self.paths.get(&view.name).cloned().map(Reason::Path));
         if let Some((count, why)) = self.unchecked.get(&view.pool) {
             reasons.push(Reason::Unchecked { all: *count >= view.ready(), why: why.clone() });
         }

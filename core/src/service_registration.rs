@@ -123,7 +123,7 @@ fn health(verdict: &Verdict) -> Health {
     verdict
         .0
         .iter()
-        .find(|it| !minor(it))
+        .find(|it| !minor(it) && !matches!(it, Reason::Path(_)))
         .map_or(Health::Passing, |it| Health::Warning(it.to_string()))
 }
 

@@ -68,11 +68,13 @@ pub enum Feature {
     TokenEviction,
     /// Fitness in lease datagrams and adverts, events for tracked items, and drains of holders.
     FitnessReports,
+    /// Events for the data path, and routes that are exported in one address family.
+    PathReports,
 }
 
 impl Feature {
     /// All of them, oldest first.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::Level3Keys,
         Self::Drains,
         Self::Overrides,
@@ -95,6 +97,7 @@ impl Feature {
         Self::DivergenceEvents,
         Self::TokenEviction,
         Self::FitnessReports,
+        Self::PathReports,
     ];
 
     /// The cluster version that it needs.
@@ -122,7 +125,8 @@ impl Feature {
             | Self::JournalMerge
             | Self::DivergenceEvents
             | Self::TokenEviction
-            | Self::FitnessReports => 5,
+            | Self::FitnessReports
+            | Self::PathReports => 5,
         }
     }
 
@@ -145,6 +149,9 @@ impl Feature {
             Self::JournalMerge => "drains and overrides made without a quorum lose to newer ones",
             Self::DivergenceEvents => "events for nodes whose replicated state differs",
             Self::TokenEviction => "expired and used join tokens do not count towards the limit",
+            Self::PathReports => {
+                "events for failing data paths; BGP export for each address family"
+            }
             Self::FitnessReports => {
                 "failover without gRPC or a disk; drain --director for all VIP groups"
             }

@@ -68,6 +68,7 @@ mod operator;
 mod overrides;
 mod plan;
 mod pool;
+mod probe;
 mod prompt;
 mod realserver;
 mod rollback;
@@ -109,6 +110,7 @@ commands! {
         Top(top::Top),
         Open(open_ui::Open),
         Explain(explain::Explain),
+        Probe(probe::Probe),
         Doctor(doctor::Doctor),
         #[command(subcommand)]
         Debug(debug::Debug),

@@ -12,6 +12,7 @@ pub(crate) mod node;
 pub(crate) mod operator_certificates;
 pub(crate) mod pending_change;
 pub(crate) mod plan;
+pub(crate) mod probe;
 pub(crate) mod routed_vips;
 pub(crate) mod service_health;
 pub(crate) mod simulation;

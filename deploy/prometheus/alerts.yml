@@ -105,6 +105,13 @@ groups:
         annotations:
           summary: "VIP group {{ $labels.vip }} is or may be down"
           description: "`lvsctl status` shows the cause."
+      - alert: LvsmeshDataPathFails
+        expr: max by (fleet, service) (lvsmesh_service_path_failing) == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Connections or probes to service {{ $labels.service }} do not complete"
+          description: "`lvsctl probe {{ $labels.service }}` names the hop that fails."
       - alert: LvsmeshTrackedItemFails
         expr: lvsmesh_track_failing == 1
         for: 1m

@@ -1,13 +1,22 @@
 //! The three dummy devices whose addresses a routing daemon announces.
+//!
+//! FRR 10 ignores the metric, and selects the oldest of equal connected routes. So it gets its own layout:
+//!
+//! - [`QUIET`] is dormant, which hides it from FRR and marks this layout.
+//! - An IPv4 address on [`SPARE`] is a peer address, whose route loses although each renewal resets the other's age.
+//! - An IPv6 address is added to [`SPARE`] again after [`READY`], whose lower index keeps that order when FRR restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use ipnet::IpNet;
 use lvsmesh_core::plan::Sysctl;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST};
 use netlink_packet_route::RouteNetlinkMessage;
-use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, CacheInfo};
-use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo};
+use netlink_packet_route::address::{
+    AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo,
+};
+use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo, State};
 use rtnetlink::AddressMessageBuilder;
 
 use crate::address::Addresses;
@@ -17,6 +26,8 @@ use crate::{Errno, sysctl};
 
 const CHANGE: u16 = NLM_F_REQUEST | NLM_F_ACK;
 const FOREVER: u32 = u32::MAX;
+/// The local end of peer addresses (RFC 7600).
+const DUMMY_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 0, 8);
 
 /// One of the devices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,16 +59,62 @@ pub type Assignment = [BTreeSet<IpAddr>; 3];
 ///
 /// The kernel's.
 pub async fn read(kernel: &Addresses) -> Result<Assignment, KernelError> {
-    let all = kernel.addresses().await?;
-    let automatic =
-        |address: &IpAddr| matches!(address, IpAddr::V6(it) if it.is_unicast_link_local());
-    Ok(DEVICES.map(|device| {
-        all.iter()
-            .filter(|it| it.interface == device.name)
-            .map(|it| it.address)
-            .filter(|it| !automatic(it))
-            .collect()
-    }))
+    let links = kernel.links().await?;
+    let indexes = DEVICES.map(|device| links.get(device.name).map_or(0, |link| link.index));
+    Ok(list(kernel, indexes).await?.map(|entries| entries.into_keys().collect()))
+}
+
+/// For each device, its VIPs with the messages that remove them.
+async fn list(
+    kernel: &Addresses,
+    indexes: [u32; 3],
+) -> Result<[BTreeMap<IpAddr, AddressMessage>; 3], KernelError> {
+    let mut found: [BTreeMap<IpAddr, AddressMessage>; 3] = Default::default();
+    for message in kernel
+        .dump("list", "addresses", RouteNetlinkMessage::GetAddress(AddressMessage::default()))
+        .await?
+    {
+        let RouteNetlinkMessage::NewAddress(mut message) = message else { continue };
+        let Some(place) = indexes.iter().position(|it| *it == message.header.index) else {
+            continue;
+        };
+        message
+            .attributes
+            .retain(|it| matches!(it, AddressAttribute::Address(_) | AddressAttribute::Local(_)));
+        let address = message.attributes.iter().find_map(|it| {
+            if let AddressAttribute::Address(address) = it { Some(*address) } else { None }
+        });
+        let vip = address.filter(|it| IpNet::from(*it).prefix_len() == message.header.prefix_len);
+        found[place].extend(vip.map(|vip| (vip, message)));
+    }
+    Ok(found)
+}
+
+/// Changes to the layout for FRR 10, until the devices are removed. [`assign`] must follow.
+///
+/// # Errors
+///
+/// The kernel's.
+pub async fn adapt_to_frr_10(kernel: &Addresses) -> Result<(), KernelError> {
+    let (indexes @ [_, spare, ready], false) = create(kernel).await? else { return Ok(()) };
+    let [_, present, _] = list(kernel, indexes).await?;
+    for (address, message) in present {
+        SPARE.delete(kernel, address, message).await?;
+    }
+    if spare < ready {
+        kernel
+            .acknowledged(
+                "remove",
+                SPARE.name,
+                RouteNetlinkMessage::DelLink(named(SPARE.name)),
+                CHANGE,
+            )
+            .await?;
+    }
+    let mut link = named(QUIET.name);
+    link.attributes
+        .extend([LinkAttribute::Mode(1_u8.into()), LinkAttribute::OperState(State::Dormant)]);
+    kernel.acknowledged("set dormant", QUIET.name, RouteNetlinkMessage::SetLink(link), CHANGE).await
 }
 
 /// Gives the devices these addresses and no others, and renews those of [`READY`]. Returns the addresses that the kernel refuses, each with the error.
@@ -69,27 +126,36 @@ pub async fn assign(
     kernel: &Addresses,
     wanted: &Assignment,
 ) -> Result<BTreeMap<IpAddr, KernelError>, KernelError> {
-    let (indexes, present) = (create(kernel).await?, read(kernel).await?);
+    let (indexes, frr_10) = create(kernel).await?;
+    let present = list(kernel, indexes).await?;
     let mut refused = BTreeMap::new();
     for (place, device) in DEVICES.iter().enumerate() {
         for address in
-            wanted[place].iter().filter(|it| *device == READY || !present[place].contains(it))
+            wanted[place].iter().filter(|it| *device == READY || !present[place].contains_key(it))
         {
             // What is not local must not be announced.
             if !refused.contains_key(address)
-                && let Err(error) = device.put(kernel, indexes[place], *address).await
+                && let Err(error) = device.put(kernel, indexes[place], *address, frr_10).await
             {
                 refused.insert(*address, error);
             }
         }
     }
     for (place, device) in DEVICES.iter().enumerate().rev() {
-        for address in present[place].difference(&wanted[place]) {
-            match kernel.remove(device.name, *address).await {
-                // It has just expired, or is somebody else's with another prefix length.
-                Err(error) if error.errno() == Some(Errno::EADDRNOTAVAIL) => {}
-                outcome => outcome?,
-            }
+        for (address, message) in
+            present[place].iter().filter(|(it, _)| !wanted[place].contains(it))
+        {
+            device.delete(kernel, *address, message.clone()).await?;
+        }
+    }
+    let became_ready = |it: &IpAddr| {
+        frr_10 && it.is_ipv6() && wanted[2].contains(it) && !present[2].contains_key(it)
+    };
+    if wanted[2].iter().any(became_ready) {
+        let [_, spare, _] = list(kernel, indexes).await?;
+        for (address, message) in spare.into_iter().filter(|(it, _)| became_ready(it)) {
+            SPARE.delete(kernel, address, message).await?;
+            SPARE.put(kernel, indexes[1], address, frr_10).await?;
         }
     }
     Ok(refused)
@@ -115,11 +181,11 @@ pub async fn remove(kernel: &Addresses) -> Result<(), KernelError> {
     Ok(())
 }
 
-/// Creates missing devices and sets them up. Returns their indexes.
-async fn create(kernel: &Addresses) -> Result<Vec<u32>, KernelError> {
+/// Creates missing devices and sets them up. Returns their indexes, and whether they have the layout for FRR 10.
+async fn create(kernel: &Addresses) -> Result<([u32; 3], bool), KernelError> {
     let links = kernel.links().await?;
     let mut indexes = Vec::new();
-    for Device { name, .. } in DEVICES {
+    for Device { name, .. } in [QUIET, READY, SPARE] {
         if let Some(link) = links.get(name).filter(|link| link.up) {
             indexes.push(link.index);
             continue;
@@ -151,12 +217,34 @@ async fn create(kernel: &Addresses) -> Result<Vec<u32>, KernelError> {
                 .map_err(|errno| KernelError::refused("find", object, errno))?,
         );
     }
-    Ok(indexes)
+    let dormant = links.get(QUIET.name).is_some_and(|link| link.carrier && !link.operational);
+    Ok(([indexes[0], indexes[2], indexes[1]], dormant))
 }
 
 impl Device {
+    async fn delete(
+        self,
+        kernel: &Addresses,
+        address: IpAddr,
+        message: AddressMessage,
+    ) -> Result<(), KernelError> {
+        let (object, request) =
+            (format!("{address} on {}", self.name), RouteNetlinkMessage::DelAddress(message));
+        match kernel.acknowledged("remove address", &object, request, CHANGE).await {
+            // It has just expired.
+            Err(error) if error.errno() == Some(Errno::EADDRNOTAVAIL) => Ok(()),
+            outcome => outcome,
+        }
+    }
+
     /// Adds an address, or renews it.
-    async fn put(self, kernel: &Addresses, index: u32, address: IpAddr) -> Result<(), KernelError> {
+    async fn put(
+        self,
+        kernel: &Addresses,
+        index: u32,
+        address: IpAddr,
+        frr_10: bool,
+    ) -> Result<(), KernelError> {
         let mut times = CacheInfo::default();
         (times.ifa_valid, times.ifa_preferred) = (self.lifetime, self.lifetime);
         let mut message = match address {
@@ -174,6 +262,12 @@ impl Device {
                 message
             }
         };
+        if frr_10 && self == SPARE && address.is_ipv4() {
+            message.attributes = vec![
+                AddressAttribute::Local(DUMMY_ADDRESS.into()),
+                AddressAttribute::Address(address),
+            ];
+        }
         message.attributes.extend([
             AddressAttribute::CacheInfo(times),
             AddressAttribute::RoutePriority(self.metric),

@@ -12,7 +12,7 @@ use netlink_packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_ROUTE;
-use nix::net::if_::if_nametoindex;
+use nix::net::if_::{if_indextoname, if_nametoindex};
 
 /// An interface with its addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,31 +61,8 @@ pub(crate) fn policy_gateways(name: &str) -> io::Result<Vec<IpAddr>> {
     let (Interface { index, addresses, .. }, socket) =
         (look_up(name)?, Socket::new(NETLINK_ROUTE)?);
     let gateway = |own: &IpNet| {
-        let mut request = RouteMessage::default();
-        let (family, from, to) = match own.addr() {
-            IpAddr::V4(own) => {
-                (AddressFamily::Inet, RouteAddress::Inet(own), RouteAddress::Inet(REMOTE.0))
-            }
-            IpAddr::V6(own) => {
-                (AddressFamily::Inet6, RouteAddress::Inet6(own), RouteAddress::Inet6(REMOTE.1))
-            }
-        };
-        request.header.address_family = family;
-        request.header.source_prefix_length = own.max_prefix_len();
-        request.header.destination_prefix_length = own.max_prefix_len();
-        request.attributes = vec![RouteAttribute::Source(from), RouteAttribute::Destination(to)];
-        let answer = ask(&socket, RouteNetlinkMessage::GetRoute(request), 0).ok()?.pop()?;
-        let RouteNetlinkMessage::NewRoute(route) = answer else { return None };
-        let gateway = route.attributes.iter().find_map(|attribute| {
-            if let RouteAttribute::Gateway(RouteAddress::Inet(hop)) = attribute {
-                Some(IpAddr::V4(*hop))
-            } else if let RouteAttribute::Gateway(RouteAddress::Inet6(hop)) = attribute {
-                Some(IpAddr::V6(*hop))
-            } else {
-                None
-            }
-        });
-        gateway.filter(|_| route.attributes.contains(&RouteAttribute::Oif(index)))
+        let remote: IpAddr = if own.addr().is_ipv4() { REMOTE.0.into() } else { REMOTE.1.into() };
+        route(&socket, Some(own.addr()), remote).filter(|(interface, _)| *interface == index)?.1
     };
     // VIPs are host addresses.
     let first = |ipv6: bool| {
@@ -94,6 +71,46 @@ pub(crate) fn policy_gateways(name: &str) -> io::Result<Vec<IpAddr>> {
             .find(|it| it.addr().is_ipv6() == ipv6 && it.prefix_len() < it.max_prefix_len())
     };
     Ok([false, true].into_iter().filter_map(first).filter_map(gateway).collect())
+}
+
+/// Where the kernel sends a packet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NextHop {
+    /// Its name.
+    pub interface: String,
+    /// `None` if the destination is on that link.
+    pub gateway: Option<IpAddr>,
+}
+
+/// `None` without a route.
+#[must_use]
+pub fn next_hop(to: IpAddr) -> Option<NextHop> {
+    let (index, gateway) = route(&Socket::new(NETLINK_ROUTE).ok()?, None, to)?;
+    Some(NextHop { interface: if_indextoname(index).ok()?.into_string().ok()?, gateway })
+}
+
+/// The outgoing interface's index, and the gateway.
+fn route(socket: &Socket, from: Option<IpAddr>, to: IpAddr) -> Option<(u32, Option<IpAddr>)> {
+    let mut request = RouteMessage::default();
+    request.header.address_family =
+        if to.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
+    request.header.destination_prefix_length = IpNet::from(to).prefix_len();
+    request.header.source_prefix_length = from.map_or(0, |it| IpNet::from(it).prefix_len());
+    request.attributes.push(RouteAttribute::Destination(to.into()));
+    request.attributes.extend(from.map(|it| RouteAttribute::Source(it.into())));
+    let answer = ask(socket, RouteNetlinkMessage::GetRoute(request), 0).ok()?.pop()?;
+    let RouteNetlinkMessage::NewRoute(route) = answer else { return None };
+    let (mut index, mut gateway) = (None, None);
+    for attribute in route.attributes {
+        if let RouteAttribute::Gateway(RouteAddress::Inet(hop)) = attribute {
+            gateway = Some(hop.into());
+        } else if let RouteAttribute::Gateway(RouteAddress::Inet6(hop)) = attribute {
+            gateway = Some(hop.into());
+        } else if let RouteAttribute::Oif(interface) = attribute {
+            index = Some(interface);
+        }
+    }
+    Some((index?, gateway))
 }
 
 /// How many packets each interface has received. This does not wait for the kernel's RTNL lock.

@@ -25,7 +25,7 @@ pub mod interface;
 pub mod ipvs;
 pub mod macvlan;
 pub mod modules;
-mod neighbour;
+pub mod neighbour;
 mod netlink_backend;
 mod nft;
 pub mod poll;

@@ -11,6 +11,7 @@ mod packet_sender;
 mod probe_replies;
 mod process;
 mod shared_memory;
+mod syn_probe;
 mod vrrp;
 mod vrrp_v6;
 
@@ -34,6 +35,7 @@ pub use process::{
 };
 pub use shared_memory::{SharedWords, WORDS};
 use socket2::SockAddr;
+pub use syn_probe::send_syns;
 pub use vrrp::{GROUP, Received, VrrpSocket};
 pub use vrrp_v6::{GROUP_V6, VrrpSocketV6};
 

@@ -10,8 +10,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use lvsmesh_tests::connections::Connections;
+use lvsmesh_tests::ctl::Run;
 use lvsmesh_tests::lab::v6;
-use lvsmesh_tests::routed::Daemon::{Bird, Frr};
+use lvsmesh_tests::routed::Daemon::{Bird, Bird3, Frr, Frr10};
 use lvsmesh_tests::routed::{
     CLIENT, LONG_ANSWER, Network, ROUTER, RoutedFleet, SERVICE, VIP, VIP6, document, real_server,
 };
@@ -60,7 +61,12 @@ const ALL: [&str; 3] = ["lvs-1", "lvs-2", "lvs-3"];
 #[test]
 fn six_directors_carry_ipv4_and_ipv6_with_bird_and_frr() {
     Lab::require_ipvs();
-    let fleet = RoutedFleet::start(Network::start(&[Bird, Frr, Bird, Frr, Bird, Frr], 1), "");
+    let fleet = RoutedFleet::start(Network::start(&[Bird, Frr, Bird, Frr10, Bird3, Frr10], 1), "");
+    // In the order of release 0.2.0.
+    fleet
+        .network
+        .lab
+        .on("lvs-6", "for it in quiet spare ready; do ip link add lvs-$it type dummy; done");
     let (_, address) = real_server(1);
     let both =
         document("", "", "", equal(1)).replace(&format!("addresses: [{VIP}], "), "").replace(
@@ -173,4 +179,23 @@ fn a_held_and_a_routed_group_share_a_fleet_whose_directors_are_real_servers() {
     assert!(fleet.network.output("lvs-2", "ipvsadm -Sn").contains(&VIP.to_string()));
     assert_eq!(connections.survivors(&servers), 60);
     served(&fleet);
+}
+
+#[test]
+fn an_address_that_loses_its_real_servers_to_sync_is_reported() {
+    let fleet = start(1, "");
+    let tunnel = |keys: &str| {
+        document(keys, ", routed: { warm_up: 1s }", "", equal(1))
+            .replace(&format!("addresses: [{VIP}], "), "forwarding: tunnel, ")
+    };
+    let says = |run: Run| {
+        (run.out + &run.err).contains(&format!("{VIP6} has no real server of its address family"))
+    };
+    assert!(!says(fleet.ctl.apply(&tunnel(""), &["--dry-run"])));
+    assert!(says(
+        fleet.ctl.apply(&tunnel(", ipvs: { sync: { interface: eth0, id: 1 } }"), &["--yes"])
+    ));
+    for command in [&["status"][..], &["doctor", "lvs-1"], &["probe", "http"]] {
+        eventually(command[0], SOON, || says(fleet.ctl.run(command)).then_some(()));
+    }
 }

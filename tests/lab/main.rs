@@ -16,6 +16,7 @@ mod ipvs_instance;
 mod ipvs_keep;
 mod ipvs_manual;
 mod ipvs_modes;
+mod ipvs_paths;
 mod ipvs_plans;
 mod ipvs_readme;
 mod ipvs_reboot;

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use lvsmesh_tests::browser::Browser;
 use lvsmesh_tests::peers::bgp::{BIRD_CONF, Speaker};
-use lvsmesh_tests::routed::Daemon::{Bird, Frr};
+use lvsmesh_tests::peers::debian::Debian;
+use lvsmesh_tests::routed::Daemon::{Bird, Bird3, Frr, Frr10};
 use lvsmesh_tests::routed::{Daemon, Network, RoutedFleet, VIP, VIP6, document};
 use lvsmesh_tests::{eventually, pace};
 use nix::sys::signal::Signal;
@@ -16,7 +17,7 @@ fn start(daemons: [Daemon; 3], more: &str) -> RoutedFleet {
     let fleet = RoutedFleet::start(Network::start(&daemons, 0), more);
     for name in fleet.network.directors() {
         // On a kernel without dummy devices, empty bridges do the same.
-        let devices = "for it in quiet spare ready; do ip link add lvs-$it type bridge; done";
+        let devices = "for it in quiet ready spare; do ip link add lvs-$it type bridge; done";
         fleet.network.lab.on(
             &name,
             &format!("if ip link add probe type dummy; then ip link del probe; else {devices}; fi"),
@@ -65,6 +66,10 @@ fn status_and_doctor_show_the_sessions_of_bird_and_frr() {
     healthy(&fleet);
     pace::note(&fleet.ctl.run(&["status"]).out);
     assert!(!fleet.ctl.run(&["doctor", "--all"]).out.contains("bgp"));
+    let elsewhere = "ip link add m0 up type veth; ip route add default dev m0; sysctl net.ipv4.conf.all.rp_filter=1";
+    fleet.network.lab.on("lvs-3", elsewhere);
+    prints(&fleet, "doctor lvs-3", "[rp-filter]");
+    fleet.network.lab.on("lvs-3", "ip link del m0");
 
     for (director, protocol, session) in
         [("lvs-1", "ipv4_0", "router4"), ("lvs-2", "ipv4_1", "192.168.3.254")]
@@ -89,6 +94,8 @@ fn status_and_doctor_show_the_sessions_of_bird_and_frr() {
         ),
         3
     );
+    let _done = fleet.network.router.birdc("disable ipv4_2");
+    assert_eq!(prints(&fleet, "status", "no director announces the IPv4 addresses"), 3);
     let _done = fleet.network.router.birdc("enable all");
     healthy(&fleet);
 
@@ -97,7 +104,11 @@ fn status_and_doctor_show_the_sessions_of_bird_and_frr() {
     fleet.reports(&["ready"; 3]);
     fleet.network.stop_daemon("lvs-2");
     assert_eq!(prints(&fleet, "node can-stop lvs-1", "no other director is known to announce"), 3);
-    let without = Speaker::bird(fleet.network.lab.node("lvs-3"), &BIRD_CONF.replace("bfd on;", ""));
+    let without = Speaker::bird(
+        Debian::Host,
+        fleet.network.lab.node("lvs-3"),
+        &BIRD_CONF.replace("bfd on;", ""),
+    );
     fleet.network.install("lvs-3", without);
     prints(&fleet, "doctor lvs-3", "BGP session router4 has no BFD");
 }
@@ -134,6 +145,42 @@ fn an_agent_that_is_killed_stopped_or_cut_off_leaves_the_next_hops_and_a_restart
     fleet.all_ready();
     let events = fleet.ctl.run(&["events", "-o", "json"]).succeeded();
     assert!(events.contains("route-ready") && !events.contains("vips-lost"), "{events}");
+}
+
+/// Waits until the router has that MED from a director in both families, or no route, and checks that it stays.
+fn receives(fleet: &RoutedFleet, number: u8, med: Option<&str>) {
+    let fault = || {
+        ["ipv4", "ipv6"].into_iter().find_map(|family| {
+            let routes = fleet
+                .network
+                .router
+                .birdc(&format!("show route all protocol {family}_{}", number - 1));
+            let meds = routes.lines().filter_map(|line| line.trim().strip_prefix("BGP.med: "));
+            meds.ne(med).then(|| format!("lvs-{number}, {family}, expected {med:?}: {routes}"))
+        })
+    };
+    pace::within(SOON, || fault().is_none().then_some(()));
+    pace::throughout("the routes", Duration::from_secs(3), fault);
+}
+
+#[test]
+fn frr_10_and_bird_3_announce_ready_spare_and_nothing() {
+    let mut fleet = start([Bird, Frr10, Bird3], "");
+    for (number, name) in [(2, "lvs-2"), (3, "lvs-3")] {
+        receives(&fleet, number, Some("100"));
+        healthy(&fleet);
+        fleet.agent(number).end(Signal::SIGKILL);
+        receives(&fleet, number, Some("200"));
+        fleet.agent(number).start();
+        receives(&fleet, number, Some("100"));
+        fleet.network.stop_daemon(name);
+        fleet.network.start_daemon(name);
+        receives(&fleet, number, Some("100"));
+        for (command, med) in [("drain", None), ("undrain", Some("100"))] {
+            let _printed = fleet.ctl.run(&[command, "--director", name]).succeeded();
+            receives(&fleet, number, med);
+        }
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod awkward;
 pub mod bgp;
 mod consul;
+pub mod debian;
 mod dig;
 mod etcd;
 mod frr;

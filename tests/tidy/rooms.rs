@@ -11,7 +11,8 @@ use source::{Files, Imports, imports};
 const ROOMS: [(&str, &[&str]); 6] = [
     ("core", &[
         "lib", "doctor", "notify", "change_trace", "auto_rollback", "change_preview", "service_registration",
-        "service_health", "fault_tolerance", "failover", "routed_vips", "kernel_planner", "plan", "discovery",
+        "service_health", "data_path",
+        "fault_tolerance", "failover", "routed_vips", "kernel_planner", "plan", "discovery",
         "director_ranking", "health_probes", "failback", "peer_identity", "sole_voter", "state", "membership",
         "command", "fleet_id", "events", "pki", "document", "health", "lease", "vrrp", "packet", "model",
         "time", "version",
@@ -19,7 +20,8 @@ const ROOMS: [(&str, &[&str]); 6] = [
     ("common", &["lib", "otlp", "text", "tree"]),
     ("proto", &["lib", "backup", "convert", "json", "version"]),
     ("agent", &[
-        "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status", "routed_vips", "controllers", "doctor", "notify", "service_registration", "discovery", "health", "pki",
+        "lib", "arguments", "app", "setup", "metrics", "api", "ui", "status", "data_path",
+        "routed_vips", "controllers", "doctor", "notify", "service_registration", "discovery", "health", "pki",
         "fleet", "reconcile", "lease", "crash_guard", "raft", "node", "external_clients", "transport", "tls", "scripts", "telemetry", "config",
     ]),
     ("interop", &["lib", "fuzzing", "export", "import", "agent_config", "ipvsadm"]),

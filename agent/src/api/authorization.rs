@@ -73,7 +73,7 @@ pub struct Rpc {
 
 /// Every RPC there is, with the least role that may call it. One that is not here is refused.
 #[rustfmt::skip]
-pub const RPCS: [Rpc; 72] = [
+pub const RPCS: [Rpc; 74] = [
     Rpc { path: "/lvsmesh.v1.Control/Apply",                   access: Role(Editor),        span: Some("api.apply") },
     Rpc { path: "/lvsmesh.v1.Control/ApplyOnTrial",            access: Role(Editor),        span: Some("api.apply_on_trial") },
     Rpc { path: "/lvsmesh.v1.Control/Plan",                    access: Role(Viewer),        span: Some("api.plan") },
@@ -89,6 +89,7 @@ pub const RPCS: [Rpc; 72] = [
     Rpc { path: "/lvsmesh.v1.Control/Trace",                   access: Role(Viewer),        span: None },
     Rpc { path: "/lvsmesh.v1.Control/Failover",                access: Role(Operator),      span: Some("api.failover") },
     Rpc { path: "/lvsmesh.v1.Control/Explain",                 access: Role(Viewer),        span: Some("api.explain") },
+    Rpc { path: "/lvsmesh.v1.Control/ProbeService",            access: Role(Viewer),        span: Some("api.probe") },
     Rpc { path: "/lvsmesh.v1.Control/SetOverride",             access: Role(Operator),      span: Some("api.set_override") },
     Rpc { path: "/lvsmesh.v1.Control/Drain",                   access: RoleOrOwn(Operator), span: Some("api.drain") },
     Rpc { path: "/lvsmesh.v1.Control/DrainDirector",           access: Role(Operator),      span: Some("api.drain_director") },
@@ -123,6 +124,7 @@ pub const RPCS: [Rpc; 72] = [
     Rpc { path: "/lvsmesh.internal.v1.Peer/StatusReports",     access: Member,              span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Greet",             access: IdentifiedByMessage, span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Announce",          access: DirectorOrLeader,    span: None },
+    Rpc { path: "/lvsmesh.internal.v1.Peer/SendSyns",          access: Director,            span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Compare",           access: Director,            span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Order",             access: Director,            span: None },
     Rpc { path: "/lvsmesh.internal.v1.Peer/Probe",             access: DirectorOrLeader,    span: None },

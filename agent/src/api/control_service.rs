@@ -194,6 +194,13 @@ impl Control for ControlService {
         Ok(Response::new(explain_weights::explain(&self.handles.kernel, request).await?))
     }
 
+    async fn probe_service(
+        &self,
+        request: Request<v1::ProbeServiceRequest>,
+    ) -> Result<Response<v1::ProbeServiceResponse>, Status> {
+        Ok(Response::new(super::probe_service::probe(&self.handles.data_path, request).await?))
+    }
+
     async fn trace(
         &self,
         request: Request<v1::TraceRequest>,

@@ -107,7 +107,11 @@ async fn read_table(
 }
 
 /// The chains that are asked for.
-fn chosen(state: &State, service: &str, real_server: &str) -> Result<Vec<PoolChains>, CallError> {
+pub(super) fn chosen(
+    state: &State,
+    service: &str,
+    real_server: &str,
+) -> Result<Vec<PoolChains>, CallError> {
     let Some(mut pools) = kernel_planner::chains(state, service) else {
         return Err(no_service(state, service));
     };

@@ -5,6 +5,7 @@ use crate::api::change_trace::Traces;
 use crate::api::push_pool_members::PoolSync;
 use crate::controllers::hash_scheduler_sync::HashOrder;
 use crate::controllers::vip_handover::Handover;
+use crate::data_path::DataPath;
 use crate::doctor::Doctor;
 use crate::fleet::clone_detection::CloneDetector;
 use crate::fleet::handle::FleetHandle;
@@ -33,6 +34,7 @@ pub struct Handles {
     pub(crate) pools: PoolSync,
     pub(crate) traces: Traces,
     pub(crate) doctor: Doctor,
+    pub(crate) data_path: DataPath,
     pub(crate) diagnostics: Diagnostics,
     pub(crate) ui: WebUi,
     pub(crate) clones: CloneDetector,

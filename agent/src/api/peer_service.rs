@@ -425,6 +425,16 @@ impl Peer for PeerService {
         Ok(Response::new(answer.map_err(|error| failed(&self.handles.fleet, doing, error))?))
     }
 
+    async fn send_syns(
+        &self,
+        request: Request<wire::SendSynsRequest>,
+    ) -> Result<Response<wire::SendSynsResponse>, Status> {
+        let response = self.handles.data_path.send_syns(request.into_inner()).await;
+        response
+            .map(Response::new)
+            .ok_or_else(|| Status::failed_precondition("cannot probe these addresses from here"))
+    }
+
     async fn order(
         &self,
         request: Request<wire::OrderRequest>,

@@ -21,6 +21,7 @@ use crate::controllers::{
     uplinks, vip_handover,
 };
 use crate::crash_guard::Guard;
+use crate::data_path::DataPath;
 use crate::discovery::push_queue::PushQueues;
 use crate::doctor::Doctor;
 use crate::external_clients::secret_files::Secrets;
@@ -85,7 +86,11 @@ impl Wiring {
         });
         let (shutdown, rate_limit) = (CancellationToken::new(), RateLimiter::default());
         let owned = OwnerRecord::below(&config.data_dir).or_below(&config.run_dir);
-        let kernel = KernelReader { fleet: fleet.clone(), owned };
+        let kernel = KernelReader {
+            fleet: fleet.clone(),
+            owned,
+            probe_templates: local.observer.probe_templates.subscribe(),
+        };
         let rounds = watch::Sender::default();
         let handles = Handles {
             pki: Pki {
@@ -95,6 +100,12 @@ impl Wiring {
                 lease_keyring: local.lease_keyring.clone(),
                 certificate_lifetime: config.certificate_lifetime,
                 rate_limit: rate_limit.clone(),
+            },
+            data_path: DataPath {
+                fleet: fleet.clone(),
+                observer: local.observer.clone(),
+                interfaces: config.interfaces.clone(),
+                memory: Arc::default(),
             },
             changes: Changes { fleet: fleet.clone(), observer: local.observer.clone() },
             handover: vip_handover::Handover {
@@ -423,9 +434,7 @@ impl Wiring {
             fleet: self.fleet(),
             undelivered: self.local.undelivered.clone(),
             unpublished: self.local.unpublished.clone(),
-            faults: observer.faults.subscribe(),
-            notify: observer.notify.subscribe(),
-            failover: observer.failover.subscribe(),
+            observer: observer.clone(),
         };
         spawn.part("event monitor", self.once_needed(cluster_event_recorder::run(monitor, stop())));
         spawn.part("failback", self.once_needed(failback::run(handles.handover.clone(), stop())));
@@ -449,6 +458,7 @@ impl Wiring {
         };
         spawn.part("failover readiness", failover_readiness::run(prober, stop()));
         if self.is_director() {
+            spawn.part("data path", handles.data_path.clone().run(stop()));
             // Listing routes and addresses blocks.
             spawn.apart(
                 "uplink probes",

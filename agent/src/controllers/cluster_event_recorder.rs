@@ -15,15 +15,13 @@ use lvsmesh_core::state::State;
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::{raw_now, unix_ms};
 use lvsmesh_proto::internal::v1::SelfResponse;
-use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use crate::external_clients::delivery_failures::DeliveryFailures;
+use crate::fleet::fleet_service_health::paths;
 use crate::fleet::handle::FleetHandle;
-use crate::fleet::local_service_health::FailoverState;
-use crate::fleet::node_faults::NodeFaults;
-use crate::fleet::notify_results::NotifyResults;
+use crate::fleet::local_service_health::Observer;
 use crate::lease::Tenure;
 use crate::raft::RaftStatus;
 
@@ -37,9 +35,7 @@ pub struct EventMonitor {
     pub(crate) fleet: FleetHandle,
     pub(crate) undelivered: DeliveryFailures,
     pub(crate) unpublished: DeliveryFailures,
-    pub(crate) faults: watch::Receiver<NodeFaults>,
-    pub(crate) notify: watch::Receiver<NotifyResults>,
-    pub(crate) failover: watch::Receiver<FailoverState>,
+    pub(crate) observer: Observer,
 }
 
 /// Runs until `shutdown` is cancelled.
@@ -78,7 +74,7 @@ async fn keep(monitor: &EventMonitor) {
         let state = monitor.fleet.serving.state();
         if monitor.fleet.serving.is_in_charge() && state.allows(Feature::FailureEvents) {
             let recorded = &state.events().known().failing;
-            scripts.insert(monitor.fleet.identity.id, monitor.notify.borrow().reported());
+            scripts.insert(monitor.fleet.identity.id, monitor.observer.notify.borrow().reported());
             let mut failing = failing(monitor, &state);
             failing.extend(scripts.iter().filter_map(|(id, why)| {
                 Some((
@@ -90,6 +86,9 @@ async fn keep(monitor: &EventMonitor) {
         } else {
             (partners, scripts) = Default::default();
         }
+        if leads != Leads::Own {
+            monitor.observer.other_paths.send_modify(BTreeMap::clear);
+        }
         if holds && leads != Leads::Own {
             let ask = asked.elapsed() >= ASK;
             if ask {
@@ -100,6 +99,8 @@ async fn keep(monitor: &EventMonitor) {
         if leads == Leads::Own && asked.elapsed() >= ASK {
             asked = Instant::now();
             let answers = monitor.fleet.statuses().await;
+            let others = answers.iter().filter(|(id, _)| **id != monitor.fleet.identity.id);
+            monitor.observer.other_paths.send_replace(paths(others.flat_map(|(_, answer)| answer)));
             let answers = answers.into_iter().filter_map(|(id, answer)| Some((id, answer.ok()?)));
             let answers = answers
                 .inspect(|(id, answer)| drop(scripts.insert(*id, answer.notify_failure.clone())));
@@ -170,11 +171,14 @@ fn failing(monitor: &EventMonitor, state: &State) -> BTreeMap<Partner, String> {
         .all()
         .into_iter()
         .map(|(name, why)| (Partner::Target(redacted(&name)), why));
-    let diverged = monitor.faults.borrow().diverged.clone().into_iter();
+    let diverged = monitor.observer.faults.borrow().diverged.clone().into_iter();
     let replicas = diverged
         .filter(|_| state.allows(Feature::DivergenceEvents))
         .map(|(node, how)| (Partner::Replica(node), how));
+    let paths =
+        monitor.observer.all_paths().into_iter().filter(|_| state.allows(Feature::PathReports));
     sources
+        .chain(paths.map(|(service, fault)| (Partner::Path(service), fault.message)))
         .chain(registries)
         .chain(targets)
         .chain(replicas)
@@ -184,7 +188,7 @@ fn failing(monitor: &EventMonitor, state: &State) -> BTreeMap<Partner, String> {
 
 /// The directors on which a tracked item fails. One that sends no reports keeps its recorded state.
 fn failing_directors(monitor: &EventMonitor, state: &State) -> Vec<(Partner, String)> {
-    let view = &monitor.failover.borrow().view;
+    let view = &monitor.observer.failover.borrow().view;
     let failure = |id: &NodeId| {
         let partner = Partner::Tracked(state.member(*id)?.name.clone());
         let why = match view.nodes.get(id).map(|node| &node.fitness) {

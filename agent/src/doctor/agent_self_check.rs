@@ -17,6 +17,7 @@ use lvsmesh_core::kernel_planner;
 use lvsmesh_core::model::{Document, Member, NoQuorum};
 use lvsmesh_core::state::State;
 use lvsmesh_kernel::icmp_echo::EchoSocket;
+use lvsmesh_kernel::interface::next_hop;
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::SockaddrStorage;
 use tokio::net::TcpStream;
@@ -73,6 +74,11 @@ impl Doctor {
 
         let mut findings = doctor::examine(&machine, &purpose);
         findings.extend(report.obstacles);
+        if purpose.directs() {
+            let state = Arc::clone(&state);
+            let examine = move || super::forwarding::examine(&state, &machine.interfaces);
+            findings.extend(tokio::task::spawn_blocking(examine).await.unwrap_or_default());
+        }
         let credentials = self.credentials.as_ref();
         findings.extend(credentials.and_then(|files| files.finding(SystemTime::now())));
         findings.extend(self.differences.iter().map(|difference| {
@@ -260,7 +266,9 @@ impl Doctor {
     fn purpose(&self, state: &State, member: Option<&Member>, outlook: &LeaseStatus) -> Purpose {
         let pools = state.document().pools.iter().filter(|pool| !pool.checks.is_empty());
         let probed = pools.map(|pool| state.real_servers(pool).len()).sum();
+        let neighbors = self.observer.routes.borrow().neighbors();
         Purpose {
+            uplinks: neighbors.into_iter().filter_map(next_hop).map(|it| it.interface).collect(),
             // As if it held: it may have to at any moment.
             roles: member.map(|member| member.roles.clone()).unwrap_or_default(),
             addresses: member.map(|member| member.addresses.clone()).unwrap_or_default(),

@@ -1,6 +1,6 @@
 //! Findings about routed VIP groups and the routing daemon.
 
-use lvsmesh_core::command::{Announcement, Export, RouteReport};
+use lvsmesh_core::command::{Announcement, RouteReport};
 use lvsmesh_core::doctor::{Check, Finding};
 use lvsmesh_core::routed_vips::{Bfd, directors};
 use lvsmesh_core::state::State;
@@ -60,7 +60,7 @@ fn of_route(RouteReport { group, route, reason }: &RouteReport) -> Option<Findin
     let what = format!("the route to vips/{group} is {}: {reason}", route.effective().name());
     let recovers = "fix that cause; the director then becomes ready automatically";
     match route.announcement {
-        _ if route.export == Export::No => Some(Finding::fault(
+        _ if route.export.failure().is_some() => Some(Finding::fault(
             Check::Bgp,
             what,
             "check that a BGP session is established and exports the addresses on the interfaces lvs-ready and lvs-spare",

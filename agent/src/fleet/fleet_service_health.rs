@@ -1,11 +1,14 @@
 //! What a verdict needs beside the replicated state, as the nodes' answers tell it.
 
+use std::collections::BTreeMap;
+
+use lvsmesh_core::data_path::Fault;
 use lvsmesh_core::director_ranking::Fitness;
 use lvsmesh_core::membership;
 use lvsmesh_core::model::Vip;
 use lvsmesh_core::service_health::{Announced, Facts, Holder, Holding};
 use lvsmesh_core::state::State;
-use lvsmesh_proto::internal::v1::SelfResponse;
+use lvsmesh_proto::internal::v1::{PathFault, SelfResponse};
 
 use super::fleet_view;
 use super::local_service_health::silent;
@@ -60,8 +63,18 @@ pub(crate) fn facts(state: &State, answers: &Answers, quorum: bool) -> Facts {
     Facts {
         holding,
         unchecked: unchecked.collect(),
+        paths: paths(heard(answers).map(|(_, answer)| answer)),
         routed: state.document().routed().map(announced).collect(),
     }
+}
+
+pub(crate) fn paths<'a>(
+    answers: impl Iterator<Item = &'a SelfResponse>,
+) -> BTreeMap<String, Fault> {
+    let read = |PathFault { service, clients_fail, message, fix }| {
+        (service, Fault { clients_fail, message, fix })
+    };
+    Fault::by_service(answers.flat_map(|it| it.path_faults.clone()).map(read))
 }
 
 /// The node whose health checks count: the holder, or else the leader.

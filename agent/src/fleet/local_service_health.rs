@@ -1,10 +1,14 @@
 //! What a verdict needs beside the replicated state, as this node knows it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Instant;
 
+use lvsmesh_core::data_path::Fault;
 use lvsmesh_core::failover::FleetView;
 use lvsmesh_core::health_probes::RoutedResults;
 use lvsmesh_core::model::NodeId;
+use lvsmesh_core::plan::ServiceKey;
 use lvsmesh_core::service_health::{Facts, Holder, Holding, Reason};
 use lvsmesh_core::state::State;
 use lvsmesh_core::time::Mono;
@@ -66,6 +70,9 @@ pub(crate) struct FailoverState {
     pub(crate) tracked: BTreeMap<String, Option<String>>,
 }
 
+/// By service and real server: when the persistence templates of probes expire.
+pub(crate) type ProbeTemplates = BTreeMap<(ServiceKey, IpAddr), Vec<Instant>>;
+
 /// This node's own knowledge. Clones share everything.
 #[derive(Clone, Debug)]
 pub struct Observer {
@@ -84,6 +91,11 @@ pub struct Observer {
     pub(crate) faults: watch::Sender<NodeFaults>,
     pub(crate) notify: watch::Sender<NotifyResults>,
     pub(crate) routed_results: watch::Sender<RoutedResults>,
+    /// By service, on this director.
+    pub(crate) paths: watch::Sender<BTreeMap<String, Fault>>,
+    /// The same on other directors, while this node leads.
+    pub(crate) other_paths: watch::Sender<BTreeMap<String, Fault>>,
+    pub(crate) probe_templates: watch::Sender<ProbeTemplates>,
 }
 
 impl Observer {
@@ -104,10 +116,33 @@ impl Observer {
             .any(|(id, node)| id != own && node.fitness.connected.get(group) == Some(&true))
     }
 
+    pub(crate) fn all_paths(&self) -> BTreeMap<String, Fault> {
+        Fault::by_service(
+            [&self.other_paths, &self.paths].into_iter().flat_map(|it| it.borrow().clone()),
+        )
+    }
+
+    /// For this node's status. Bounded, with failing clients first.
+    pub(crate) fn path_faults(&self) -> Vec<internal::PathFault> {
+        let write = |(service, Fault { clients_fail, message, fix })| internal::PathFault {
+            service,
+            clients_fail,
+            message,
+            fix,
+        };
+        let mut all: Vec<_> = self.paths.borrow().clone().into_iter().map(write).collect();
+        all.sort_by_key(|it| !it.clients_fail);
+        all.truncate(2048);
+        all
+    }
+
     /// The holder and the leader know all of it. Another node knows what the events tell.
     pub(crate) fn facts(&self, state: &State) -> Facts {
-        let mut facts =
-            Facts { unchecked: self.checks.borrow().unchecked.clone(), ..Facts::recorded(state) };
+        let mut facts = Facts {
+            unchecked: self.checks.borrow().unchecked.clone(),
+            paths: self.all_paths(),
+            ..Facts::recorded(state)
+        };
         // A service that this kernel refuses is served while another director is ready.
         for group in facts
             .routed
@@ -160,6 +195,9 @@ impl Default for Observer {
             faults: watch::Sender::default(),
             notify: watch::Sender::default(),
             routed_results: watch::Sender::default(),
+            paths: watch::Sender::default(),
+            other_paths: watch::Sender::default(),
+            probe_templates: watch::Sender::default(),
         }
     }
 }

@@ -29,6 +29,8 @@ pub(crate) struct OwnRoute {
     /// Those that are announced.
     pub(crate) addresses: BTreeSet<IpAddr>,
     pub(crate) rank: OrderRank,
+    /// As the decision saw it, so that a drain ends only after its withdrawal.
+    pub(crate) idle: bool,
 }
 
 impl OwnRoutes {
@@ -37,9 +39,14 @@ impl OwnRoutes {
         self.groups.get(group).map(|it| it.rank).unwrap_or_default()
     }
 
+    /// The routers, as far as the routing daemon tells.
+    pub(crate) fn neighbors(&self) -> Vec<IpAddr> {
+        self.sessions.iter().flatten().flatten().filter_map(|it| it.neighbor).collect()
+    }
+
     /// For this node's status.
     pub(crate) fn written(&self) -> impl Iterator<Item = (String, v1::DirectorRoute)> {
-        self.groups.iter().map(|(group, OwnRoute { report, addresses, .. })| {
+        self.groups.iter().map(|(group, OwnRoute { report, addresses, idle, .. })| {
             let sessions = self.sessions.iter().flatten().flatten().map(|it| v1::BgpSession {
                 name: it.name.clone(),
                 state: it.state.clone(),
@@ -63,7 +70,7 @@ impl OwnRoutes {
                 sessions_unknown,
                 packets_per_second: rate.per_second,
                 packets_unknown,
-                idle: rate.idle && report.route.announcement != Announcement::Ready,
+                idle: *idle && rate.idle && report.route.announcement != Announcement::Ready,
                 ..v1::DirectorRoute::default()
             };
             (group.clone(), route)
@@ -118,11 +125,15 @@ pub(crate) fn routes<'a>(
 
 /// The directors to which a router sends packets: the ready ones, or else the spare ones.
 pub(crate) fn carriers<'a>(routes: &[(&'a Member, v1::DirectorRoute)]) -> Vec<&'a Member> {
-    let effective = |route: &v1::DirectorRoute| route.route().unwrap_or_default().effective();
-    let best = routes
+    let carries = |own: &v1::DirectorRoute, ipv6: bool| {
+        let effective =
+            |it: &v1::DirectorRoute| it.route().unwrap_or_default().of_family(ipv6).effective();
+        effective(own) != Announcement::Withdrawn
+            && routes.iter().all(|(_, it)| effective(it) <= effective(own))
+    };
+    routes
         .iter()
-        .map(|(_, it)| effective(it))
-        .max()
-        .filter(|it| *it != Announcement::Withdrawn);
-    routes.iter().filter(|(_, it)| Some(effective(it)) == best).map(|(member, _)| *member).collect()
+        .filter(|(_, it)| carries(it, false) || carries(it, true))
+        .map(|(member, _)| *member)
+        .collect()
 }

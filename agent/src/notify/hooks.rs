@@ -223,7 +223,7 @@ fn record(hooks: &Hooks, script: &str, words: &[String], result: Result<(), Stri
     let key = (script.to_owned(), subject.clone());
     hooks.results.send_modify(|results| match result {
         Err(why) if !words.iter().any(|word| word == Part::Deleted.name()) => {
-            drop(results.failing.insert(key, why))
+            drop(results.failing.insert(key, why));
         }
         Ok(()) | Err(_) => drop(results.failing.remove(&key)),
     });

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lvsmesh_core::command::{Announcement, Export, Route, RouteReport};
+use lvsmesh_core::command::{Announcement, Route, RouteReport};
 use lvsmesh_core::health_probes::Reach;
 use lvsmesh_core::routed_vips::{Announcer, Decision, Freshness, Inputs, is_relieved};
 use lvsmesh_kernel::address::Addresses;
@@ -75,7 +75,12 @@ struct RouteController<'a> {
 impl RouteController<'_> {
     async fn step(&mut self, round: &RoutedRound) {
         self.meet(round).await;
-        let decisions = self.decide(round);
+        let rates = self.shared.task.routes.borrow().rates.clone();
+        let idle = rates
+            .into_iter()
+            .filter_map(|(group, rate)| rate.ok()?.idle.then_some(group))
+            .collect();
+        let decisions = self.decide(round, &idle);
         let of = |least| {
             decisions
                 .values()
@@ -91,7 +96,7 @@ impl RouteController<'_> {
             self.due = Instant::now() + RENEWAL;
             self.assign(round, wanted).await;
         }
-        self.show(decisions);
+        self.show(decisions, &idle);
     }
 
     /// Keeps one announcer for each group.
@@ -114,7 +119,11 @@ impl RouteController<'_> {
         }
     }
 
-    fn decide(&mut self, round: &RoutedRound) -> BTreeMap<String, Decision> {
+    fn decide(
+        &mut self,
+        round: &RoutedRound,
+        idle: &BTreeSet<String>,
+    ) -> BTreeMap<String, Decision> {
         let (fleet, state, now) = (&self.shared.task.fleet, &round.state, raw_now());
         let (own, freshness) = (&fleet.identity, *self.shared.freshness.borrow());
         let removed =
@@ -153,6 +162,7 @@ impl RouteController<'_> {
                 pending: pending.or(unprobed),
                 in_order: self.shared.unordered.borrow().get(&vip.name) == Some(&true),
                 drain: state.routes().drains.get(&own.name),
+                idle: idle.contains(&vip.name),
                 relieved: !lost && is_relieved(state, vip, own.id),
             };
             let decision = match excluded.clone() {
@@ -185,7 +195,12 @@ impl RouteController<'_> {
             let kernel = Addresses::open()?;
             match round.tables.is_empty() {
                 true => dummy_devices::remove(&kernel).await.map(|()| BTreeMap::new()),
-                false => dummy_devices::assign(&kernel, &wanted).await,
+                false => {
+                    if *self.shared.frr_10.borrow() {
+                        dummy_devices::adapt_to_frr_10(&kernel).await?;
+                    }
+                    dummy_devices::assign(&kernel, &wanted).await
+                }
             }
         };
         let outcome = outcome.await;
@@ -203,7 +218,7 @@ impl RouteController<'_> {
         self.assigned = (outcome.is_ok() || !round.tables.is_empty()).then_some(wanted);
     }
 
-    fn show(&self, decisions: BTreeMap<String, Decision>) {
+    fn show(&self, decisions: BTreeMap<String, Decision>, idle: &BTreeSet<String>) {
         let exports = self.shared.exports.borrow().clone();
         let route = |(group, mut decision): (String, Decision)| {
             if let Some(reason) = self.refused.get(&group) {
@@ -216,13 +231,14 @@ impl RouteController<'_> {
             let Decision { announcement, addresses, mut reason, .. } = decision;
             let export =
                 exports.get(&group).copied().filter(|_| !addresses.is_empty()).unwrap_or_default();
-            if export == Export::No {
-                "no BGP session exports its route".clone_into(&mut reason);
+            if let Some(failure) = export.failure() {
+                failure.clone_into(&mut reason);
             }
             let report =
                 RouteReport { group: group.clone(), route: Route { announcement, export }, reason };
             let rank = self.announcers.get(&group).map(Announcer::rank).unwrap_or_default();
-            (group, OwnRoute { report, addresses, rank })
+            let idle = idle.contains(&group);
+            (group, OwnRoute { report, addresses, rank, idle })
         };
         let groups: BTreeMap<String, OwnRoute> = decisions.into_iter().map(route).collect();
         self.shared.task.routes.send_if_modified(|known| {

@@ -1,4 +1,4 @@
-//! Reads the routing daemon's sessions. It never changes the daemon, and what it finds changes no address.
+//! Reads the routing daemon's sessions and version. It never changes the daemon.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use lvsmesh_core::command::Export;
 use lvsmesh_core::routed_vips::{ExportMonitor, Session};
+use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::clock::raw_now;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
@@ -23,22 +24,27 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Asks at each interval, and when other addresses are announced.
 pub(super) async fn follow(shared: &Shared) {
     let Some(daemon) = &shared.task.daemon else { return };
-    let mut monitors = BTreeMap::<String, ExportMonitor>::new();
+    let mut monitors = BTreeMap::<String, [ExportMonitor; 2]>::new();
     loop {
         shared.until_needed().await;
         let groups = announced(&shared.task.routes.borrow());
         monitors.retain(|group, _| groups.contains_key(group));
         let batches = groups.iter().flat_map(|(group, addresses)| {
-            monitors.entry(group.clone()).or_default().batch(addresses)
+            let [ipv4, ipv6] = monitors.entry(group.clone()).or_default();
+            &ipv4.batch(&addresses[0]) | &ipv6.batch(&addresses[1])
         });
-        let sessions = read(daemon, &batches.collect()).await;
-        let export = |(group, addresses): (&String, _)| {
-            let monitor = monitors.entry(group.clone()).or_default();
+        let sessions = read(shared, daemon, &batches.collect()).await;
+        let by_family = shared.task.fleet.applied().allows(Feature::PathReports);
+        let export = |(group, addresses): (&String, &[BTreeSet<IpAddr>; 2])| {
+            let Ok(sessions) = &sessions else { return (group.clone(), Export::Unknown) };
+            let families = monitors.entry(group.clone()).or_default().iter_mut().zip(addresses);
+            let exports = families.filter_map(|(monitor, own)| {
+                Some(monitor.look(raw_now(), own, sessions)).filter(|_| !own.is_empty())
+            });
+            let export = exports.reduce(Export::of_both).unwrap_or_default();
             (
                 group.clone(),
-                sessions.as_ref().map_or(Export::Unknown, |sessions| {
-                    monitor.look(raw_now(), addresses, sessions)
-                }),
+                if by_family || export.failure().is_none() { export } else { Export::No },
             )
         };
         publish(&shared.exports, groups.iter().map(export).collect());
@@ -51,12 +57,19 @@ pub(super) async fn follow(shared: &Shared) {
     }
 }
 
-/// By group.
-fn announced(routes: &OwnRoutes) -> BTreeMap<String, BTreeSet<IpAddr>> {
-    routes.groups.iter().map(|(group, route)| (group.clone(), route.addresses.clone())).collect()
+/// By group: the IPv4 and the IPv6 addresses.
+fn announced(routes: &OwnRoutes) -> BTreeMap<String, [BTreeSet<IpAddr>; 2]> {
+    routes
+        .groups
+        .iter()
+        .map(|(group, route)| {
+            (group.clone(), route.addresses.iter().partition(|it| it.is_ipv4()).into())
+        })
+        .collect()
 }
 
 async fn read(
+    shared: &Shared,
     daemon: &RoutingDaemon,
     addresses: &BTreeSet<IpAddr>,
 ) -> Result<Vec<Session>, String> {
@@ -65,10 +78,13 @@ async fn read(
         RoutingDaemon::Frr(path) => ("FRR", path, "frrvty"),
     };
     let ask = async {
-        let socket = UnixStream::connect(path).await?;
+        let mut socket = UnixStream::connect(path).await?;
         match daemon {
             RoutingDaemon::Bird(_) => bird::sessions(socket, addresses).await,
-            RoutingDaemon::Frr(_) => frr::sessions(socket, addresses).await,
+            RoutingDaemon::Frr(_) => {
+                publish(&shared.frr_10, frr::is_10_or_later(&mut socket).await?);
+                frr::sessions(&mut socket, addresses).await
+            }
         }
     };
     timeout(TIMEOUT, ask).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(

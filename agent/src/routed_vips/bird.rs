@@ -1,4 +1,4 @@
-//! BIRD 2's control socket. A reply is lines that begin with a four-digit code and `-`, or with a space; its last line has a code and a space.
+//! BIRD's control socket. A reply is lines that begin with a four-digit code and `-`, or with a space; its last line has a code and a space.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -94,6 +94,7 @@ fn parse(protocols: &Reply, bfd: &Reply) -> Vec<Session> {
             let neighbor = value.split('%').next().unwrap_or_default().trim();
             sessions.push(Session {
                 name: name.to_owned(),
+                neighbor: neighbor.parse().ok(),
                 state: state.to_owned(),
                 bfd: bfd(neighbor),
                 exports: BTreeSet::new(),

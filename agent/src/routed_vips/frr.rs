@@ -35,15 +35,21 @@ struct Prefix {
 }
 
 pub(super) async fn sessions(
-    socket: UnixStream,
+    socket: &mut UnixStream,
     addresses: &BTreeSet<IpAddr>,
 ) -> io::Result<Vec<Session>> {
     let mut socket = BufReader::new(socket);
     let neighbors: BTreeMap<String, Neighbor> = ask(&mut socket, "show bgp neighbors json").await?;
-    let session = |(name, Neighbor { bgp_state, peer_bfd_info })| {
+    let session = |(name, Neighbor { bgp_state, peer_bfd_info }): (String, Neighbor)| {
         let bfd = peer_bfd_info
             .map_or(Bfd::Off, |it| if it.status == "Up" { Bfd::Up } else { Bfd::Down });
-        Session { name, state: bgp_state, bfd, exports: BTreeSet::new() }
+        Session {
+            neighbor: name.parse().ok(),
+            name,
+            state: bgp_state,
+            bfd,
+            exports: BTreeSet::new(),
+        }
     };
     let mut sessions: Vec<Session> = neighbors.into_iter().map(session).collect();
     for address in addresses {
@@ -61,10 +67,14 @@ pub(super) async fn sessions(
     Ok(sessions)
 }
 
-async fn ask<T: DeserializeOwned>(
-    socket: &mut BufReader<UnixStream>,
-    command: &str,
-) -> io::Result<T> {
+/// Whether `show version` begins with `FRRouting 10.` or later.
+pub(super) async fn is_10_or_later(socket: &mut UnixStream) -> io::Result<bool> {
+    let reply = run(&mut BufReader::new(socket), "show version").await?;
+    Ok(String::from_utf8_lossy(&reply).split([' ', '.']).nth(1).and_then(|it| it.parse().ok())
+        >= Some(10_u32))
+}
+
+async fn run(socket: &mut BufReader<&mut UnixStream>, command: &str) -> io::Result<Vec<u8>> {
     socket.write_all(format!("{command}\0").as_bytes()).await?;
     let mut text = Vec::new();
     socket.take(LIMIT).read_until(0, &mut text).await?;
@@ -72,7 +82,14 @@ async fn ask<T: DeserializeOwned>(
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     socket.read_exact(&mut [0; 3]).await?;
-    serde_json::from_slice(&text).map_err(|error| {
+    Ok(text)
+}
+
+async fn ask<T: DeserializeOwned>(
+    socket: &mut BufReader<&mut UnixStream>,
+    command: &str,
+) -> io::Result<T> {
+    serde_json::from_slice(&run(socket, command).await?).map_err(|error| {
         io::Error::new(
             io::ErrorKind::InvalidData,
             format!("unexpected reply to `{command}`: {error}"),

@@ -32,6 +32,8 @@ pub(crate) struct RoutedVips {
 
 pub(super) struct Shared {
     pub(super) task: RoutedVips,
+    /// The routing daemon is FRR 10 or later.
+    pub(super) frr_10: watch::Sender<bool>,
     pub(super) freshness: watch::Sender<Freshness>,
     /// By group.
     pub(super) exports: watch::Sender<BTreeMap<String, Export>>,

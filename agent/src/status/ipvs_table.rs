@@ -2,14 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::Instant;
 
 use lvsmesh_core::plan::{Destination, ServiceKey, VirtualService};
 use lvsmesh_kernel::ipvs::{Ipvs, Listing, Statistics};
 use lvsmesh_kernel::{KernelError, chain};
 use lvsmesh_proto::v1;
+use tokio::sync::watch;
 
 use crate::fleet::call_error::CallError;
 use crate::fleet::handle::FleetHandle;
+use crate::fleet::local_service_health::ProbeTemplates;
 use crate::node::owned_kernel_objects::OwnerRecord;
 
 /// Reads this node's kernel for requests, and knows which of its objects lvsmesh created.
@@ -17,6 +20,7 @@ use crate::node::owned_kernel_objects::OwnerRecord;
 pub struct KernelReader {
     pub(crate) fleet: FleetHandle,
     pub(crate) owned: OwnerRecord,
+    pub(crate) probe_templates: watch::Receiver<ProbeTemplates>,
 }
 
 /// Reads the table.
@@ -28,7 +32,8 @@ pub async fn read(kernel: &KernelReader) -> Result<v1::ListIpvsResponse, CallErr
     let failed = |error| failed(&kernel.fleet, "read the IPVS table", error);
     let mut ipvs = Ipvs::open().await.map_err(failed)?;
     let info = ipvs.info().await.map_err(failed)?;
-    let listing = ipvs.list().await.map_err(failed)?;
+    let mut listing = ipvs.list().await.map_err(failed)?;
+    discount_probes(&mut listing, &kernel.probe_templates.borrow());
     let owned = kernel.owned.load().map(|owned| owned.services).unwrap_or_default();
     let (major, minor, patch) = info.version;
     Ok(v1::ListIpvsResponse {
@@ -37,6 +42,21 @@ pub async fn read(kernel: &KernelReader) -> Result<v1::ListIpvsResponse, CallErr
         connection_table_size: info.connection_table_size,
         services: services(&listing, &owned),
     })
+}
+
+/// A drain waits for the persistence templates of clients, but not for those of probes.
+fn discount_probes(listing: &mut Listing, templates: &ProbeTemplates) {
+    for ((key, real), counters) in listing.counters.iter_mut().filter(|(_, it)| it.persistent > 0) {
+        let drains = listing
+            .table
+            .get(key)
+            .and_then(|it| it.destinations.get(real))
+            .is_some_and(|it| it.weight == 0);
+        let expiries = templates.get(&(*key, real.ip())).filter(|_| drains).into_iter().flatten();
+        counters.persistent = counters
+            .persistent
+            .saturating_sub(expiries.map(|at| u32::from(*at > Instant::now())).sum());
+    }
 }
 
 /// A refusal of this node's kernel as an error for the caller.

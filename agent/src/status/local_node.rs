@@ -163,6 +163,7 @@ impl LocalStatus for LocalNode {
             local_conflicts: outlook.local_conflicts.into_iter().collect(),
             vrrp_daemon: survival.vrrp_daemon,
             notify_failure: notify.reported(),
+            path_faults: self.observer.path_faults(),
             unconfirmed_groups: notify.unconfirmed.into_iter().collect(),
             failed_repeat: notify.failed_repeat,
             holding,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lvsmesh_core::command::{Announcement, Export};
+use lvsmesh_core::command::{Announcement, Export, Route};
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::model::{Member, Vip};
 use lvsmesh_core::routed_vips::directors;
@@ -63,6 +63,10 @@ pub(super) fn warn(lines: &mut Warnings, state: &State, facts: &Facts, vips: &[v
             );
             lines.push(format!("VIP group {name}: {reason}"));
         }
+        lines.follow(Weight::Trouble, "lvsctl vip status");
+        lines.extend(unused(&routed.directors).map(|director| {
+            format!("VIP group {name}: {director} is ready but gets almost no packets; the router may reject its route")
+        }));
         for it in routed.directors.iter().filter(|it| !it.drained) {
             let announcement = it.route().map(|route| route.effective());
             if announcement != Some(Announcement::Ready) {
@@ -92,5 +96,37 @@ pub(super) fn warn(lines: &mut Warnings, state: &State, facts: &Facts, vips: &[v
             .iter()
             .filter(|name| !state.member_by_name(name).is_some_and(Member::is_director));
         lines.extend(strangers.map(|name| format!("VIP group {}: `routed.directors` names {name}, which is not a director of the fleet", vip.name)));
+    }
+}
+
+/// Ready directors with less than a hundredth of a busy one's packets.
+fn unused(directors: &[v1::DirectorRoute]) -> impl Iterator<Item = &str> {
+    let busiest = directors
+        .iter()
+        .map(|it| it.packets_per_second)
+        .max()
+        .filter(|rate| *rate >= 1000)
+        .unwrap_or(0);
+    let ready = directors
+        .iter()
+        .filter(|it| it.packets_unknown.is_empty() && it.route().is_some_and(Route::is_dependable));
+    ready.filter(move |it| it.packets_per_second < busiest / 100).map(|it| it.director.as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ready_director_without_packets_is_reported_only_beside_a_busy_one() {
+        let route = |(state, packets_per_second): (&str, u64)| v1::DirectorRoute {
+            state: state.into(),
+            exported: "yes".into(),
+            packets_per_second,
+            ..Default::default()
+        };
+        let count =
+            |rate: u64| unused(&[("ready", rate), ("ready", 2), ("spare", 0)].map(route)).count();
+        assert_eq!([count(900), count(5000)], [0, 1]);
     }
 }

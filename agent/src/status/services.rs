@@ -95,8 +95,12 @@ pub(super) fn of_services(lines: &mut Warnings, services: &[ServiceView], facts:
         for reason in facts.verdict(view).0.iter().filter(own) {
             let weight =
                 if reason.level() == Level::Down { Weight::Outage } else { Weight::Trouble };
-            lines.follow(weight, &command);
+            let verb = if matches!(reason, Reason::Path(_)) { "probe" } else { "explain" };
+            lines.follow(weight, format!("lvsctl {verb} {}", view.name));
             lines.push(reason.about(&view.name));
+        }
+        if facts.paths.contains_key(&view.name) {
+            lines.follow(Weight::Trouble, &command);
         }
         lines.unserved(&view.name, view.real_servers.iter());
     }

@@ -72,7 +72,7 @@ fn service(it: &ServiceStatus) -> Value {
     let behind = instead.iter().flat_map(|sorry| &sorry.real_servers);
     let behind =
         behind.map(|it| server(it, if it.reason.is_empty() { "sorry server" } else { &it.reason }));
-    json!({
+    let mut service = json!({
         "name": it.name,
         "listens": it.listens,
         "scheduler": it.scheduler,
@@ -82,7 +82,13 @@ fn service(it: &ServiceStatus) -> Value {
         "total": it.total,
         "stands_in": instead.map_or("", |sorry| &sorry.pool),
         "servers": own.chain(behind).collect::<Vec<_>>(),
-    })
+    });
+    if let Some(path) =
+        it.reasons.iter().find_map(|it| Some(format!("{}. Fix: {}", it.message, it.fix.as_ref()?)))
+    {
+        service["path"] = path.into();
+    }
+    service
 }
 
 /// New connections, packets and bytes a second, and open connections. What has nothing is left out of long lists.

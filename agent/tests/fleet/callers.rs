@@ -22,7 +22,8 @@ use crate::{PATIENCE, own, roles};
 const TABLE: &str = "
     director witness server: Raft Greet Self Report StatusReports Foresee Recall Resign Ping Rejoin HashState
     director witness server: FetchLeaseKey
-    director: WatchSelf Announce Probe SecondOpinion SyncLog Compare Order Merge ReportRoutes Entrust Consent
+    director: WatchSelf Announce Probe SecondOpinion SyncLog Compare Order Merge ReportRoutes Entrust Consent SendSyns
+    director witness server: ProbeService
     director: ReportRevert
     director witness server removed replaced unassigned other-fleet: Join Enrol Renew
     director witness server: Get Plan Status WatchTraffic Explain History ListEvents WatchEvents Watch Version Trace

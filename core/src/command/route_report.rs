@@ -39,11 +39,42 @@ pub enum Export {
     Yes,
     /// None does.
     No,
+    /// No session exports its IPv6 addresses.
+    OnlyIpv4,
+    /// No session exports its IPv4 addresses.
+    OnlyIpv6,
 }
 
 impl Export {
     /// All of them.
-    pub const ALL: [Self; 4] = [Self::Unchecked, Self::Unknown, Self::Yes, Self::No];
+    pub const ALL: [Self; 6] =
+        [Self::Unchecked, Self::Unknown, Self::Yes, Self::No, Self::OnlyIpv4, Self::OnlyIpv6];
+
+    /// Of a group with addresses of both families.
+    #[must_use]
+    pub const fn of_both(ipv4: Self, ipv6: Self) -> Self {
+        match (ipv4, ipv6) {
+            (Self::Yes, Self::No) => Self::OnlyIpv4,
+            (Self::No, Self::Yes) => Self::OnlyIpv6,
+            (Self::No, _) | (_, Self::No) => Self::No,
+            (Self::Yes, other) | (other, _) => other,
+        }
+    }
+
+    /// What is known not to be exported.
+    #[must_use]
+    pub const fn failure(self) -> Option<&'static str> {
+        match self {
+            Self::No => Some("no BGP session exports its route"),
+            Self::OnlyIpv4 => {
+                Some("no BGP session exports its IPv6 addresses; IPv4 is still announced")
+            }
+            Self::OnlyIpv6 => {
+                Some("no BGP session exports its IPv4 addresses; IPv6 is still announced")
+            }
+            Self::Unchecked | Self::Unknown | Self::Yes => None,
+        }
+    }
 
     /// The word for it, which stays.
     #[must_use]
@@ -53,6 +84,8 @@ impl Export {
             Self::Unknown => "unknown",
             Self::Yes => "yes",
             Self::No => "no",
+            Self::OnlyIpv4 => "ipv4-only",
+            Self::OnlyIpv6 => "ipv6-only",
         }
     }
 }
@@ -67,10 +100,27 @@ pub struct Route {
 }
 
 impl Route {
-    /// The announcement as a router receives it.
+    /// For the addresses of one family.
+    #[must_use]
+    pub const fn of_family(self, ipv6: bool) -> Self {
+        let export = match (self.export, ipv6) {
+            (Export::OnlyIpv4, false) | (Export::OnlyIpv6, true) => Export::Yes,
+            (Export::OnlyIpv4 | Export::OnlyIpv6, _) => Export::No,
+            (both, _) => both,
+        };
+        Self { export, ..self }
+    }
+
+    /// The announcement that is sent to a router, in the better of its address families.
+    #[must_use]
+    pub fn best(self) -> Announcement {
+        self.of_family(false).effective().max(self.of_family(true).effective())
+    }
+
+    /// The same in the worse of them.
     #[must_use]
     pub fn effective(self) -> Announcement {
-        if self.export == Export::No { Announcement::Withdrawn } else { self.announcement }
+        if self.export.failure().is_some() { Announcement::Withdrawn } else { self.announcement }
     }
 
     /// Whether it can be relied on to take over another director's traffic.

@@ -86,6 +86,8 @@ checks! {
     RpFilter "rp-filter",
     /// Room for tunnels' headers.
     Mtu "mtu",
+    /// Whether a director can forward to the real servers.
+    Forwarding "forwarding",
     /// Clocks of members.
     Clock "clock",
     /// Free space for the agent's data.

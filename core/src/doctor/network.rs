@@ -162,6 +162,7 @@ pub(super) fn judge_filters(
     // By which interfaces clients' packets come: to a director where the VIP is, to a real server from the director.
     let serves = plan.vips.iter().filter(|vip| vip.addresses.iter().any(|a| served.contains(a)));
     let mut entrances: BTreeSet<&str> = serves.map(|vip| vip.interface.as_str()).collect();
+    entrances.extend(purpose.uplinks.iter().map(String::as_str));
     if plan.real_server.addresses.iter().any(IpAddr::is_ipv4) {
         let own = addresses.iter().filter(|found| purpose.addresses.contains(&found.address));
         entrances.extend(own.map(|found| found.interface.as_str()));

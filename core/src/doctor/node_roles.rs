@@ -19,6 +19,8 @@ pub struct Purpose {
     pub held: BTreeSet<IpAddr>,
     /// Real servers that its agent may have to probe.
     pub probed: usize,
+    /// Interfaces that lead to its BGP neighbors.
+    pub uplinks: BTreeSet<String>,
 }
 
 impl Purpose {

@@ -565,6 +565,8 @@ fn service(vips: usize, pools: usize) -> impl Strategy<Value = (usize, usize, Se
                 scheduler,
                 flags: flags.into_iter().collect(),
                 one_packet: one_packet && datagrams,
+                probe: true,
+                passive_check: true,
                 forwarding: Forwarding::Dr,
                 gateway: None,
                 persistence: Persistence {

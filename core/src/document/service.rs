@@ -39,6 +39,10 @@ pub(crate) const SERVICE: Object = Object { name: "Service", planned: &[], keys:
     Key::new("persistence_prefix", Kind::Number(&persistence::PERSISTENCE_PREFIX), "With `persistence`: IPv6 clients with the same prefix of this length share a real server").default("`128`"),
     Key::new("persistence_engine", Kind::Word(&persistence::ENGINE), "Persist by SIP Call-ID; UDP only"),
     Key::new("pool", Kind::Name, "Its pool").required(),
+    Key::new("probe", Kind::Boolean, "Another director sends a TCP SYN through IPVS every 15 s. A failure is only \
+        reported").default("`true`"),
+    Key::new("passive_check", Kind::Boolean, "Reports real servers whose new TCP connections do not complete, or \
+        whose agent finds no listening socket").default("`true`"),
 ] };
 
 pub(crate) const SCHEDULER: Words<Scheduler> =
@@ -82,6 +86,8 @@ pub(super) fn read(at: At<'_>, document: &Document, faults: &mut Faults) -> Serv
         gateway: map.optional("gateway", string),
         persistence: persistence::read(&mut map),
         pool: map.required("pool", string).unwrap_or_default(),
+        probe: map.optional("probe", boolean).unwrap_or(true),
+        passive_check: map.optional("passive_check", boolean).unwrap_or(true),
     };
     if by_port && (!routed || service.persistence.timeout.is_zero()) {
         service.flags.insert(SchedulerFlag::MhPort);
@@ -126,6 +132,8 @@ pub(super) fn write(service: &Service) -> Value {
             (persistence.prefix != default.prefix).then(|| u32::from(persistence.prefix).into()),
             persistence.engine.map(|engine| engine.name().into()),
             Some(service.pool.as_str().into()),
+            (!service.probe).then_some(Value::Bool(false)),
+            (!service.passive_check).then_some(Value::Bool(false)),
         ],
     )
 }
@@ -370,6 +378,8 @@ pub(super) fn differences(old: &Service, new: &Service, difference: &mut Differe
     };
     difference.field("flags", flags(old), flags(new));
     difference.field("one_packet", old.one_packet, new.one_packet);
+    difference.field("probe", old.probe, new.probe);
+    difference.field("passive_check", old.passive_check, new.passive_check);
     difference.field(
         "forwarding",
         forwarding::told(old.forwarding),

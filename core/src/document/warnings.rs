@@ -17,7 +17,21 @@ pub fn advice(document: &Document) -> Vec<String> {
     lines.extend(brief(checks_for_nobody(document)));
     lines.extend(brief(published_and_found(document)));
     lines.extend(brief(unreachable(document)));
+    lines.extend(brief(stranded(document)));
     lines
+}
+
+/// Addresses that can use none of their service's real servers.
+fn stranded(document: &Document) -> impl Iterator<Item = String> {
+    document.services.iter().enumerate().filter_map(|(index, service)| {
+        let PoolSource::Listed(pool) = &document.pool(&service.pool)?.source else { return None };
+        let is_stranded = |vip: &_| !pool.is_empty() && document.behind(service, pool, *vip).next().is_none();
+        let vip = service.served(document.vip(&service.vip)?).find(is_stranded)?;
+        Some(format!(
+            "services[{index}]: {vip} has no real server of its address family, and only tunnels without `sync` \
+             mix families"
+        ))
+    })
 }
 
 /// Of lines or names that say the same of many things, so many are written out.

@@ -114,6 +114,8 @@ pub enum Partner {
     Replica(String),
     /// The tracked items of that director.
     Tracked(String),
+    /// The data path of that service.
+    Path(String),
 }
 
 impl Partner {
@@ -121,6 +123,7 @@ impl Partner {
     pub(crate) const fn level(&self) -> u32 {
         match self {
             Self::Source(_) | Self::Registry(_) | Self::Target(_) => Feature::FailureEvents.level(),
+            Self::Path(_) => Feature::PathReports.level(),
             Self::Tracked(_) => Feature::FitnessReports.level(),
             Self::Replica(_) => Feature::DivergenceEvents.level(),
         }
@@ -129,6 +132,10 @@ impl Partner {
     /// That it fails for that reason, or works again.
     pub(crate) fn event(self, why: Option<String>) -> Event {
         let (kinds, pool, target) = match self {
+            Self::Path(service) => {
+                let kind = if why.is_some() { Kind::PathFailed } else { Kind::PathRecovered };
+                return Event { service, reason: why.unwrap_or_default(), ..Event::new(kind) };
+            }
             Self::Tracked(node) => {
                 let kind =
                     if why.is_some() { Kind::TrackingFailed } else { Kind::TrackingRecovered };

@@ -4,10 +4,10 @@ use std::net::IpAddr;
 
 use super::forwarding_setup;
 use super::lookup_cache::{Lookup, Reported};
-use super::real_server_setup::{can_be_behind, mixed};
 use crate::command::{Drain, Override, Place, Verdict};
 use crate::document::routing_loop;
 use crate::health::Unhealthy;
+use crate::model::address_families::{can_be_behind, mixed};
 use crate::model::{Forwarding, Listen, Member, OnFailure, Pool, RealServer, Scheduler, Service};
 use crate::plan::RealServerSide;
 

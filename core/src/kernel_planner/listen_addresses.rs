@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use super::document_index::Names;
-use super::real_server_setup::{can_be_behind, mixed};
+use crate::model::address_families::{can_be_behind, mixed};
 use crate::model::{Listen, Member, Protocol};
 use crate::state::State;
 

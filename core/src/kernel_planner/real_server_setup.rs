@@ -5,7 +5,8 @@ use std::net::IpAddr;
 
 use super::document_index::Names;
 use super::forwarding_setup;
-use crate::model::{Document, Forwarding, Member, NodeId, RealServer, Service};
+use crate::model::address_families::{can_be_behind, mixed};
+use crate::model::{Document, Member, NodeId};
 use crate::plan::{RealServerSide, arp_sysctls};
 use crate::state::State;
 
@@ -67,22 +68,4 @@ pub(super) fn real_server_sides<'a>(
         side.sysctls = arp_sysctls(&side.addresses).collect();
     }
     sides
-}
-
-/// Whether real servers of the other IP version can be behind that address: if the pool has none of its own, and no synchronisation daemon is
-/// asked for. The daemon's protocol cannot carry connections of two families, and the kernel refuses one beside the other.
-pub(super) fn mixed(document: &Document, all: &[RealServer], vip: IpAddr) -> bool {
-    document.fleet.ipvs.sync.is_none()
-        && !all.iter().any(|real_server| real_server.address.is_ipv6() == vip.is_ipv6())
-}
-
-/// Whether a real server can be behind that address: it is of the same IP version, or is reached through a tunnel and may be of the other.
-pub(super) fn can_be_behind(
-    service: &Service,
-    real_server: &RealServer,
-    vip: IpAddr,
-    mixed: bool,
-) -> bool {
-    real_server.address.is_ipv6() == vip.is_ipv6()
-        || mixed && matches!(service.forwarding_to(real_server), Forwarding::Tunnel(_))
 }

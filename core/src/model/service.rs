@@ -32,6 +32,10 @@ pub struct Service {
     pub persistence: Persistence,
     /// Name of the pool.
     pub pool: String,
+    /// Another director probes it through the one that forwards.
+    pub probe: bool,
+    /// Connections that do not complete count for its verdict.
+    pub passive_check: bool,
 }
 
 impl Service {
@@ -56,6 +60,8 @@ impl Service {
             scheduler: Scheduler::default(),
             flags: BTreeSet::new(),
             one_packet: false,
+            probe: true,
+            passive_check: true,
             forwarding: Forwarding::default(),
             gateway: None,
             persistence: Persistence::default(),

@@ -99,6 +99,12 @@ fn headlines(
             Kind::RouteSpare => _ = routes.insert((&event.node, &event.target), "is spare"),
             Kind::RouteWithdrawn => _ = routes.insert((&event.node, &event.target), "is withdrawn"),
             Kind::StateDiverged => _ = rest.insert(format!("{} has DIVERGED", event.node)),
+            Kind::PathFailed => {
+                _ = rest.insert(format!("the data path of {} FAILS", event.service));
+            }
+            Kind::PathRecovered => {
+                _ = rest.insert(format!("the data path of {} has recovered", event.service));
+            }
             Kind::TrackingFailed => _ = rest.insert(format!("tracking FAILS on {}", event.node)),
             Kind::TrackingRecovered => {
                 rest.insert(format!("tracking passes on {}", event.node));

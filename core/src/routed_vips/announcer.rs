@@ -35,6 +35,8 @@ pub struct Inputs<'a> {
     pub drain: Option<&'a Drain>,
     /// Another director is known to export a ready route.
     pub relieved: bool,
+    /// No packet has arrived lately, with a route that was not ready.
+    pub idle: bool,
 }
 
 /// What to announce.
@@ -59,6 +61,8 @@ pub struct Announcer {
     /// table serves them, also after a lost quorum, in which all spare routes get traffic.
     isolated: BTreeSet<IpAddr>,
     forwarding_since: Option<Mono>,
+    /// It is drained, and the router has shown that it has another route.
+    replaced: bool,
 }
 
 impl Announcer {
@@ -70,6 +74,7 @@ impl Announcer {
             warm: true,
             isolated: BTreeSet::new(),
             forwarding_since: None,
+            replaced: false,
         }
     }
 
@@ -92,6 +97,7 @@ impl Announcer {
         }
         self.isolated
             .retain(|it| !served.contains(it) && (inputs.pool_failed || !unused.contains(it)));
+        self.replaced = inputs.drain.is_some() && inputs.relieved && (self.replaced || inputs.idle);
         let decision = self.decide(inputs);
         self.rank = match decision.announcement {
             Announcement::Ready => OrderRank::Ready,
@@ -110,7 +116,7 @@ impl Announcer {
         };
         if !inputs.included {
             return withdrawn("it is not in `routed.directors`");
-        } else if let Some(drain) = inputs.drain.filter(|_| inputs.relieved) {
+        } else if let Some(drain) = inputs.drain.filter(|_| self.replaced) {
             return withdrawn(&drain.to_string());
         } else if forwarded.is_empty() {
             return withdrawn(fault.as_deref().unwrap_or("it has no IPVS table for the group"));
@@ -122,7 +128,10 @@ impl Announcer {
         let ready = self.rank == OrderRank::Ready;
         let reason = inputs
             .drain
-            .map(|drain| format!("{drain}; no other director is known to export a ready route"))
+            .map(|drain| match inputs.relieved {
+                true => format!("{drain}; it withdraws once the router sends it no more packets"),
+                false => format!("{drain}; no other director is known to export a ready route"),
+            })
             .or_else(|| fault.clone())
             .or_else(|| {
                 inputs

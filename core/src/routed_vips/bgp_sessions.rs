@@ -18,6 +18,8 @@ const BATCH: usize = 16;
 pub struct Session {
     /// BIRD's protocol name, or FRR's neighbor.
     pub name: String,
+    /// The router, unless only its interface is configured.
+    pub neighbor: Option<IpAddr>,
     /// The BGP state, such as `Established` or `Active`.
     pub state: String,
     /// The BFD session to the same neighbor.

@@ -56,8 +56,11 @@ pub fn route_without(directors: &[Director<'_>], node: NodeId) -> Option<Announc
     // A drained director may be stopped at any time.
     let others = directors.iter().filter(|it| it.member.id != node && (own.drained || !it.drained));
     let known = others.filter_map(|it| it.route).filter(|route| route.export != Export::Unknown);
-    let best = known.map(Route::effective).max().unwrap_or_default();
-    (best < own.route?.effective()).then_some(best)
+    let left = |ipv6: bool| {
+        let best = known.clone().map(|it| it.of_family(ipv6).effective()).max().unwrap_or_default();
+        (best < own.route?.of_family(ipv6).effective()).then_some(best)
+    };
+    [false, true].into_iter().filter_map(left).min()
 }
 
 /// Whether `node` is a director of the group and all its other directors are drained.

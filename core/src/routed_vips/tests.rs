@@ -37,6 +37,7 @@ const fn sound(table: &GroupTable) -> Inputs<'_> {
         in_order: true,
         drain: None,
         relieved: true,
+        idle: true,
     }
 }
 
@@ -80,6 +81,7 @@ fn doubt_makes_a_route_worse_and_never_withdraws_it() {
         (Inputs { included: false, ..sound }, Withdrawn, Withdrawn),
         (Inputs { drain: Some(&drain), ..sound }, Withdrawn, Withdrawn),
         (Inputs { drain: Some(&drain), relieved: false, ..sound }, Spare, Spare),
+        (Inputs { drain: Some(&drain), idle: false, ..sound }, Spare, Spare),
         (Inputs { table: &unserved, ..sound }, Ready, Ready),
         (Inputs { table: &unserved, unserved: Unserved::Withdraw, ..sound }, Withdrawn, Withdrawn),
     ] {

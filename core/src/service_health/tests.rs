@@ -91,3 +91,33 @@ fn a_check_that_cannot_run_has_not_passed() {
     assert_eq!(of(1), "degraded check-cannot-run");
     assert_eq!(of(2), "unknown check-cannot-run");
 }
+
+#[test]
+fn evidence_from_the_data_path_never_rolls_back() {
+    for (clients_fail, expected) in
+        [(true, "unknown clients-fail"), (false, "degraded path-suspect")]
+    {
+        let paths = [("web".into(), Fault { clients_fail, ..Fault::default() })].into();
+        let facts = Facts { paths, ..Facts::held(true) };
+        assert_eq!(told(&facts, &view("u")), expected);
+        assert_eq!(facts.verdict(&view("u")).failure(), None);
+    }
+}
+
+#[test]
+fn a_failed_ipv6_session_leaves_ipv4_services_serving() {
+    let route = Route {
+        announcement: Announcement::Ready,
+        export: Export::of_both(Export::Yes, Export::No),
+    };
+    let routed = [("www".into(), Announced::by([(Some(route), false)].into_iter()))].into();
+    let facts = Facts { routed, ..Facts::default() };
+    for (families, expected) in [
+        (&[false][..], "serving"),
+        (&[true], "down not-announced"),
+        (&[false, true], "unknown family-not-announced"),
+    ] {
+        let listens = families.iter().map(|&ipv6| ServiceKey::Mark { ipv6, mark: 1 }).collect();
+        assert_eq!(told(&facts, &ServiceView { listens, ..view("u") }), expected);
+    }
+}

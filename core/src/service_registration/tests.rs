@@ -189,3 +189,12 @@ fn a_new_leader_says_everything_again_and_takes_out_what_is_left_over() {
     assert_eq!(told(&ledger, &wanted), ["files +192.0.2.1,2001:db8::1 -"]);
     assert_eq!(told(&ledger, &BTreeMap::new()), ["files + -2001:db8::1", "web + -192.0.2.1"]);
 }
+
+#[test]
+fn failing_clients_do_not_change_what_is_published() {
+    let fault = crate::data_path::Fault { clients_fail: true, ..Default::default() };
+    let failing = Facts { paths: [("web".into(), fault)].into(), ..Facts::held(true) };
+    let published =
+        |facts: &Facts| shown(&wanted(&state(document()), facts, &publication(consul(), &["web"])));
+    assert_eq!(published(&failing), published(&Facts::held(true)));
+}

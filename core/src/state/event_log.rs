@@ -78,11 +78,13 @@ impl Events {
                 Kind::LocalChangeDropped,
                 Kind::TrackingFailed,
                 Kind::TrackingRecovered,
+                Kind::PathFailed,
+                Kind::PathRecovered,
             ];
             Arc::make_mut(&mut self.kept).retain(|event| !newer.contains(&event.kind));
-            self.known
-                .failing
-                .retain(|partner| !matches!(partner, Partner::Replica(_) | Partner::Tracked(_)));
+            self.known.failing.retain(|partner| {
+                !matches!(partner, Partner::Replica(_) | Partner::Tracked(_) | Partner::Path(_))
+            });
         }
         self
     }

@@ -34,6 +34,7 @@ pub(crate) fn table(answer: &ExplainResponse, whole: bool) -> String {
     if !verdict.is_empty() && (!holder.is_empty() || routed.is_some()) {
         let why: Vec<&str> = reasons.iter().map(|it| it.message.as_str()).collect();
         text += &format!("{verdict}{}{}\n", if why.is_empty() { "" } else { ": " }, why.join("; "));
+        text.extend(reasons.iter().flat_map(|it| &it.fix).map(|fix| format!("fix: {fix}\n")));
     }
     for KernelWeight { director, reason, .. } in unread {
         text += &format!("cannot read the IPVS table of {director}: {reason}\n");

@@ -263,6 +263,14 @@ impl Control for Agent {
         self.take(request, answer).await
     }
 
+    async fn probe_service(
+        &self,
+        request: Request<v1::ProbeServiceRequest>,
+    ) -> Result<Response<v1::ProbeServiceResponse>, Status> {
+        self.take(request, v1::ProbeServiceResponse { paths: self.some(), errors: Vec::new() })
+            .await
+    }
+
     async fn explain(
         &self,
         request: Request<v1::ExplainRequest>,

@@ -97,7 +97,7 @@ pub(super) const LOAD_WORD: u16 = 0x20;
 pub(super) const JUMP_IF_EQUAL: u16 = 0x15;
 const RETURN: u16 = 0x06;
 /// The whole frame.
-const ACCEPT: SockFilter = SockFilter::new(RETURN, 0, 0, u32::MAX);
+pub(super) const ACCEPT: SockFilter = SockFilter::new(RETURN, 0, 0, u32::MAX);
 pub(super) const IGNORE: SockFilter = SockFilter::new(RETURN, 0, 0, 0);
 
 /// A jump is at most so long.

@@ -65,6 +65,7 @@ impl From<v1::Fault> for Fault {
 
 impl From<&Reason> for v1::Reason {
     fn from(reason: &Reason) -> Self {
-        Self { kind: reason.kind().to_owned(), message: reason.to_string() }
+        let fix = if let Reason::Path(fault) = reason { Some(fault.fix.clone()) } else { None };
+        Self { kind: reason.kind().to_owned(), message: reason.to_string(), fix }
     }
 }

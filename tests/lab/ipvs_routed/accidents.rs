@@ -1,9 +1,10 @@
 //! What fails on one director moves its traffic; what fails on all of them moves nothing.
 
+use std::net::UdpSocket;
 use std::time::Duration;
 
 use lvsmesh_tests::disk::Small;
-use lvsmesh_tests::routed::{CLIENT, RoutedFleet, VIP, director, document, real_server};
+use lvsmesh_tests::routed::{CLIENT, RoutedFleet, SERVICE, VIP, director, document, real_server};
 use lvsmesh_tests::{eventually, pace};
 use nix::sys::signal::Signal;
 
@@ -235,6 +236,8 @@ fn a_drain_times_out_while_packets_arrive_or_cannot_be_counted() {
             .on("lvs-2", &format!("echo {value} >/proc/sys/net/ipv4/vs/run_estimation"));
     };
     times_out("it still gets packets");
+    // The router may have no other route.
+    assert!(fleet.network.output("lvs-2", "ip address show lvs-spare").contains(&VIP.to_string()));
     estimation(0);
     times_out("`run_estimation` is 0");
     estimation(1);
@@ -295,4 +298,85 @@ fn directors_with_full_disks_avoid_a_dead_real_server_and_recover() {
     disks.iter().for_each(|disk| disk.resize(64 << 10));
     fleet.all_ready();
     weighs(&fleet, &ALL, 2, 1);
+}
+
+#[test]
+fn clients_are_served_through_restarts_of_each_agent_and_of_bird() {
+    let mut fleet = start(2, "");
+    fleet.apply(&document("", "", CHECK, equal(2)));
+    fleet.all_ready();
+    let (mut connections, servers) = open(&fleet, 30);
+    let mut served = |fleet: &RoutedFleet| {
+        assert_eq!(connections.survivors(&servers), 30);
+        open(fleet, 10);
+    };
+    for (number, name) in (1..).zip(ALL) {
+        fleet.agent(number).end(Signal::SIGTERM);
+        served(&fleet);
+        fleet.agent(number).start();
+        served(&fleet);
+        fleet.network.stop_daemon(name);
+        served(&fleet);
+        fleet.network.start_daemon(name);
+        fleet.all_ready();
+        served(&fleet);
+    }
+}
+
+#[test]
+fn a_firewall_on_one_director_is_reported() {
+    let fleet = start(1, "");
+    fleet.apply(&document("", "", "", equal(1)));
+    fleet.all_ready();
+    assert!(!lvsctl(&fleet, "probe http").contains("unknown"));
+    fleet.network.lab.on(
+        "lvs-3",
+        "nft 'table ip t { chain c { type filter hook input priority 0; tcp dport 80 drop; }; }'",
+    );
+    let probe = fleet.ctl.run(&["probe", "http"]);
+    assert!(
+        probe.code == 3
+            && probe.out.lines().all(|it| it.contains("lvs-3") == it.contains("failed")),
+        "{probe:?}"
+    );
+    for command in ["status", "events"] {
+        eventually(command, 3 * SOON, || {
+            lvsctl(&fleet, command).contains("via lvs-3, probes fail").then_some(())
+        });
+    }
+    fleet.all_ready();
+}
+
+#[test]
+fn steady_udp_flows_leave_a_dead_server() {
+    let fleet = start(2, "");
+    let udp = format!(
+        "- {{ name: udp, vip: web, addresses: [{VIP}], port: 80, protocol: udp, pool: web }}\n"
+    );
+    let sync = ", ipvs: { sync: { interface: eth0, id: 1 } }";
+    fleet.apply(&(document(sync, ", routed: { warm_up: 1s }", CHECK, equal(2)) + &udp));
+    fleet.all_ready();
+    let bind =
+        |_| UdpSocket::bind("0.0.0.0:0").inspect(|it| it.set_nonblocking(true).unwrap()).unwrap();
+    let flows: [UdpSocket; 160] =
+        fleet.network.client().namespace.inside(|| std::array::from_fn(bind));
+    let answers = || {
+        flows.iter().for_each(|flow| _ = flow.send_to(b"?", SERVICE).unwrap());
+        std::thread::sleep(Duration::from_secs(1));
+        flows.each_ref().map(|flow| {
+            let mut server = [0];
+            while flow.recv(&mut server).is_ok() {}
+            server[0]
+        })
+    };
+    let before = eventually("all flows are answered", SOON, || {
+        Some(answers()).filter(|it| !it.contains(&0))
+    });
+    assert!(before.contains(&22));
+    fleet.network.lab.cut("rs-2");
+    eventually("all flows use rs-1", SOON, || {
+        let now = answers();
+        assert!(before.iter().zip(now).all(|(before, now)| *before == 22 || now == 21), "{now:?}");
+        (now == [21; 160]).then_some(())
+    });
 }

@@ -140,12 +140,13 @@ const TRIED: &str = "
 
 /// Commands that other tests try: they need IPVS (lab `ipvs_views::`, `ipvs_explain::`, `ipvs_import::`), a fleet that makes its own certificates (`certificates::`,
 /// `page::`), another master (`migration::`), time (`holder::`), or a service (`lvsmesh-ctl`).
-const ELSEWHERE: [&str; 29] = [
+const ELSEWHERE: [&str; 30] = [
     "ca rotate",
     "ca status",
     "context remove",
     "context use",
     "explain",
+    "probe",
     "failover",
     "import kernel",
     "ipvs conns",

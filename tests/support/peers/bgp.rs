@@ -8,6 +8,7 @@ use nix::sys::signal::Signal;
 use nix::unistd::{User, chown};
 use tempfile::TempDir;
 
+use super::debian::Debian;
 use super::{frr, start};
 use crate::lab::{Node, v6};
 use crate::pace;
@@ -41,14 +42,14 @@ impl Speaker {
     ///
     /// If it cannot be started.
     #[must_use]
-    pub fn bird(node: &Node, config: &str) -> Self {
+    pub fn bird(debian: Debian, node: &Node, config: &str) -> Self {
         let directory = TempDir::with_prefix("lvsmesh-bird-").expect("/tmp is writable");
         let (file, socket) = (directory.path().join("bird.conf"), "bird.ctl");
         let config = config
             .replace(&format!("id {EXAMPLE_ID}"), &format!("id {}", node.address))
             .replace("300 ms", &format!("{} ms", interval()));
         std::fs::write(&file, config).expect("/tmp is writable");
-        let mut command = Command::new("/usr/sbin/bird");
+        let mut command = debian.command("/usr/sbin/bird");
         command.arg("-f").arg("-c").arg(file).arg("-s").arg(directory.path().join(socket));
         let process = start(node, "bird", &mut command, directory.path().join("bird.log"));
         Self { processes: vec![process], directory, socket }.listening()
@@ -73,7 +74,7 @@ impl Speaker {
                 );
             }
         }
-        Self::bird(node, &config)
+        Self::bird(Debian::Host, node, &config)
     }
 
     /// FRR with the shipped configuration.
@@ -82,7 +83,7 @@ impl Speaker {
     ///
     /// If it cannot be started.
     #[must_use]
-    pub fn frr(node: &Node) -> Self {
+    pub fn frr(debian: Debian, node: &Node) -> Self {
         let directory = TempDir::with_prefix("lvsmesh-frr-").expect("/tmp is writable");
         let path = directory.path();
         let user = User::from_name("frr").ok().flatten().expect("FRR's package makes its user");
@@ -93,13 +94,13 @@ impl Speaker {
         std::fs::write(path.join("frr.conf"), config).expect("/tmp is writable");
         std::fs::write(path.join("vtysh.conf"), "").expect("/tmp is writable");
         let processes = ["zebra", "bfdd", "bgpd"].map(|name| {
-            let process = frr::daemon(node, path, name, "/dev/null".as_ref());
+            let process = frr::daemon(debian, node, path, name, "/dev/null".as_ref());
             pace::eventually(&format!("{name} listens"), Duration::from_secs(20), || {
                 path.join(format!("{name}.vty")).exists().then_some(())
             });
             process
         });
-        let mut vtysh = Command::new("vtysh");
+        let mut vtysh = debian.command("/usr/bin/vtysh");
         let output = vtysh
             .arg("--vty_socket")
             .arg(path)

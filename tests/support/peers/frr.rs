@@ -8,6 +8,7 @@ use std::time::Duration;
 use nix::unistd::{User, chown};
 use tempfile::TempDir;
 
+use super::debian::Debian;
 use super::start;
 use crate::lab::Node;
 use crate::pace;
@@ -74,11 +75,11 @@ impl Frr {
         for path in [path, &config] {
             chown(path, Some(user.uid), Some(user.gid)).expect("root may give files away");
         }
-        let zebra = daemon(node, path, "zebra", Path::new("/dev/null"));
+        let zebra = daemon(Debian::Host, node, path, "zebra", Path::new("/dev/null"));
         pace::eventually("zebra listens", Duration::from_secs(20), || {
             path.join("zserv.api").exists().then_some(())
         });
-        let vrrpd = daemon(node, path, "vrrpd", &config);
+        let vrrpd = daemon(Debian::Host, node, path, "vrrpd", &config);
         Self { family, vrrpd, _zebra: zebra, _directory: directory }
     }
 
@@ -107,14 +108,20 @@ impl Frr {
     }
 }
 
-pub(super) fn daemon(node: &Node, directory: &Path, name: &str, config: &Path) -> Process {
-    let mut command = Command::new(format!("/usr/lib/frr/{name}"));
+pub(super) fn daemon(
+    debian: Debian,
+    node: &Node,
+    directory: &Path,
+    name: &str,
+    config: &Path,
+) -> Process {
+    let mut command = debian.command(&format!("/usr/lib/frr/{name}"));
     command.arg("--config_file").arg(config);
     command.arg("--pid_file").arg(directory.join(format!("{name}.pid")));
     command.arg("--socket").arg(directory.join("zserv.api"));
     command.arg("--vty_socket").arg(directory);
     command.args(["--vty_addr", "127.0.0.1", "--vty_port", "0", "--log", "stdout"]);
-    if name == "bfdd" {
+    if name == "bfdd" && debian == Debian::Host {
         command.arg("--bfdctl").arg(directory.join("bfdd.sock"));
     }
     let log: PathBuf = directory.join(format!("{name}.log"));

@@ -72,7 +72,7 @@ impl RoutedFleet {
                 otlp: None,
             };
             let mut agent = Agent::new(lab, lab.node(name), &settings);
-            let key = if *daemon == Daemon::Bird { "bird" } else { "frr" };
+            let key = if matches!(daemon, Daemon::Bird | Daemon::Bird3) { "bird" } else { "frr" };
             let more = more.replace("NAME", &lab.directory(name).to_string_lossy());
             agent.configure(&format!("[routing]\n{key} = {:?}\n{more}", network.socket(name)));
             if agents.is_empty() {

@@ -11,6 +11,7 @@ use crate::connections::Connections;
 use crate::lab::{Lab, Node, v6};
 use crate::pace;
 use crate::peers::bgp::{BIRD_CONF, Speaker};
+use crate::peers::debian::Debian;
 
 /// The routed addresses.
 pub const VIP: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 10);
@@ -42,6 +43,10 @@ pub enum Daemon {
     Bird,
     /// FRR.
     Frr,
+    /// BIRD 3.
+    Bird3,
+    /// FRR 10.
+    Frr10,
 }
 
 /// The machines.
@@ -109,8 +114,10 @@ impl Network {
     pub fn start_daemon(&mut self, name: &str) {
         let node = self.lab.node(name);
         let speaker = match self.daemons[name] {
-            Daemon::Bird => Speaker::bird(node, BIRD_CONF),
-            Daemon::Frr => Speaker::frr(node),
+            Daemon::Bird => Speaker::bird(Debian::Host, node, BIRD_CONF),
+            Daemon::Bird3 => Speaker::bird(Debian::Trixie, node, BIRD_CONF),
+            Daemon::Frr => Speaker::frr(Debian::Host, node),
+            Daemon::Frr10 => Speaker::frr(Debian::Trixie, node),
         };
         self.install(name, speaker);
     }

@@ -66,6 +66,7 @@ fn each_role_calls_what_it_says_and_nothing_else() {
     /// The least role for each call that operators have. A new call needs a line here, and thought.
     const LEAST: &str = "
         viewer:   Get Plan Status WatchTraffic Explain History ListEvents WatchEvents Watch Version ListIpvs ListIpvsConnections GetIpvsConfig Examine Describe ListCertificates WhoAmI OpenPage Trace GetUpgrade
+        viewer:   ProbeService
         operator: Drain DrainDirector SetOverride Failover ZeroIpvs
         editor:   Apply ApplyOnTrial Confirm RestoreIpvs SyncPool
         admin:    RemoveNode ForceRemoveNode SaveSnapshot CreateToken ListTokens RevokeToken RotateAuthority CreateOperator ListOperators RevokeOperator FinalizeUpgrade

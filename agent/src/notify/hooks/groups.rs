@@ -115,7 +115,7 @@ impl Driver {
             for action in group.machine.step(raw_now(), seen) {
                 match action {
                     Action::Kill(run) => {
-                        group.runs.remove(&run).iter().for_each(AbortHandle::abort)
+                        group.runs.remove(&run).iter().for_each(AbortHandle::abort);
                     }
                     Action::Start(run, script, part) => {
                         let (name, result) =
@@ -148,7 +148,7 @@ impl Driver {
                 match (script.ensure, state.succeeded) {
                     (None, _) => {}
                     (Some(_), true) => {
-                        results.failed_repeat = state.failure.or(results.failed_repeat.take())
+                        results.failed_repeat = state.failure.or(results.failed_repeat.take());
                     }
                     (Some(_), false) => {
                         let why =

@@ -107,6 +107,7 @@ fn effects(kind: Kind) -> Vec<(Kind, Effect)> {
         Kind::PoolBack => resolves(Kind::PoolShort),
         Kind::NodeBack => resolves(Kind::NodeLost),
         Kind::DirectorsAgree => resolves(Kind::DirectorsDisagree),
+        Kind::PathRecovered => resolves(Kind::PathFailed),
         Kind::TrackingRecovered => resolves(Kind::TrackingFailed),
         Kind::StateRepaired => resolves(Kind::StateDiverged),
         Kind::SourceBack => resolves(Kind::SourceFailed),
@@ -119,6 +120,7 @@ fn effects(kind: Kind) -> Vec<(Kind, Effect)> {
         | Kind::NodeLost
         | Kind::DirectorsDisagree
         | Kind::TrackingFailed
+        | Kind::PathFailed
         | Kind::StateDiverged
         | Kind::SourceFailed
         | Kind::PublishingFailed

@@ -163,6 +163,13 @@ impl Peer for Sink {
         Err(Status::unimplemented(""))
     }
 
+    async fn send_syns(
+        &self,
+        _: Request<wire::SendSynsRequest>,
+    ) -> Result<Response<wire::SendSynsResponse>, Status> {
+        Err(Status::unimplemented(""))
+    }
+
     async fn order(
         &self,
         _: Request<wire::OrderRequest>,

@@ -61,6 +61,7 @@ function service(it) {
   const rate = make("div", { class: "rate" }, make("span", {}, make("b", {}), soft("")), graph);
   const serve = make("p", { class: look }, `${sign} ${it.ready} of ${it.total} serving`);
   if (it.stands_in) serve.append(`, sorry pool ${it.stands_in} serves`);
+  else if (it.path && it.verdict !== "down") serve.append(`, but ${it.path}`);
   else if (it.verdict === "unknown" || (it.verdict === "down" && it.ready)) serve.append(`, but ${it.reason}`);
   head.append(make("h3", {}, it.name), soft(`${it.listens.join(", ")} · ${it.scheduler}`), rate, serve, make("p", { class: "soft number load" }));
   return make("article", { class: "service" }, head, pool(it));

@@ -39,6 +39,7 @@ pub fn for_client(document: &Document, level: u32) -> Document {
     if level < 5 {
         visible.vips.retain(|vip| !vip.addresses.is_empty());
         visible.vips.iter_mut().for_each(|vip| vip.probe = true);
+        visible.services.iter_mut().for_each(|it| (it.probe, it.passive_check) = (true, true));
     }
     let default = Pool::new("", Vec::new());
     for pool in &mut visible.pools {
@@ -73,6 +74,7 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
     }
     if level < 5 {
         keep_groups(sent, current, level, &mut kept);
+        keep_in_services(sent, current, &mut kept);
     }
     for (index, pool) in current.pools.iter().enumerate() {
         for setting in SETTINGS.beyond(level.max(UNDECLARED), pool) {
@@ -111,6 +113,24 @@ fn keep_in_vips(sent: &mut Document, current: &Document, kept: &mut Vec<String>)
             (vip.prefixes.clone(), vip.routes.clone(), vip.rules.clone());
         own.prefixes.retain(|address, _| own.addresses.contains(address));
         kept.extend(newer_keys(own).iter().map(|(key, _)| format!("vips[{index}].{key}")));
+    }
+}
+
+fn keep_in_services(sent: &mut Document, current: &Document, kept: &mut Vec<String>) {
+    for (index, service) in
+        current.services.iter().enumerate().filter(|(_, it)| !it.probe || !it.passive_check)
+    {
+        let Some(own) = sent.services.iter_mut().find(|own| own.name == service.name) else {
+            continue;
+        };
+        for (key, own, enabled) in [
+            ("probe", &mut own.probe, service.probe),
+            ("passive_check", &mut own.passive_check, service.passive_check),
+        ] {
+            if !enabled && take(own) {
+                kept.push(format!("services[{index}].{key}"));
+            }
+        }
     }
 }
 

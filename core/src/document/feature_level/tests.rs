@@ -141,3 +141,17 @@ fn an_older_client_neither_sees_nor_removes_unprobed_and_addressless_groups() {
     assert_eq!(keep_hidden(&mut visible, &document, 4), ["vips[0]", "vips[1].probe"]);
     assert_eq!(visible, document);
 }
+
+#[test]
+fn an_older_client_does_not_turn_probes_back_on() {
+    let mut document = Document::default();
+    document.services.push(Service::new("web", "web", 80, "web"));
+    (document.services[0].probe, document.services[0].passive_check) = (false, false);
+    let mut visible = for_client(&document, 4);
+    assert_eq!([needs(&document).len(), needs(&visible).len()], [2, 0]);
+    assert_eq!(
+        keep_hidden(&mut visible, &document, 4),
+        ["services[0].probe", "services[0].passive_check"]
+    );
+    assert_eq!(visible, document);
+}

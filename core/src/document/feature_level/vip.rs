@@ -10,6 +10,8 @@ use crate::model::{
 pub(super) fn needs(index: usize, service: &Service, needs: &mut Needs) {
     let Service {
         addresses,
+        probe,
+        passive_check,
         // Every release has these.
         name: _,
         vip: _,
@@ -22,6 +24,11 @@ pub(super) fn needs(index: usize, service: &Service, needs: &mut Needs) {
         persistence: _,
         pool: _,
     } = service;
+    for (key, _) in
+        [("probe", probe), ("passive_check", passive_check)].iter().filter(|(_, on)| !**on)
+    {
+        needs.add(5, format!("services[{index}].{key}"), false);
+    }
     if let Some(address) = addresses.first() {
         needs.add(3, format!("services[{index}].addresses"), address);
     }

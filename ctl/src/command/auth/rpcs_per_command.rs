@@ -46,6 +46,7 @@ pub(super) const VERBS: &[Verb] = &[
     verb("top",                &["WatchTraffic"]),
     verb("open",               &["OpenPage"]),
     verb("explain",            &["Explain"]),
+    verb("probe",              &["ProbeService"]),
     verb("doctor",             &["Examine"]),
     verb("debug bundle",       &["Status"]),
     verb("ipvs list",          &["ListIpvs"]),

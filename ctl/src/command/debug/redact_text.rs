@@ -223,7 +223,7 @@ mod tests {
             Check: kind port only through by source fwmark interval timeout retries delay_before_retry rise host verify method http2 headers status command dynamic file name record helo service
             Routed: directors unserved warm_up
             Document: fleet vips pools services
-            Service: name vip addresses port protocol fwmark ports scheduler flags one_packet forwarding tunnel gateway persistence persistence_netmask persistence_prefix persistence_engine pool
+            Service: name vip addresses port protocol fwmark ports scheduler flags one_packet forwarding tunnel gateway persistence persistence_netmask persistence_prefix persistence_engine pool probe passive_check
         ";
         let places = [
             ("Auth", "auth"),

@@ -47,6 +47,12 @@ pub(super) async fn wait(client: &Client, revision: u64, until: Until) -> Result
         }
         let progress = Progress::of(&status, revision, until);
         if progress.missing.is_empty() {
+            for service in status.services.iter().filter(|_| until == Until::Ready) {
+                let suspicions = service.reasons.iter().filter(|it| it.fix.is_some());
+                suspicions.for_each(|it| {
+                    tell(&format!("warning: service {}: {}", service.name, it.message));
+                });
+            }
             return Ok(());
         }
         if progress.line != told {
@@ -158,7 +164,7 @@ mod tests {
             let service = ServiceStatus {
                 name: "web".into(),
                 verdict: why.level().name().into(),
-                reasons: vec![Reason { kind: why.kind().into(), message: why.to_string() }],
+                reasons: vec![Reason::from(&why)],
                 real_servers: vec![RealServerStatus {
                     weight: 1,
                     serving: true,

@@ -139,6 +139,7 @@ impl From<&Partner> for internal::Partner {
             Partner::Target(name) => WirePartner::Target(name),
             Partner::Replica(node) => WirePartner::Replica(node),
             Partner::Tracked(node) => WirePartner::Tracked(node),
+            Partner::Path(service) => WirePartner::Path(service),
         };
         Self { partner: Some(partner), why: String::new() }
     }
@@ -154,6 +155,7 @@ impl TryFrom<internal::Partner> for Partner {
             WirePartner::Target(name) => Self::Target(name),
             WirePartner::Replica(node) => Self::Replica(node),
             WirePartner::Tracked(node) => Self::Tracked(node),
+            WirePartner::Path(service) => Self::Path(service),
         })
     }
 }

@@ -55,6 +55,7 @@ tests:
       - { series: 'lvsmesh_vip_verdict{fleet="VipGroupNotServing",vip="web",verdict="unknown"}', values: 1+0x20 }
       - { series: 'lvsmesh_track_failing{fleet="a",instance="n1",item="proxy"}', values: 0+0x20 }
       - { series: 'lvsmesh_track_failing{fleet="TrackedItemFails",instance="n1",item="proxy"}', values: 1+0x20 }
+      - { series: 'lvsmesh_service_path_failing{fleet="DataPathFails",service="web"}', values: 1+0x20 }
       - { series: 'lvsmesh_raft_diverged_nodes{fleet="Diverged",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_publishing_failing{fleet="PublishingFails",instance="n1"}', values: 1+0x20 }
       - { series: 'lvsmesh_lease_claims_total{fleet="HoldersChange",instance="n1"}', values: 0+1x20 }
@@ -94,6 +95,7 @@ tests:
           - { labels: '{alertname="LvsmeshNotificationsFail",fleet="NotificationsFail"}', value: 1 }
           - { labels: '{alertname="LvsmeshVipGroupNotServing",fleet="VipGroupNotServing"}', value: 1 }
           - { labels: '{alertname="LvsmeshTrackedItemFails",fleet="TrackedItemFails"}', value: 1 }
+          - { labels: '{alertname="LvsmeshDataPathFails",fleet="DataPathFails"}', value: 1 }
           - { labels: '{alertname="LvsmeshDiverged",fleet="Diverged"}', value: 1 }
           - { labels: '{alertname="LvsmeshPublishingFails",fleet="PublishingFails"}', value: 1 }
           - { labels: '{alertname="LvsmeshHoldersChange",fleet="HoldersChange"}', value: 1 }

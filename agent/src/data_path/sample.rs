@@ -1,0 +1,56 @@
+//! Reads a bounded part of the IPVS connection table.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::{Duration, Instant};
+
+use lvsmesh_core::data_path::{Entry, Listener, Sample};
+use lvsmesh_core::model::{Listen, Protocol};
+use lvsmesh_core::plan::ServiceKey;
+use lvsmesh_kernel::ipvs::{Connection, Connections, Ipvs};
+
+use crate::fleet::local_service_health::ProbeTemplates;
+
+/// Each read of the file walks the table from its start, so the cost grows faster than this.
+const ENTRIES: usize = 4096;
+
+/// Blocks. `sources`: the addresses of probes.
+pub(super) fn read(sources: &BTreeSet<IpAddr>) -> Option<(Sample, ProbeTemplates)> {
+    let (mut table, mut sample, mut templates) =
+        (Connections::open().ok()?, Sample::default(), ProbeTemplates::new());
+    for Connection { protocol, client, virtual_address, destination, state, expires, .. } in
+        table.by_ref().take(ENTRIES).flatten()
+    {
+        if client.port() != 0 && protocol == "TCP" {
+            sample.entries.insert((client, virtual_address), Entry { destination, state, expires });
+        } else if client.port() == 0 && sources.contains(&client.ip()) {
+            let key = match (protocol.as_str(), virtual_address.ip()) {
+                ("TCP", address) => ServiceKey::Address {
+                    protocol: Protocol::Tcp,
+                    address,
+                    port: virtual_address.port(),
+                },
+                (_, IpAddr::V4(mark)) => ServiceKey::Mark { ipv6: false, mark: mark.to_bits() },
+                (_, IpAddr::V6(mark)) => {
+                    ServiceKey::Mark { ipv6: true, mark: (mark.to_bits() >> 96).try_into().ok()? }
+                }
+            };
+            templates
+                .entry((key, destination.ip()))
+                .or_default()
+                .push(Instant::now() + Duration::from_secs(expires));
+        }
+    }
+    sample.complete = table.next().is_none();
+    Some((sample, templates))
+}
+
+pub(super) async fn has_active_connections(listener: &Listener) -> bool {
+    let key = match listener.service.listen {
+        Listen::Port { protocol, port } => {
+            ServiceKey::Address { protocol, address: listener.vip, port }
+        }
+        Listen::Mark { mark, .. } => ServiceKey::Mark { ipv6: listener.vip.is_ipv6(), mark },
+    };
+    async { Ipvs::open().await?.has_active_connections(key).await }.await.unwrap_or(false)
+}

@@ -1,0 +1,120 @@
+//! Sends TCP SYNs for VIPs to another director's MAC address, and reads the replies (ADR 0015). Blocks.
+//!
+//! Each is reset instead of acknowledged, so no server accepts a connection, and IPVS never counts one as active.
+#![forbid(unsafe_code)]
+
+use std::io::{self, Read as _};
+use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
+
+use lvsmesh_core::data_path::Reply;
+use nix::errno::Errno;
+use smoltcp::phy::ChecksumCapabilities;
+use smoltcp::wire::{IpProtocol, IpRepr, Ipv4Packet, Ipv6Packet, TcpPacket, TcpSeqNumber};
+use socket2::{Domain, SockFilter, Socket, Type};
+
+use super::arp::{ACCEPT, IGNORE, JUMP_IF_EQUAL, LOAD_WORD};
+use super::{ETH_P_IP, ETH_P_IPV6, link_address, station_address};
+use crate::neighbour::Neighbour;
+
+const TCP_HEADER: u8 = 20;
+
+/// Probes each target from `source`, a local address of the same family. Returns each probe's source port and reply.
+/// `sequence`: a random number.
+///
+/// # Errors
+///
+/// `EPERM` without CAP_NET_RAW, `ENETDOWN`, `EMFILE` and the like.
+pub fn send_syns(
+    director: Neighbour,
+    source: IpAddr,
+    targets: &[SocketAddr],
+    sequence: u32,
+    timeout: Duration,
+) -> io::Result<Vec<(SocketAddr, Reply)>> {
+    let (protocol, ip_header) = if source.is_ipv4() { (ETH_P_IP, 20) } else { (ETH_P_IPV6, 40) };
+    let next = sequence.wrapping_add(1);
+    let socket = Socket::new(Domain::PACKET, Type::DGRAM.cloexec(), None)?;
+    // Replies are known by their acknowledgement number, because NAT servers may answer from any address.
+    let load = SockFilter::new(LOAD_WORD, 0, 0, ip_header + 8);
+    socket.attach_filter(&[load, SockFilter::new(JUMP_IF_EQUAL, 1, 0, next), IGNORE, ACCEPT])?;
+    socket.set_recv_buffer_size(1 << 20)?;
+    socket.bind(&link_address(0, protocol)?)?;
+    let station = station_address(director.ifindex, protocol, Some(director.mac))?;
+    let reserved: Vec<(Socket, SocketAddr)> =
+        targets.iter().map(|_| reserve(source)).collect::<io::Result<_>>()?;
+    let mut results: Vec<_> = reserved.iter().map(|(_, own)| (*own, Reply::Timeout)).collect();
+    for _attempt in 0..2 {
+        for ((own, _), target) in
+            results.iter().zip(targets).filter(|((_, reply), _)| *reply == Reply::Timeout)
+        {
+            socket.send_to(&segment(*own, *target, sequence, true)?, &station)?;
+        }
+        let (deadline, mut buffer) = (Instant::now() + timeout / 2, [0; 256]);
+        while Instant::now() < deadline && results.iter().any(|(_, reply)| *reply == Reply::Timeout)
+        {
+            socket.set_read_timeout(Some(
+                deadline.saturating_duration_since(Instant::now()) + Duration::from_millis(1),
+            ))?;
+            let packet =
+                (&socket).read(&mut buffer).ok().and_then(|length| parse(&buffer[..length]));
+            let Some((from, to, reply)) = packet else { continue };
+            if let Some((result, target)) =
+                results.iter_mut().zip(targets).find(|((own, _), _)| *own == to)
+            {
+                result.1 = if reply == Reply::Accepted && from != *target {
+                    Reply::Untranslated
+                } else {
+                    reply
+                };
+            }
+        }
+    }
+    for ((own, _), target) in results.iter().zip(targets) {
+        socket.send_to(&segment(*own, *target, next, false)?, &station)?;
+    }
+    Ok(results)
+}
+
+/// A port that no connection of this machine has.
+fn reserve(source: IpAddr) -> io::Result<(Socket, SocketAddr)> {
+    let any = SocketAddr::new(source, 0);
+    let socket = Socket::new(Domain::for_address(any), Type::STREAM.cloexec(), None)?;
+    socket.bind(&any.into())?;
+    let own = socket.local_addr()?.as_socket().ok_or(Errno::EAFNOSUPPORT)?;
+    Ok((socket, own))
+}
+
+/// A SYN or a reset, with its IP header.
+fn segment(from: SocketAddr, to: SocketAddr, sequence: u32, syn: bool) -> Result<Vec<u8>, Errno> {
+    if from.is_ipv4() != to.is_ipv4() {
+        return Err(Errno::EAFNOSUPPORT);
+    }
+    let ip = IpRepr::new(from.ip().into(), to.ip().into(), IpProtocol::Tcp, TCP_HEADER.into(), 64);
+    let mut packet = vec![0; ip.buffer_len()];
+    ip.emit(&mut packet[..], &ChecksumCapabilities::default());
+    let mut tcp = TcpPacket::new_unchecked(&mut packet[ip.header_len()..]);
+    tcp.set_src_port(from.port());
+    tcp.set_dst_port(to.port());
+    tcp.set_seq_number(TcpSeqNumber(sequence.cast_signed()));
+    tcp.set_header_len(TCP_HEADER);
+    tcp.set_syn(syn);
+    tcp.set_rst(!syn);
+    tcp.set_window_len(u16::MAX);
+    tcp.fill_checksum(&ip.src_addr(), &ip.dst_addr());
+    Ok(packet)
+}
+
+/// The source, the destination, and the kind of a reply.
+fn parse(packet: &[u8]) -> Option<(SocketAddr, SocketAddr, Reply)> {
+    let (from, to, payload): (IpAddr, IpAddr, _) = if packet.first()? >> 4 == 4 {
+        let ip = Ipv4Packet::new_checked(packet).ok()?;
+        (ip.src_addr().into(), ip.dst_addr().into(), ip.payload())
+    } else {
+        let ip = Ipv6Packet::new_checked(packet).ok()?;
+        (ip.src_addr().into(), ip.dst_addr().into(), ip.payload())
+    };
+    let tcp = TcpPacket::new_checked(payload).ok().filter(|it| it.syn() || it.rst())?;
+    let reply = if tcp.rst() { Reply::Reset } else { Reply::Accepted };
+    Some(((from, tcp.src_port()).into(), (to, tcp.dst_port()).into(), reply))
+}

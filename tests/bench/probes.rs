@@ -1,0 +1,89 @@
+//! What probes and the passive check cost with 1,000 services and a connection table that exceeds the sample.
+//!
+//! ```text
+//! LVSMESH_PROGRAMS=target/release target/debug/probes    # as root, with IPVS
+//! ```
+
+#![expect(clippy::print_stdout, reason = "a benchmark reports")]
+
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::time::Duration;
+
+use lvsmesh_tests::document::{FLEET, LVS_1, LVS_2, RS_1, VIP};
+use lvsmesh_tests::fleet::{Options, machines};
+use lvsmesh_tests::process::cpu_time;
+use lvsmesh_tests::{Fleet, Lab};
+
+const SPAN: Duration = Duration::from_secs(40);
+
+fn main() {
+    Lab::require_ipvs();
+    let fleet = Fleet::start_on(
+        machines().with_management(),
+        &Options { pure: true, two: true, ..Options::default() },
+    );
+    fleet.lab.on(RS_1.0, &format!("sysctl -q net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2; ip address add {VIP} dev lo
+             nft 'table ip t {{ chain c {{ type nat hook prerouting priority 0; meta l4proto tcp dnat to :80; }}; }}'"));
+    let listener =
+        fleet.lab.node(RS_1.0).namespace.inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, 80)));
+    std::thread::spawn(move || listener.expect("the port is free").incoming().for_each(drop));
+    println!(
+        "| checks | holder's CPU | standby's CPU | packets/s to the real server |\n|---|---|---|---|"
+    );
+    for enabled in [false, true] {
+        let _applied =
+            fleet.ctl.apply(&document(enabled), &["--yes", "--timeout", "120s"]).succeeded();
+        fleet.converged();
+        let _moved = fleet.ctl.run(&["failover", "--to", LVS_1.0]).succeeded();
+        std::thread::sleep(Duration::from_secs(15));
+        let connect = |port: u16| drop(TcpStream::connect((VIP, port)).expect("the service works"));
+        fleet.client().namespace.inside(|| (1000..2000).cycle().take(5000).for_each(connect));
+        let before = read(&fleet);
+        std::thread::sleep(SPAN);
+        let after = read(&fleet);
+        let [holder, standby, packets] =
+            std::array::from_fn(|at| (after[at] - before[at]) / SPAN.as_secs_f64());
+        println!(
+            "| {} | {holder:.2} % | {standby:.2} % | {packets:.0} |",
+            if enabled { "on" } else { "off" }
+        );
+    }
+}
+
+fn document(enabled: bool) -> String {
+    let keys = format!("vip: web, probe: {enabled}, passive_check: {enabled}");
+    let entries = (1000..2000).map(|port: u16| {
+        (
+            format!(
+                "- {{ name: p{port}, real_servers: [{{ address: {}, port: {port} }}] }}\n",
+                RS_1.1
+            ),
+            format!("- {{ name: s{port}, port: {port}, pool: p{port}, {keys} }}\n"),
+        )
+    });
+    let (pools, services): (String, String) = entries.unzip();
+    let group =
+        format!("{{ name: web, addresses: [{VIP}], interface: eth0, vrrp: {{ vrid: 51 }} }}");
+    format!("fleet: {{ name: {FLEET} }}\nvips: [{group}]\npools:\n{pools}services:\n{services}")
+}
+
+/// Both directors' CPU time in hundredths of a second, and the packets that the real server has received.
+fn read(fleet: &Fleet) -> [f64; 3] {
+    let cpu = |name: &str| {
+        fleet
+            .lab
+            .node(name)
+            .namespace
+            .processes()
+            .into_iter()
+            .map(cpu_time)
+            .sum::<Duration>()
+            .as_secs_f64()
+            * 100.0
+    };
+    let packets =
+        fleet.lab.node(RS_1.0).namespace.inside(lvsmesh_kernel::interface::received_packets);
+    let packets =
+        u32::try_from(packets.expect("/proc is readable")["eth0"]).expect("the run is short");
+    [cpu(LVS_1.0), cpu(LVS_2.0), packets.into()]
+}

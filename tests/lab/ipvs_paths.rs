@@ -1,0 +1,156 @@
+//! The verdict and `lvsctl probe` against what clients get, with the classic LVS mistakes and without them.
+
+mod scene;
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use lvsmesh_tests::document::{LVS_1, LVS_2, RS_1};
+use lvsmesh_tests::{eventually, pace};
+use scene::{Case, Scene};
+
+const MINUTE: Duration = Duration::from_secs(60);
+const TUNNEL: &str = "forwarding: tunnel";
+const NAT: &str = "forwarding: nat";
+
+/// The scripts use the functions of [`scene`]. Parts of a name choose the machines, as [`Case`] describes.
+#[rustfmt::skip]
+const MISTAKES: [(Case, &str, &str); 18] = [
+    (Case("no-vip", "", ""), "real-server", "vip"),
+    (Case("no-vip-v6", "", ""), "real-server", "vip"),
+    (Case("firewall", "", "vip; drop input ip daddr $VIP"), "real-server", "allow"),
+    (Case("firewall-mark", "", "vip; drop input ip daddr $VIP"), "real-server", "allow"),
+    (Case("rp-filter", "", "vip; filter 1; ip link add m0 up type dummy; ip route add $CLIENT dev m0"),
+        "real-server", "ip link del m0"),
+    (Case("far", "", "vip"), "real-server", "lvs-1: ip route add $SERVER dev eth0"),
+    (Case("bound", "", "vip"), "real-server", ""),
+    (Case("bound-agent", "", ""), "real-server", ""),
+    (Case("subnet-only", "", "vip; drop input ip saddr $CLIENT"), "real-server", "allow"),
+    (Case("input", "", "vip\nlvs-1: drop input ip daddr $VIP tcp dport $PORT"), "director", "lvs-1: allow"),
+    (Case("tunnel-filter", TUNNEL, "tunnel; filter 1"), "real-server", "filter 0"),
+    (Case("tunnel-far", TUNNEL, "tunnel\nrouter: drop forward ip saddr $VIP tcp sport $PORT"),
+        "reply", "router: allow"),
+    (Case("tunnel-missing", TUNNEL, "vip"), "real-server", "tunnel"),
+    // Handshakes complete, so only `doctor` finds these.
+    (Case("mtu", TUNNEL, "tunnel"), "", ""),
+    (Case("mtu-far", TUNNEL, "tunnel"), "", ""),
+    (Case("nat", NAT, ""), "reply", "gateway"),
+    (Case("nat-far", NAT, ""), "reply", "gateway"),
+    (Case("nat-neighbor", NAT, "gateway"), "reply", "ip route add 192.168.3.10 via $VIP"),
+];
+
+#[test]
+fn classic_mistakes_are_reported_with_their_hop_until_they_are_repaired() {
+    let scene = Scene::start(&MISTAKES.map(|(case, ..)| case));
+    let broken: BTreeSet<String> = MISTAKES
+        .iter()
+        .filter(|(_, hop, _)| !hop.is_empty())
+        .map(|(case, ..)| case.0.to_owned())
+        .collect();
+    let began = Instant::now();
+    while scene.not_serving() != broken {
+        assert_eq!(scene.failing_clients(), broken);
+        assert!(began.elapsed() < MINUTE, "{}", scene.lvsctl("status").out);
+    }
+    pace::note(&format!(
+        "all reported after {:?}\n{}",
+        began.elapsed(),
+        scene.lvsctl("probe no-vip").out
+    ));
+    assert_eq!(scene.lvsctl("status").code, 3);
+    for (Case(name, ..), hop, _) in MISTAKES {
+        assert_eq!(scene.failing_clients(), broken);
+        let run = scene.lvsctl(&format!("probe {name} -o json"));
+        let expected = if hop.is_empty() { 0 } else { 3 };
+        assert!(
+            run.code == expected && run.out.contains(&format!(r#""failed_hop": "{hop}""#)),
+            "{name}: {run:?}"
+        );
+    }
+    let (explain, doctor) = (scene.lvsctl("explain no-vip").out, scene.lvsctl("doctor lvs-1").out);
+    pace::note(&(explain.clone() + &doctor));
+    assert!(
+        explain.contains("unknown: via lvs-1")
+            && explain.contains("ip address add 192.168.3.100 dev lo")
+    );
+    assert!(doctor.contains("is behind the gateway") && doctor.contains("advmss 1440"));
+    assert!(
+        scene.fleet.metrics(LVS_1.0).contains(r#"lvsmesh_service_path_failing{service="input"} 1"#)
+    );
+    let status = scene.fleet.ctl.status().unwrap();
+    assert!(
+        status.services.iter().all(|it| it.ready == 1) && status.vips[0].holder == LVS_1.0,
+        "nothing acts on it"
+    );
+
+    let recovers_except = |left: &[&str]| {
+        let began = Instant::now();
+        while scene.failing_clients().iter().ne(left) || scene.not_serving().iter().ne(left) {
+            assert!(
+                began.elapsed() < MINUTE,
+                "{:?}\n{}",
+                scene.failing_clients(),
+                scene.lvsctl("status").out
+            );
+        }
+    };
+    let (director, others): (Vec<_>, Vec<_>) =
+        MISTAKES.into_iter().partition(|(_, hop, _)| *hop == "director");
+    others.iter().for_each(|(case, _, repair)| scene.repair(*case, repair));
+    recovers_except(&["input"]);
+    let (status, wait) =
+        (scene.lvsctl("status"), scene.lvsctl("service set nat scheduler=rr --yes --wait ready"));
+    assert!(status.code == 0 && status.out.contains("probes fail"), "{status:?}");
+    assert!(wait.code == 0 && wait.err.contains("warning: service input"), "{wait:?}");
+    director.iter().for_each(|(case, _, repair)| scene.repair(*case, repair));
+    recovers_except(&[]);
+    eventually("each fault has its two events", Duration::from_secs(10), || {
+        let events = scene.lvsctl("events -n 0 -o json").out;
+        (["path-failed", "path-recovered"].map(|kind| events.matches(kind).count()) == [16; 2])
+            .then_some(())
+    });
+}
+
+#[test]
+fn healthy_services_raise_no_alarm_through_failovers_and_drains() {
+    let scene = Scene::start(&[
+        Case("dr", "", "vip"),
+        Case("dr-v6", "", "vip"),
+        Case("dr-mark", "", "vip"),
+        Case("dr-director", "", ""),
+        Case("nat", NAT, "gateway"),
+        Case("tunnel", TUNNEL, "tunnel"),
+        Case("persistent", "persistence: 10m", "vip"),
+        Case("guarded", "", "vip; drop input ip daddr $VIP ip saddr != $CLIENT"),
+        Case(
+            "fenced",
+            "",
+            "vip\nlvs-1: drop input ip daddr $VIP tcp dport $PORT ip saddr != $CLIENT",
+        ),
+        Case("idle-agent", "persistence: 10m", ""),
+        Case("idle-mark-agent", "persistence: 10m", ""),
+        Case("idle-unprobed", "probe: false", ""),
+    ]);
+    for next in [LVS_2.0, LVS_1.0] {
+        pace::throughout("all are served", Duration::from_secs(40), || {
+            let bad = [scene.failing_clients(), scene.not_serving()];
+            bad.iter()
+                .any(|it| !it.is_empty())
+                .then(|| format!("{bad:?}\n{}", scene.lvsctl("status").out))
+        });
+        for name in ["guarded", "fenced", "idle-agent", "dr-director"] {
+            scene.failing_clients();
+            let table = scene.lvsctl(&format!("probe {name}")).succeeded();
+            assert!(!table.contains("unknown"), "{table}");
+        }
+        // Only probes have templates there.
+        let _drained = scene.lvsctl(&format!("drain {} --wait --deadline 20s", RS_1.0)).succeeded();
+        let _undrained = scene.lvsctl(&format!("undrain {}", RS_1.0)).succeeded();
+        let _moved = scene.lvsctl(&format!("failover --to {next}")).succeeded();
+        eventually("clients are served", MINUTE, || {
+            scene.failing_clients().is_empty().then_some(())
+        });
+    }
+    let events = scene.lvsctl("events -n 0 -o json").succeeded();
+    assert!(!events.contains("path-failed"), "{events}");
+}
