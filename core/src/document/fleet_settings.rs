@@ -3,24 +3,26 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::grammar::{
-    At, Difference, Faults, Findings, Map, Object, Value, Words, duration, object, span, string,
-    values,
-};
+use super::grammar::{At, Difference, Faults, Findings, Map, Value, Words, duration, span, values};
 use super::{ipvs, notifications, service_registration};
+use crate::document::grammar::scalars::enum_fields;
+use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
 use crate::model::{Failback, Fleet, Ipvs, NoQuorum, Notifications, text};
 
-#[rustfmt::skip]
-pub(crate) const FLEET: Object = Object { name: "Fleet", planned: &[], keys: &[
-    Key::new("name", Kind::Name, "The name given to `lvs-agent init`").required(),
-    Key::new("no_quorum", Kind::Word(&NO_QUORUM), "What happens to the VIPs when quorum is lost").default("`strict`"),
-    Key::new("failback", Kind::Word(&FAILBACK), "Whether the VIPs move back to a preferred director").default("`never`"),
-    Key::new("ipvs", Kind::Map(&ipvs::IPVS), "IPVS settings for all directors"),
-    Key::new("failback_delay", Kind::Duration(&FAILBACK_DELAY), "With `failback: delayed`: how long the preferred director must stay eligible before the VIPs move back").default("`60s`"),
-    Key::new("notifications", Kind::Map(&notifications::NOTIFICATIONS), "Mail and webhook notifications of events"),
-    Key::new("publish", Kind::List(&Kind::Map(&service_registration::PUBLICATION)), "Up to 16 registries in which services are published"),
-] };
+settings! {
+    FLEET, SETTINGS: Fleet { failback, ipvs, notifications, publish }
+    Key::new("name", Kind::Name, "The name given to `lvs-agent init`").required() => name;
+    Key::new("no_quorum", Kind::Word(&NO_QUORUM), "What happens to the VIPs when quorum is lost").default("`strict`")
+        => no_quorum;
+    Key::new("failback", Kind::Word(&FAILBACK), "Whether the VIPs move back to a preferred director").default("`never`");
+    Key::new("ipvs", Kind::Map(&ipvs::IPVS), "IPVS settings for all directors");
+    Key::new("failback_delay", Kind::Duration(&FAILBACK_DELAY), "With `failback: delayed`: how long the preferred director must stay eligible before the VIPs move back").default("`60s`");
+    Key::new("notifications", Kind::Map(&notifications::NOTIFICATIONS), "Mail and webhook notifications of events");
+    Key::new("publish", Kind::List(&Kind::Map(&service_registration::PUBLICATION)), "Up to 16 registries in which services are published");
+}
+
+enum_fields!(NoQuorum: NO_QUORUM);
 
 pub(crate) const NO_QUORUM: Words<NoQuorum> =
     Words { noun: "no-quorum policy", all: &NoQuorum::ALL, name: NoQuorum::name, planned: &[] };
@@ -38,13 +40,13 @@ pub const FAILBACK_DELAY: RangeInclusive<Duration> =
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Fleet {
     let mut map = Map::open(at, &FLEET, faults);
+    let bound = SETTINGS.read(&mut map);
     Fleet {
-        name: map.required("name", string).unwrap_or_default(),
-        no_quorum: map.word("no_quorum", &NO_QUORUM).unwrap_or_default(),
         failback: failback(&mut map),
         ipvs: map.optional("ipvs", ipvs::read).unwrap_or_default(),
         notifications: map.optional("notifications", notifications::read).unwrap_or_default(),
         publish: map.list("publish", service_registration::read),
+        ..bound
     }
 }
 
@@ -67,11 +69,9 @@ fn failback(map: &mut Map<'_, '_>) -> Failback {
 }
 
 pub(super) fn write(fleet: &Fleet) -> Value {
-    object(
-        &FLEET,
+    SETTINGS.write(
+        fleet,
         [
-            Some(fleet.name.as_str().into()),
-            Some(fleet.no_quorum.name().into()),
             Some(fleet.failback.name().into()),
             (fleet.ipvs != Ipvs::default()).then(|| ipvs::write(&fleet.ipvs)),
             fleet.failback.delay().map(span),
@@ -92,8 +92,7 @@ pub(super) fn rules(fleet: &Fleet, found: &mut Findings) {
 }
 
 pub(super) fn differences(old: &Fleet, new: &Fleet, difference: &mut Difference) {
-    difference.field("name", &old.name, &new.name);
-    difference.field("no_quorum", old.no_quorum.name(), new.no_quorum.name());
+    SETTINGS.differences("", old, new, difference);
     difference.field("failback", old.failback.name(), new.failback.name());
     let delay = |fleet: &Fleet| fleet.failback.delay().map_or_else(String::new, text::duration);
     difference.field("failback_delay", delay(old), delay(new));

@@ -6,6 +6,7 @@ pub(super) mod keys;
 pub(super) mod limits;
 mod object_declarations;
 mod read;
+pub(super) mod scalars;
 pub(super) mod simple_fields;
 mod validation_error;
 mod validation_rules;

@@ -12,46 +12,61 @@ use std::time::Duration;
 use super::discovery::file_path;
 use super::grammar::limits::{INTERVAL, MARK, PORT};
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, Object, Value, Words, boolean, duration, names, network,
-    number, object, span, string, values, word,
+    At, Difference, Faults, Findings, Map, Value, Words, names, network, number, string, values,
+    word,
 };
+use crate::document::grammar::scalars::enum_fields;
+use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
-use crate::model::{By, Check, CheckKind, Through, text};
+use crate::model::{By, Check, CheckKind, Through};
 
-#[rustfmt::skip]
-pub(crate) const CHECK: Object = Object { name: "Check", planned: &[], keys: &[
-    Key::new("kind", Kind::Word(&CHECK_KIND), "Type of health check").required(),
-    Key::new("port", Kind::Number(&PORT), "Port to probe; not for `ping` and `file`").default("the real server's"),
-    Key::new("only", Kind::List(&Kind::Text("`ADDRESS:PORT`")), "The real servers that this check applies to").default("all"),
-    Key::new("through", Kind::Word(&THROUGH), "`vip` sends the probe to the VIP on the real server, like client traffic. Only for connection-based checks; not with `forwarding: nat`").default("`address`"),
-    Key::new("by", Kind::Word(&BY), "Where the check runs; not for `ping`").default("`director`"),
-    Key::new("source", Kind::Text("network or address"), "Network that selects the probes' source address from `addresses` in the director's `agent.toml`; not for `command`, `file` and `ping`").default("as routed"),
-    Key::new("fwmark", Kind::Number(&MARK), "Firewall mark of the probes; not for `command`, `file` and `ping`"),
-    Key::new("interval", Kind::Duration(&INTERVAL), "Time between probes; keepalived's `delay_loop`").default("`6s`"),
-    Key::new("timeout", Kind::Duration(&TIMEOUT), "Timeout of a probe").default("`3s`"),
+settings! {
+    CHECK, SETTINGS: Check { kind = CheckKind::Tcp, only, source, page, command, file, lookup, exchange }
+    Key::new("kind", Kind::Word(&CHECK_KIND), "Type of health check").required();
+    Key::new("port", Kind::Number(&PORT), "Port to probe; not for `ping` and `file`").default("the real server's")
+        => port;
+    Key::new("only", Kind::List(&Kind::Text("`ADDRESS:PORT`")), "The real servers that this check applies to").default("all");
+    Key::new("through", Kind::Word(&THROUGH), "`vip` sends the probe to the VIP on the real server, like client traffic. Only for connection-based checks; not with `forwarding: nat`").default("`address`")
+        => through.since(3);
+    Key::new("by", Kind::Word(&BY), "Where the check runs; not for `ping`").default("`director`") => by.since(3);
+    Key::new("source", Kind::Text("network or address"), "Network that selects the probes' source address from `addresses` in the director's `agent.toml`; not for `command`, `file` and `ping`").default("as routed");
+    Key::new("fwmark", Kind::Number(&MARK), "Firewall mark of the probes; not for `command`, `file` and `ping`")
+        => fwmark.since(3);
+    Key::new("interval", Kind::Duration(&INTERVAL), "Time between probes; keepalived's `delay_loop`").default("`6s`")
+        => interval;
+    Key::new("timeout", Kind::Duration(&TIMEOUT), "Timeout of a probe").default("`3s`") => timeout;
     Key::new("retries", Kind::Number(&RETRIES), "Failed retries before a real server is down. `fall: N` means `retries: N-1`").default("`3`")
-        .or(&Key::new("fall", Kind::Number(&FALL), "Consecutive failures before a real server is down; replaces `retries`")),
-    Key::new("delay_before_retry", Kind::Duration(&RETRY_DELAY), "Time between a failed probe and its retry").default("`3s`"),
-    Key::new("rise", Kind::Number(&RISE), "Consecutive successes before a real server is up again").default("`1`"),
-    Key::new("host", Kind::Text("host name or address"), "`tls`, `http`, `https`, `grpc`, `grpcs`: Host header and SNI").default("the real server's address"),
-    Key::new("verify", Kind::Boolean, "`tls`, `https`, `grpcs`: verify the certificate for `host` against the system's CAs").default("`true`"),
-    Key::new("path", Kind::Text("path"), "`http`, `https`: path and query").default("`/`"),
-    Key::new("method", Kind::Word(&http_get::METHOD), "`http`, `https`: request method").default("`get`"),
-    Key::new("http2", Kind::Boolean, "`http`, `https`: require HTTP/2").default("`false`"),
-    Key::new("headers", Kind::List(&Kind::Map(&headers::HEADER)), "`http`, `https`: up to 16 request headers"),
-    Key::new("status", Kind::List(&Kind::Range), "`http`, `https`: healthy status codes. Redirects are not followed").default("200-299"),
-    Key::new("body", Kind::Text("regular expression"), "`http`, `https`: regular expression that must match in the first 1 MiB of the body"),
-    Key::new("digest", Kind::Text("32 hexadecimal digits"), "`http`, `https`: MD5 sum of the body, as from keepalived's `genhash`"),
-    Key::new("command", Kind::Text("name"), "Name of a script in each director's `agent.toml`").default("required with `command`"),
-    Key::new("dynamic", Kind::Boolean, "`command`: the exit status sets the weight. At most one such check per pool; not with `by: both`").default("`false`"),
-    Key::new("file", Kind::Text("absolute path"), "`file`: file to read. The check passes if the file is missing or contains 0").default("required with `file`"),
-    Key::new("name", Kind::Text("DNS name"), "`dns`: name to query. An authoritative server refuses `.`; use one of its zones").default("`.`"),
-    Key::new("record", Kind::Word(&dns::RECORD), "`dns`: record type").default("`soa`"),
-    Key::new("helo", Kind::Text("host name"), "`smtp`: name in `HELO`").default("the director's address"),
-    Key::new("payload", Kind::Text("text, or hex such as `'0x0a1b'`"), "`udp`: datagram to send").default("a line feed"),
-    Key::new("reply", Kind::Text("as `payload`"), "`udp`: expected start of the reply. `X` matches any hex digit, and an empty string any reply"),
-    Key::new("service", Kind::Text("name"), "`grpc`, `grpcs`: service to check").default("the whole server"),
-] };
+        .or(&Key::new("fall", Kind::Number(&FALL), "Consecutive failures before a real server is down; replaces `retries`"))
+        => retries;
+    Key::new("delay_before_retry", Kind::Duration(&RETRY_DELAY), "Time between a failed probe and its retry").default("`3s`")
+        => delay_before_retry;
+    Key::new("rise", Kind::Number(&RISE), "Consecutive successes before a real server is up again").default("`1`")
+        => rise.since(3);
+    Key::new("host", Kind::Text("host name or address"), "`tls`, `http`, `https`, `grpc`, `grpcs`: Host header and SNI").default("the real server's address")
+        => host;
+    Key::new("verify", Kind::Boolean, "`tls`, `https`, `grpcs`: verify the certificate for `host` against the system's CAs").default("`true`")
+        => verify.write_if(|it| it.kind.is_encrypted());
+    Key::new("path", Kind::Text("path"), "`http`, `https`: path and query").default("`/`");
+    Key::new("method", Kind::Word(&http_get::METHOD), "`http`, `https`: request method").default("`get`");
+    Key::new("http2", Kind::Boolean, "`http`, `https`: require HTTP/2").default("`false`");
+    Key::new("headers", Kind::List(&Kind::Map(&headers::HEADER)), "`http`, `https`: up to 16 request headers");
+    Key::new("status", Kind::List(&Kind::Range), "`http`, `https`: healthy status codes. Redirects are not followed").default("200-299");
+    Key::new("body", Kind::Text("regular expression"), "`http`, `https`: regular expression that must match in the first 1 MiB of the body");
+    Key::new("digest", Kind::Text("32 hexadecimal digits"), "`http`, `https`: MD5 sum of the body, as from keepalived's `genhash`");
+    Key::new("command", Kind::Text("name"), "Name of a script in each director's `agent.toml`").default("required with `command`");
+    Key::new("dynamic", Kind::Boolean, "`command`: the exit status sets the weight. At most one such check per pool; not with `by: both`").default("`false`")
+        => dynamic.omit_default();
+    Key::new("file", Kind::Text("absolute path"), "`file`: file to read. The check passes if the file is missing or contains 0").default("required with `file`");
+    Key::new("name", Kind::Text("DNS name"), "`dns`: name to query. An authoritative server refuses `.`; use one of its zones").default("`.`");
+    Key::new("record", Kind::Word(&dns::RECORD), "`dns`: record type").default("`soa`");
+    Key::new("helo", Kind::Text("host name"), "`smtp`: name in `HELO`").default("the director's address") => helo;
+    Key::new("payload", Kind::Text("text, or hex such as `'0x0a1b'`"), "`udp`: datagram to send").default("a line feed");
+    Key::new("reply", Kind::Text("as `payload`"), "`udp`: expected start of the reply. `X` matches any hex digit, and an empty string any reply");
+    Key::new("service", Kind::Text("name"), "`grpc`, `grpcs`: service to check").default("the whole server")
+        => service;
+}
+
+enum_fields!(Through: THROUGH, By: BY);
 
 pub(crate) const CHECK_KIND: Words<CheckKind> =
     Words { noun: "check", all: &CheckKind::ALL, name: CheckKind::name, planned: &[] };
@@ -140,31 +155,17 @@ fn read_keys(at: At<'_>, faults: &mut Faults) -> Check {
         idle(&mut map, kind);
     }
     let default = Check::new(kind);
+    let bound = SETTINGS.read(&mut map);
     Check {
-        port: map.optional("port", number(&PORT)),
         only: map.list("only", endpoint).into_iter().flatten().collect(),
-        through: map.word("through", &THROUGH).unwrap_or_default(),
-        by: map.word("by", &BY).unwrap_or_default(),
         source: map.optional("source", network).flatten(),
-        fwmark: map.optional("fwmark", number(&MARK)),
-        interval: map.optional("interval", duration).unwrap_or(default.interval),
-        timeout: map.optional("timeout", duration).unwrap_or(default.timeout),
-        retries: map.optional("retries", number(&RETRIES)).unwrap_or(default.retries),
-        delay_before_retry: map
-            .optional("delay_before_retry", duration)
-            .unwrap_or(default.delay_before_retry),
-        rise: map.optional("rise", number(&RISE)).unwrap_or(default.rise),
-        host: map.optional("host", string),
-        verify: map.optional("verify", boolean).unwrap_or(default.verify),
         page: default.page.map(|default| http_get::read(&mut map, default)),
         command: (kind == CheckKind::Command).then(|| map.required("command", string)).flatten(),
-        dynamic: map.optional("dynamic", boolean).unwrap_or(default.dynamic),
         file: (kind == CheckKind::File).then(|| map.required("file", string)).flatten(),
         lookup: default.lookup.map(|default| dns::read(&mut map, default)),
-        helo: map.optional("helo", string),
         exchange: default.exchange.map(|default| udp::read(&mut map, default)),
-        service: map.optional("service", string),
         kind,
+        ..bound
     }
 }
 
@@ -193,24 +194,13 @@ fn idle(map: &mut Map<'_, '_>, kind: CheckKind) {
 }
 
 pub(super) fn write(check: &Check) -> Value {
-    let (page, default) = (check.page.as_ref(), Check::new(check.kind));
-    object(
-        &CHECK,
+    let page = check.page.as_ref();
+    SETTINGS.write(
+        check,
         [
             Some(check.kind.name().into()),
-            check.port.map(|port| u32::from(port).into()),
             (!check.only.is_empty()).then(|| values(&check.only, |at| at.to_string().into())),
-            (check.through != default.through).then(|| check.through.name().into()),
-            (check.by != default.by).then(|| check.by.name().into()),
             check.source.map(|network| network.to_string().into()),
-            check.fwmark.map(Into::into),
-            Some(span(check.interval)),
-            Some(span(check.timeout)),
-            Some(check.retries.into()),
-            Some(span(check.delay_before_retry)),
-            (check.rise != default.rise).then(|| check.rise.into()),
-            check.host.as_deref().map(Into::into),
-            check.kind.is_encrypted().then_some(Value::Bool(check.verify)),
             page.map(|page| page.path.as_str().into()),
             page.map(|page| page.method.name().into()),
             page.filter(|page| page.http2).map(|_| Value::Bool(true)),
@@ -219,22 +209,16 @@ pub(super) fn write(check: &Check) -> Value {
             page.and_then(|page| page.body.as_deref()).map(Into::into),
             page.and_then(|page| page.digest.as_deref()).map(Into::into),
             check.command.as_deref().map(Into::into),
-            check.dynamic.then_some(Value::Bool(true)),
             check.file.as_deref().map(Into::into),
             check.lookup.as_ref().map(|lookup| lookup.name.as_str().into()),
             check.lookup.as_ref().map(|lookup| lookup.record.name().into()),
-            check.helo.as_deref().map(Into::into),
             check.exchange.as_ref().map(|exchange| exchange.payload.as_str().into()),
             check.exchange.as_ref().and_then(|exchange| exchange.reply.as_deref()).map(Into::into),
-            check.service.as_deref().map(Into::into),
         ],
     )
 }
 
 pub(super) fn rules(path: &str, check: &Check, found: &mut Findings) {
-    if let Some(port) = check.port {
-        found.within(&format!("{path}.port"), port.into(), &PORT);
-    }
     if check.through == Through::Vip && check.by == By::Agent {
         found
             .add(
@@ -254,15 +238,7 @@ pub(super) fn rules(path: &str, check: &Check, found: &mut Findings) {
                 .hint("remove it");
         }
     }
-    if let Some(mark) = check.fwmark {
-        found.within(&format!("{path}.fwmark"), mark.into(), &MARK);
-    }
-    found.span(&format!("{path}.interval"), check.interval, &INTERVAL);
-    found.span(&format!("{path}.timeout"), check.timeout, &TIMEOUT);
-    found.within(&format!("{path}.retries"), check.retries.into(), &RETRIES);
-    let delay = format!("{path}.delay_before_retry");
-    found.span(&delay, check.delay_before_retry, &RETRY_DELAY);
-    found.within(&format!("{path}.rise"), check.rise.into(), &RISE);
+    SETTINGS.validate(path, check, found);
     if let Some(host) = &check.host {
         host_name(
             &format!("{path}.host"),
@@ -325,35 +301,16 @@ fn host_name(path: &str, host: &str, hint: &str, found: &mut Findings) {
 
 pub(super) fn differences(old: &Check, new: &Check, difference: &mut Difference) {
     difference.field("check.kind", old.kind.name(), new.kind.name());
-    let port = |check: &Check| check.port.map(|port| port.to_string()).unwrap_or_default();
-    difference.field("check.port", port(old), port(new));
     difference.field("check.only", names(&old.only), names(&new.only));
-    difference.field("check.through", old.through.name(), new.through.name());
-    difference.field("check.by", old.by.name(), new.by.name());
     let network = |check: &Check| check.source.map(|it| it.to_string()).unwrap_or_default();
     difference.field("check.source", network(old), network(new));
-    difference.field("check.fwmark", old.fwmark.unwrap_or(0), new.fwmark.unwrap_or(0));
-    for (name, old, new) in [
-        ("check.interval", old.interval, new.interval),
-        ("check.timeout", old.timeout, new.timeout),
-        ("check.delay_before_retry", old.delay_before_retry, new.delay_before_retry),
-    ] {
-        difference.field(name, text::duration(old), text::duration(new));
-    }
-    difference.field("check.retries", old.retries, new.retries);
-    difference.field("check.rise", old.rise, new.rise);
-    for (name, old, new) in [
-        ("check.host", &old.host, &new.host),
-        ("check.command", &old.command, &new.command),
-        ("check.file", &old.file, &new.file),
-        ("check.helo", &old.helo, &new.helo),
-        ("check.service", &old.service, &new.service),
-    ] {
+    SETTINGS.differences("check.", old, new, difference);
+    for (name, old, new) in
+        [("check.command", &old.command, &new.command), ("check.file", &old.file, &new.file)]
+    {
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
         difference.field(name, text(old), text(new));
     }
-    difference.field("check.verify", old.verify, new.verify);
-    difference.field("check.dynamic", old.dynamic, new.dynamic);
     let page = |check: &Check| check.page.clone().unwrap_or_default();
     http_get::differences(&page(old), &page(new), difference);
     headers::differences(&page(old), &page(new), difference);

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use super::grammar::limits::PORT;
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, Object, Value, Words, address, duration, integer,
-    interface, number, object, outside, span, string, suggest, values, whole,
+    At, Difference, Faults, Findings, Map, Object, Value, Words, address, integer, interface,
+    object, outside, string, suggest, values, whole,
 };
+use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
 use crate::model::ipvs::{SETTINGS, setting_named};
 use crate::model::{Connections, Ipvs, Sync, SysctlProfile, Sysctls, Timeouts, text};
@@ -21,24 +22,25 @@ pub(crate) const IPVS: Object = Object { name: "Ipvs", planned: &[], keys: &[
     Key::new("connections", Kind::Word(&CONNECTIONS), "Whether established connections survive a failover").default("`drop`"),
 ] };
 
-/// `fleet.ipvs.timeouts`.
-#[rustfmt::skip]
-pub(crate) const TIMEOUTS: Object = Object { name: "IpvsTimeouts", planned: &[], keys: &[
-    Key::new("tcp", Kind::Duration(&IPVS_TIMEOUT), "Idle TCP connections").default("the kernel's, 900s"),
-    Key::new("tcp_fin", Kind::Duration(&IPVS_TIMEOUT), "Timeout of TCP connections after a FIN").default("the kernel's, 120s"),
-    Key::new("udp", Kind::Duration(&IPVS_TIMEOUT), "UDP flows").default("the kernel's, 300s"),
-] };
+settings! {
+    TIMEOUTS = "IpvsTimeouts", TIMEOUT_SETTINGS: Timeouts {}
+    Key::new("tcp", Kind::Duration(&IPVS_TIMEOUT), "Idle TCP connections").default("the kernel's, 900s") => tcp;
+    Key::new("tcp_fin", Kind::Duration(&IPVS_TIMEOUT), "Timeout of TCP connections after a FIN").default("the kernel's, 120s")
+        => tcp_fin;
+    Key::new("udp", Kind::Duration(&IPVS_TIMEOUT), "UDP flows").default("the kernel's, 300s") => udp;
+}
 
-/// `fleet.ipvs.sync`.
-#[rustfmt::skip]
-pub(crate) const SYNC: Object = Object { name: "IpvsSync", planned: &[], keys: &[
-    Key::new("interface", Kind::Text("1 to 15 bytes"), "Interface of the sync daemon").required(),
-    Key::new("id", Kind::Number(&SYNC_ID), "Sync ID, which separates fleets on the same network segment. A receiver with ID 0 accepts any sender").default("`0`"),
-    Key::new("group", Kind::Text("multicast address"), "Destination address").default("`224.0.0.81`"),
-    Key::new("port", Kind::Number(&PORT), "UDP port").default("`8848`"),
-    Key::new("ttl", Kind::Number(&SYNC_TTL), "Multicast TTL").default("`1`"),
-    Key::new("maxlen", Kind::Number(&SYNC_MAXLEN), "Maximum message size in bytes").default("as the MTU allows"),
-] };
+settings! {
+    SYNC = "IpvsSync", SYNC_SETTINGS: Sync { group = Sync::GROUP }
+    Key::new("interface", Kind::Text("1 to 15 bytes"), "Interface of the sync daemon").required() => interface;
+    Key::new("id", Kind::Number(&SYNC_ID), "Sync ID, which separates fleets on the same network segment. A receiver with ID 0 accepts any sender").default("`0`")
+        => id;
+    Key::new("group", Kind::Text("multicast address"), "Destination address").default("`224.0.0.81`");
+    Key::new("port", Kind::Number(&PORT), "UDP port").default("`8848`") => port;
+    Key::new("ttl", Kind::Number(&SYNC_TTL), "Multicast TTL").default("`1`") => ttl;
+    Key::new("maxlen", Kind::Number(&SYNC_MAXLEN), "Maximum message size in bytes").default("as the MTU allows")
+        => maxlen;
+}
 
 /// `fleet.ipvs.sysctls`.
 #[rustfmt::skip]
@@ -93,23 +95,13 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Ipvs {
 
 fn timeouts(at: At<'_>, faults: &mut Faults) -> Timeouts {
     let mut map = Map::open(at, &TIMEOUTS, faults);
-    Timeouts {
-        tcp: map.optional("tcp", duration),
-        tcp_fin: map.optional("tcp_fin", duration),
-        udp: map.optional("udp", duration),
-    }
+    TIMEOUT_SETTINGS.read(&mut map)
 }
 
 fn sync(at: At<'_>, faults: &mut Faults) -> Sync {
     let mut map = Map::open(at, &SYNC, faults);
-    Sync {
-        interface: map.required("interface", string).unwrap_or_default(),
-        id: map.optional("id", number(&SYNC_ID)).unwrap_or_default(),
-        group: map.optional("group", address).unwrap_or(Sync::GROUP),
-        port: map.optional("port", number(&PORT)).unwrap_or(Sync::PORT),
-        ttl: map.optional("ttl", number(&SYNC_TTL)).unwrap_or(1),
-        maxlen: map.optional("maxlen", number(&SYNC_MAXLEN)),
-    }
+    let bound = SYNC_SETTINGS.read(&mut map);
+    Sync { group: map.optional("group", address).unwrap_or(Sync::GROUP), ..bound }
 }
 
 fn sysctls(at: At<'_>, faults: &mut Faults) -> Sysctls {
@@ -147,10 +139,7 @@ pub(super) fn write(ipvs: &Ipvs) -> Value {
     object(
         &IPVS,
         [
-            (*timeouts != Timeouts::default()).then(|| {
-                let spans = [timeouts.tcp, timeouts.tcp_fin, timeouts.udp];
-                object(&TIMEOUTS, spans.map(|timeout| timeout.map(span)))
-            }),
+            (*timeouts != Timeouts::default()).then(|| TIMEOUT_SETTINGS.write(timeouts, [])),
             daemon.as_ref().map(write_sync),
             (*set != Sysctls::default()).then(|| write_sysctls(set)),
             Some(connections.name().into()),
@@ -159,17 +148,7 @@ pub(super) fn write(ipvs: &Ipvs) -> Value {
 }
 
 fn write_sync(sync: &Sync) -> Value {
-    object(
-        &SYNC,
-        [
-            Some(sync.interface.as_str().into()),
-            Some(u32::from(sync.id).into()),
-            Some(sync.group.to_string().into()),
-            Some(u32::from(sync.port).into()),
-            Some(u32::from(sync.ttl).into()),
-            sync.maxlen.map(|maxlen| u32::from(maxlen).into()),
-        ],
-    )
+    SYNC_SETTINGS.write(sync, [Some(sync.group.to_string().into())])
 }
 
 fn write_sysctls(sysctls: &Sysctls) -> Value {
@@ -197,11 +176,7 @@ pub(super) fn rules(ipvs: &Ipvs, found: &mut Findings) {
     if let Some(sync) = &ipvs.sync {
         let path = "fleet.ipvs.sync";
         interface(&format!("{path}.interface"), &sync.interface, found);
-        found.within(&format!("{path}.port"), sync.port.into(), &PORT);
-        found.within(&format!("{path}.ttl"), sync.ttl.into(), &SYNC_TTL);
-        if let Some(maxlen) = sync.maxlen {
-            found.within(&format!("{path}.maxlen"), maxlen.into(), &SYNC_MAXLEN);
-        }
+        SYNC_SETTINGS.validate(path, sync, found);
         if !sync.group.is_multicast() {
             found
                 .add(format!("{path}.group"), format!("{} is not a multicast address", sync.group))
@@ -238,14 +213,7 @@ pub(super) fn rules(ipvs: &Ipvs, found: &mut Findings) {
 }
 
 pub(super) fn differences(old: &Ipvs, new: &Ipvs, difference: &mut Difference) {
-    let span = |span: Option<Duration>| span.map(text::duration).unwrap_or_default();
-    for (name, old, new) in [
-        ("tcp", old.timeouts.tcp, new.timeouts.tcp),
-        ("tcp_fin", old.timeouts.tcp_fin, new.timeouts.tcp_fin),
-        ("udp", old.timeouts.udp, new.timeouts.udp),
-    ] {
-        difference.field(&format!("ipvs.timeouts.{name}"), span(old), span(new));
-    }
+    TIMEOUT_SETTINGS.differences("ipvs.timeouts.", &old.timeouts, &new.timeouts, difference);
     let sync = |ipvs: &Ipvs| {
         let sync = ipvs.sync.as_ref();
         sync.map(|sync| {

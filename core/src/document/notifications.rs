@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use super::discovery::{file_path, page};
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, Object, Value, Words, boolean, duration, list, names,
-    object, span, string, values,
+    At, Difference, Faults, Findings, Map, Object, Value, Words, boolean, list, names, object,
+    string, values,
 };
 use crate::document::grammar::keys;
+use crate::document::grammar::scalars::enum_fields;
+use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
 use crate::document::tls;
-use crate::model::{Mail, MailTls, Notifications, Webhook, WebhookFormat, WebhookUrl, text};
+use crate::model::{Mail, MailTls, Notifications, Webhook, WebhookFormat, WebhookUrl};
 
 #[rustfmt::skip]
 pub(crate) const NOTIFICATIONS: Object = Object { name: "Notifications", planned: &[], keys: &[
@@ -20,19 +22,21 @@ pub(crate) const NOTIFICATIONS: Object = Object { name: "Notifications", planned
     Key::new("webhooks", Kind::List(&Kind::Map(&WEBHOOK)), "Up to 16 webhooks"),
 ] };
 
-/// `fleet.notifications.mail`.
-#[rustfmt::skip]
-pub(crate) const MAIL: Object = Object { name: "Mail", planned: &[], keys: &[
-    Key::new("to", Kind::List(&Kind::Text("mail address")), "1 to 50 recipients").required(),
-    Key::new("from", Kind::Text("mail address"), "Sender").required(),
-    Key::new("server", Kind::Text("`HOST` or `HOST:PORT`"), "SMTP server. The default port is 25, 587 with `starttls`, and 465 with `tls`").required(),
-    Key::new("tls", Kind::Word(&TLS), "Encryption. `starttls` never falls back to plain text").default("`none`"),
-    keys::VERIFY,
-    Key::new("user", Kind::Text("1 to 255 bytes"), "SMTP user name. Requires TLS"),
-    keys::PASSWORD_FILE,
-    Key::new("helo", Kind::Text("host name"), "Name in the EHLO command").default("the machine's"),
-    Key::new("timeout", Kind::Duration(&TIMEOUT), "Timeout of one delivery").default("`30s`"),
-] };
+settings! {
+    MAIL, SETTINGS: Mail { to, server, port }
+    Key::new("to", Kind::List(&Kind::Text("mail address")), "1 to 50 recipients").required();
+    Key::new("from", Kind::Text("mail address"), "Sender").required() => from;
+    Key::new("server", Kind::Text("`HOST` or `HOST:PORT`"), "SMTP server. The default port is 25, 587 with `starttls`, and 465 with `tls`").required();
+    Key::new("tls", Kind::Word(&TLS), "Encryption. `starttls` never falls back to plain text").default("`none`")
+        => tls;
+    keys::VERIFY => verify.write_if(|it| it.tls != MailTls::None);
+    Key::new("user", Kind::Text("1 to 255 bytes"), "SMTP user name. Requires TLS") => user;
+    keys::PASSWORD_FILE => password_file;
+    Key::new("helo", Kind::Text("host name"), "Name in the EHLO command").default("the machine's") => helo;
+    Key::new("timeout", Kind::Duration(&TIMEOUT), "Timeout of one delivery").default("`30s`") => timeout;
+}
+
+enum_fields!(MailTls: TLS);
 
 /// One of `fleet.notifications.webhooks`.
 #[rustfmt::skip]
@@ -56,8 +60,6 @@ pub(crate) const FORMATS: Words<WebhookFormat> = Words {
     name: WebhookFormat::name,
     planned: &[],
 };
-
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a mail server may take.
 const TIMEOUT: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(300);
@@ -103,20 +105,10 @@ fn read_webhook(at: At<'_>, faults: &mut Faults) -> Webhook {
 fn read_mail(at: At<'_>, faults: &mut Faults) -> Mail {
     let mut map = Map::open(at, &MAIL, faults);
     let to = map.required("to", |at, faults| list(at, faults, string)).unwrap_or_default();
-    let from = map.required("from", string).unwrap_or_default();
+    let bound = SETTINGS.read(&mut map);
     let (server, port) = map.required("server", read_server).flatten().unwrap_or_default();
-    Mail {
-        to,
-        from,
-        server,
-        port,
-        tls: map.word("tls", &TLS).unwrap_or_default(),
-        verify: map.optional("verify", boolean).unwrap_or(true),
-        user: map.optional("user", string),
-        password_file: map.optional("password_file", string),
-        helo: map.optional("helo", string),
-        timeout: map.optional("timeout", duration).unwrap_or(DEFAULT_TIMEOUT),
-    }
+
+    Mail { to, server, port, ..bound }
 }
 
 /// `mail.example.org`, `mail.example.org:587`, `192.0.2.25`, `[2001:db8::25]:25`.
@@ -187,19 +179,9 @@ pub(super) fn write(notifications: &Notifications) -> Value {
 }
 
 fn write_mail(mail: &Mail) -> Value {
-    object(
-        &MAIL,
-        [
-            Some(values(&mail.to, |to| to.as_str().into())),
-            Some(mail.from.as_str().into()),
-            Some(mail.shown_server().into()),
-            Some(mail.tls.name().into()),
-            (mail.tls != MailTls::None).then_some(Value::Bool(mail.verify)),
-            mail.user.as_deref().map(Into::into),
-            mail.password_file.as_deref().map(Into::into),
-            mail.helo.as_deref().map(Into::into),
-            Some(span(mail.timeout)),
-        ],
+    SETTINGS.write(
+        mail,
+        [Some(values(&mail.to, |to| to.as_str().into())), Some(mail.shown_server().into())],
     )
 }
 
@@ -276,7 +258,7 @@ fn mail_rules(path: &str, mail: &Mail, found: &mut Findings) {
     if let Some(helo) = mail.helo.as_ref().filter(|helo| !is_host(helo)) {
         found.add(format!("{path}.helo"), format!("invalid host name {helo:?}"));
     }
-    found.span(&format!("{path}.timeout"), mail.timeout, &TIMEOUT);
+    SETTINGS.validate(path, mail, found);
 }
 
 /// What every mail server takes without quotes: RFC 5321's `Dot-string@Domain`.
@@ -301,19 +283,9 @@ fn address(path: &str, text: &str, found: &mut Findings) {
 pub(super) fn differences(old: &Notifications, new: &Notifications, difference: &mut Difference) {
     match (&old.mail, &new.mail) {
         (Some(old), Some(new)) => {
-            let mut field = |name: &str, old: String, new: String| {
-                difference.field(&format!("notifications.mail.{name}"), old, new);
-            };
-            let optional = |text: &Option<String>| text.clone().unwrap_or_default();
-            field("to", names(&old.to), names(&new.to));
-            field("from", old.from.clone(), new.from.clone());
-            field("server", old.shown_server(), new.shown_server());
-            field("tls", old.tls.name().to_owned(), new.tls.name().to_owned());
-            field("verify", old.verify.to_string(), new.verify.to_string());
-            field("user", optional(&old.user), optional(&new.user));
-            field("password_file", optional(&old.password_file), optional(&new.password_file));
-            field("helo", optional(&old.helo), optional(&new.helo));
-            field("timeout", text::duration(old.timeout), text::duration(new.timeout));
+            difference.field("notifications.mail.to", names(&old.to), names(&new.to));
+            difference.field("notifications.mail.server", old.shown_server(), new.shown_server());
+            SETTINGS.differences("notifications.mail.", old, new, difference);
         }
         (old, new) => {
             let to = |mail: &Option<Mail>| {

@@ -7,11 +7,12 @@ use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use super::grammar::simple_fields::{Field, Setting, Settings, enum_fields, settings};
+use super::grammar::scalars::enum_fields;
+use super::grammar::simple_fields::settings;
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, Object, Value, Words, list, string, unique_names, values,
+    At, Difference, Faults, Findings, Map, Value, Words, list, string, unique_names, values,
 };
-use super::{grammar::word, health_check};
+use super::health_check;
 use crate::document::grammar::{Key, Kind};
 pub use health_check_list::CHECKS;
 pub(super) use health_check_list::name as check_name;
@@ -20,18 +21,18 @@ use super::{discovery, real_server, sorry_pool};
 use crate::model::{Document, Guard, NewServers, OnFailure, Pool, PoolSource, text};
 
 settings! {
-    POOL, SETTINGS: Pool { name, source, guard, checks, sorry }
+    POOL, SETTINGS: Pool { name, source = PoolSource::Listed(Vec::new()), guard, checks, sorry }
     Key::new("name", Kind::Name, "Name of the pool").required();
     Key::new("real_servers", Kind::List(&Kind::Map(&real_server::REAL_SERVER)), "Static real servers. `[]` is an empty pool").default("required, or `discovery`");
     Key::new("discovery", Kind::Map(&discovery::DISCOVERY), "One discovery source");
     Key::new("check", Kind::OneOrList(&Kind::Map(&health_check::CHECK)), "Health checks, all of which must pass: up to 16 for a real server and 1024 for a pool. A real server without one counts as up");
-    Key::new("min_healthy", Kind::Number(&MIN_HEALTHY), "Health checks never reduce the pool below this many real servers").default("`0`") => min_healthy since 2;
+    Key::new("min_healthy", Kind::Number(&MIN_HEALTHY), "Health checks never reduce the pool below this many real servers").default("`0`") => min_healthy;
     Key::new("sorry", Kind::Name, "Fallback pool, used while this pool is below `quorum`");
     Key::new("quorum", Kind::Number(&sorry_pool::QUORUM), "Minimum total weight of healthy real servers for the pool to count as up").default("`1`");
     Key::new("hysteresis", Kind::Integer, "Margin around `quorum`: the pool goes down below `quorum` minus this, and recovers at `quorum` plus this. Must be less than `quorum`").default("`0`");
-    Key::new("on_failure", Kind::Word(&ON_FAILURE), "What happens to a real server that fails its health check. `remove` ends its connections. `drain` keeps them, with weight 0").default("`remove`") => on_failure since 3;
-    Key::new("new_servers", Kind::Word(&NEW_SERVERS), "State of a new real server until its first check result. A real server that is already up in another pool starts as up").default("`up`") => new_servers since 3;
-    Key::new("slow_start", Kind::Duration(&SLOW_START), "A recovered or undrained server reaches its weight in ten steps over this time") => slow_start since 3;
+    Key::new("on_failure", Kind::Word(&ON_FAILURE), "What happens to a real server that fails its health check. `remove` ends its connections. `drain` keeps them, with weight 0").default("`remove`") => on_failure.since(3);
+    Key::new("new_servers", Kind::Word(&NEW_SERVERS), "State of a new real server until its first check result. A real server that is already up in another pool starts as up").default("`up`") => new_servers.since(3);
+    Key::new("slow_start", Kind::Duration(&SLOW_START), "A recovered or undrained server reaches its weight in ten steps over this time") => slow_start.since(3);
 }
 
 pub(crate) const ON_FAILURE: Words<OnFailure> =
@@ -82,9 +83,7 @@ pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Pool {
         }
     }
     let (checks, sorry) = (checks.unwrap_or_default(), sorry_pool::read(&mut map));
-    let mut pool = Pool { source, guard, checks, sorry, ..Pool::new(&name, Vec::new()) };
-    SETTINGS.read(&mut map, &mut pool);
-    pool
+    Pool { name, source, guard, checks, sorry, ..SETTINGS.read(&mut map) }
 }
 
 pub(super) fn write(pool: &Pool) -> Value {
@@ -94,7 +93,7 @@ pub(super) fn write(pool: &Pool) -> Value {
     };
     let [stand_in, quorum, hysteresis] = sorry_pool::write(pool.sorry.as_ref());
     let (name, checks) = (Some(pool.name.as_str().into()), health_check_list::write(&pool.checks));
-    SETTINGS.write(&POOL, pool, [name, listed, found, checks, stand_in, quorum, hysteresis])
+    SETTINGS.write(pool, [name, listed, found, checks, stand_in, quorum, hysteresis])
 }
 
 pub(super) fn rules(document: &Document, found: &mut Findings) {
@@ -133,7 +132,7 @@ pub(super) fn differences(old: &Pool, new: &Pool, difference: &mut Difference) {
     difference.field("discovery.hold_back", held, holds);
     difference.field("discovery.drain", drained, drains);
     health_check_list::differences(&old.checks, &new.checks, difference);
-    SETTINGS.differences(old, new, difference);
+    SETTINGS.differences("", old, new, difference);
     sorry_pool::differences(old, new, difference);
 }
 

@@ -6,20 +6,25 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::grammar::{
-    At, Difference, Fault, Faults, Findings, Key, Kind, Map, Object, Value, Words, duration, names,
-    object, span, string, values,
+    At, Difference, Fault, Faults, Findings, Key, Kind, Map, Value, Words, names, string, values,
 };
+use crate::document::grammar::scalars::enum_fields;
+use crate::document::grammar::simple_fields::settings;
 use crate::model::{
     Document, Forwarding, Member, Pool, PoolSource, RealServer, Routed, Scheduler, SchedulerFlag,
     Service, Unserved, Vip, text, tiers,
 };
 
-#[rustfmt::skip]
-pub(crate) const ROUTED: Object = Object { name: "Routed", planned: &[], keys: &[
-    Key::new("directors", Kind::List(&Kind::Name), "Directors that announce the group. They need not be voters").default("all"),
-    Key::new("unserved", Kind::Word(&UNSERVED), "What happens to a VIP when no real server is serving it. Use `withdraw` if another site also announces the VIP").default("`announce`"),
-    Key::new("warm_up", Kind::Duration(&WARM_UP), "How long a starting director announces only a spare (backup) route, while connection sync catches up").default("30s with `sync`, else 0s"),
-] };
+settings! {
+    ROUTED, SETTINGS: Routed { directors }
+    Key::new("directors", Kind::List(&Kind::Name), "Directors that announce the group. They need not be voters").default("all");
+    Key::new("unserved", Kind::Word(&UNSERVED), "What happens to a VIP when no real server is serving it. Use `withdraw` if another site also announces the VIP").default("`announce`")
+        => unserved;
+    Key::new("warm_up", Kind::Duration(&WARM_UP), "How long a starting director announces only a spare (backup) route, while connection sync catches up").default("30s with `sync`, else 0s")
+        => warm_up;
+}
+
+enum_fields!(Unserved: UNSERVED);
 
 const UNSERVED: Words<Unserved> =
     Words { noun: "policy", all: &Unserved::ALL, name: Unserved::name, planned: &[] };
@@ -45,17 +50,14 @@ pub(super) const REFUSED: [(&str, &str); 10] = [
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Routed {
     let mut map = Map::open(at, &ROUTED, faults);
-    Routed {
-        directors: map.list("directors", string),
-        unserved: map.word("unserved", &UNSERVED).unwrap_or_default(),
-        warm_up: map.optional("warm_up", duration),
-    }
+    let bound = SETTINGS.read(&mut map);
+    Routed { directors: map.list("directors", string), ..bound }
 }
 
 pub(super) fn write(routed: &Routed) -> Value {
-    let Routed { directors, unserved, warm_up } = routed;
+    let Routed { directors, .. } = routed;
     let directors = (!directors.is_empty()).then(|| values(directors, |name| name.as_str().into()));
-    object(&ROUTED, [directors, Some(unserved.name().into()), warm_up.map(span)])
+    SETTINGS.write(routed, [directors])
 }
 
 pub(super) fn differences(old: &Routed, new: &Routed, difference: &mut Difference) {
@@ -68,9 +70,7 @@ pub(super) fn differences(old: &Routed, new: &Routed, difference: &mut Differenc
 }
 
 pub(super) fn group_rules(path: &str, vip: &Vip, found: &mut Findings) {
-    if let Some(warm_up) = vip.routed.warm_up {
-        found.span(&format!("{path}.routed.warm_up"), warm_up, &WARM_UP);
-    }
+    SETTINGS.validate(&format!("{path}.routed"), &vip.routed, found);
     for (index, address) in
         vip.addresses.iter().enumerate().filter(|(_, it)| vip.prefixes.contains_key(it))
     {

@@ -5,33 +5,33 @@ use std::ops::RangeInclusive;
 use ipnet::IpNet;
 
 use super::grammar::limits::MARK;
-use super::grammar::{
-    At, Faults, Findings, Map, Object, Value, address, boolean, interface, network, number, object,
-    string,
-};
+use super::grammar::{At, Faults, Findings, Map, Value, interface, network, number};
+use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
-use crate::model::{MAIN_TABLE, Vip, VipRoute, VipRule};
+use crate::model::{Vip, VipRoute, VipRule};
 
-#[rustfmt::skip]
-pub(crate) const ROUTE: Object = Object { name: "VipRoute", planned: &[], keys: &[
-    Key::new("to", Kind::Text("network"), "Destination. `0.0.0.0/0` or `::/0` is the default route").required(),
-    Key::new("via", Kind::Text("address"), "Gateway"),
-    Key::new("interface", Kind::Text("1 to 15 bytes"), "Outgoing interface").default("the gateway's"),
-    Key::new("source", Kind::Text("address"), "Preferred source address, such as a VIP"),
-    Key::new("metric", Kind::Number(&METRIC), "Route metric").default("the kernel's"),
-    Key::new("table", Kind::Number(&TABLE), "Routing table; 254 is `main`. 7400 to 8399 are reserved").default("`254`"),
-    Key::new("blackhole", Kind::Boolean, "Drop packets to this destination. Cannot be combined with `via` or `interface`").default("`false`"),
-] };
+settings! {
+    ROUTE, ROUTE_SETTINGS: VipRoute { to, metric }
+    Key::new("to", Kind::Text("network"), "Destination. `0.0.0.0/0` or `::/0` is the default route").required();
+    Key::new("via", Kind::Text("address"), "Gateway") => via;
+    Key::new("interface", Kind::Text("1 to 15 bytes"), "Outgoing interface").default("the gateway's") => interface;
+    Key::new("source", Kind::Text("address"), "Preferred source address, such as a VIP") => source;
+    Key::new("metric", Kind::Number(&METRIC), "Route metric").default("the kernel's");
+    Key::new("table", Kind::Number(&TABLE), "Routing table; 254 is `main`. 7400 to 8399 are reserved").default("`254`")
+        => table.omit_default();
+    Key::new("blackhole", Kind::Boolean, "Drop packets to this destination. Cannot be combined with `via` or `interface`").default("`false`")
+        => blackhole.omit_default();
+}
 
-#[rustfmt::skip]
-pub(crate) const RULE: Object = Object { name: "VipRule", planned: &[], keys: &[
-    Key::new("priority", Kind::Number(&PRIORITY), "Rule priority. 7400 is reserved").required(),
-    Key::new("from", Kind::Text("network"), "Source network. A rule with neither `from` nor `to` is for IPv4").default("any"),
-    Key::new("to", Kind::Text("network"), "Destination").default("any"),
-    Key::new("fwmark", Kind::Number(&MARK), "Firewall mark").default("any"),
-    Key::new("interface", Kind::Text("1 to 15 bytes"), "Incoming interface").default("any"),
-    Key::new("table", Kind::Number(&TABLE), "Table to look up. 7400 to 8399 are reserved").required(),
-] };
+settings! {
+    RULE, RULE_SETTINGS: VipRule { from, to }
+    Key::new("priority", Kind::Number(&PRIORITY), "Rule priority. 7400 is reserved").required() => priority;
+    Key::new("from", Kind::Text("network"), "Source network. A rule with neither `from` nor `to` is for IPv4").default("any");
+    Key::new("to", Kind::Text("network"), "Destination").default("any");
+    Key::new("fwmark", Kind::Number(&MARK), "Firewall mark").default("any") => fwmark;
+    Key::new("interface", Kind::Text("1 to 15 bytes"), "Incoming interface").default("any") => interface;
+    Key::new("table", Kind::Number(&TABLE), "Table to look up. 7400 to 8399 are reserved").required() => table;
+}
 
 /// Routes, and rules, of one group.
 const COUNT: RangeInclusive<usize> = 0..=1000;
@@ -48,27 +48,22 @@ const RESERVED: RangeInclusive<u32> = 7400..=8399;
 
 pub(super) fn read_route(at: At<'_>, faults: &mut Faults) -> VipRoute {
     let mut map = Map::open(at, &ROUTE, faults);
+    let bound = ROUTE_SETTINGS.read(&mut map);
     VipRoute {
         to: map.required("to", network).flatten().unwrap_or_default(),
-        via: map.optional("via", address),
-        interface: map.optional("interface", string),
-        source: map.optional("source", address),
         metric: map.optional("metric", number(&METRIC)).unwrap_or_default(),
-        table: map.optional("table", number(&TABLE)).unwrap_or(MAIN_TABLE),
-        blackhole: map.optional("blackhole", boolean).unwrap_or_default(),
+        ..bound
     }
 }
 
 pub(super) fn read_rule(at: At<'_>, faults: &mut Faults) -> VipRule {
     let mut map = Map::open(at, &RULE, faults);
     let to = map.optional("to", network).flatten();
+    let bound = RULE_SETTINGS.read(&mut map);
     VipRule {
-        priority: map.required("priority", number(&PRIORITY)).unwrap_or_default(),
         from: map.optional("from", network).flatten().unwrap_or_else(|| VipRule::any_source(to)),
         to,
-        fwmark: map.optional("fwmark", number(&MARK)),
-        interface: map.optional("interface", string),
-        table: map.required("table", number(&TABLE)).unwrap_or_default(),
+        ..bound
     }
 }
 
@@ -77,32 +72,12 @@ fn text(value: impl ToString) -> Value {
 }
 
 pub(super) fn write_route(route: &VipRoute) -> Value {
-    object(
-        &ROUTE,
-        [
-            Some(text(route.to)),
-            route.via.map(text),
-            route.interface.as_ref().map(text),
-            route.source.map(text),
-            (route.metric > 0).then(|| route.metric.into()),
-            (route.table != MAIN_TABLE).then(|| route.table.into()),
-            route.blackhole.then_some(Value::Bool(true)),
-        ],
-    )
+    ROUTE_SETTINGS
+        .write(route, [Some(text(route.to)), (route.metric > 0).then(|| route.metric.into())])
 }
 
 pub(super) fn write_rule(rule: &VipRule) -> Value {
-    object(
-        &RULE,
-        [
-            Some(rule.priority.into()),
-            Some(text(rule.from)),
-            rule.to.map(text),
-            rule.fwmark.map(Into::into),
-            rule.interface.as_ref().map(text),
-            Some(rule.table.into()),
-        ],
-    )
+    RULE_SETTINGS.write(rule, [Some(text(rule.from)), rule.to.map(text)])
 }
 
 pub(super) fn rules(path: &str, vip: &Vip, found: &mut Findings) {

@@ -8,42 +8,50 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::grammar::limits::{MARK, PORT_OR_ALL};
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, Object, Value, Words, address, boolean, object, span,
-    string, unique_names, values, word,
+    At, Difference, Faults, Findings, Map, Value, Words, address, span, string, unique_names,
+    values, word,
 };
 use super::pool::check_name;
 use super::{discovery, forwarding, grammar};
+use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
 use crate::model::{
     Connections, Document, Encapsulation, Forwarding, Listen, Persistence, Pool, PoolSource,
     Protocol, Scheduler, SchedulerFlag, Service, Through, TunnelChecksum, tiers,
 };
 
-#[rustfmt::skip]
-pub(crate) const SERVICE: Object = Object { name: "Service", planned: &[], keys: &[
-    Key::new("name", Kind::Name, "Name of the service").required(),
-    Key::new("vip", Kind::Name, "Its VIP group").required(),
-    Key::new("addresses", Kind::List(&Kind::Text("address")), "Addresses of the VIP group to listen on. Other services can use the same port on the group's other addresses").default("all"),
-    Key::new("port", Kind::Number(&PORT_OR_ALL), "Port to listen on. 0 matches all ports and requires `persistence`").default("required, or `fwmark`"),
-    Key::new("protocol", Kind::Word(&listen::PROTOCOL), "Protocol").default("`tcp`"),
-    Key::new("fwmark", Kind::Number(&MARK), "Match packets with this firewall mark instead of a port"),
-    Key::new("ports", Kind::List(&Kind::Range), "With `fwmark`: up to 64 ports or ranges that the directors mark. If omitted, your own firewall rules must set the mark"),
-    Key::new("scheduler", Kind::Word(&SCHEDULER), "IPVS scheduler. Defaults to `mh` in a routed VIP group, or if `connections: keep` is set and `sync` is not").default("`wlc`"),
-    Key::new("flags", Kind::List(&Kind::Word(&FLAG)), "Scheduler flags"),
-    Key::new("one_packet", Kind::Boolean, "One-packet scheduling, for UDP and `fwmark`").default("`false`"),
-    Key::new("forwarding", Kind::Word(&forwarding::FORWARDING), "Direct routing, NAT or tunnelling").default("`dr`"),
-    Key::new("tunnel", Kind::Map(&forwarding::TUNNEL), "With `forwarding: tunnel`"),
-    Key::new("gateway", Kind::Name, "With `nat`: the VIP group that real servers route their replies through"),
-    Key::new("persistence", Kind::Duration(&persistence::PERSISTENCE), "How long a client stays on its real server, in whole seconds").default("`0s`"),
-    Key::new("persistence_netmask", Kind::Text("IPv4 netmask"), "With `persistence`: IPv4 clients in the same network under this netmask share a real server").default("`255.255.255.255`"),
-    Key::new("persistence_prefix", Kind::Number(&persistence::PERSISTENCE_PREFIX), "With `persistence`: IPv6 clients with the same prefix of this length share a real server").default("`128`"),
-    Key::new("persistence_engine", Kind::Word(&persistence::ENGINE), "Persist by SIP Call-ID; UDP only"),
-    Key::new("pool", Kind::Name, "Its pool").required(),
+settings! {
+    SERVICE, SETTINGS: Service {
+        name, vip, addresses, listen = Listen::Mark { mark: 0, marking: None }, scheduler, flags, forwarding,
+        persistence
+    }
+    Key::new("name", Kind::Name, "Name of the service").required();
+    Key::new("vip", Kind::Name, "Its VIP group").required();
+    Key::new("addresses", Kind::List(&Kind::Text("address")), "Addresses of the VIP group to listen on. Other services can use the same port on the group's other addresses").default("all");
+    Key::new("port", Kind::Number(&PORT_OR_ALL), "Port to listen on. 0 matches all ports and requires `persistence`").default("required, or `fwmark`");
+    Key::new("protocol", Kind::Word(&listen::PROTOCOL), "Protocol").default("`tcp`");
+    Key::new("fwmark", Kind::Number(&MARK), "Match packets with this firewall mark instead of a port");
+    Key::new("ports", Kind::List(&Kind::Range), "With `fwmark`: up to 64 ports or ranges that the directors mark. If omitted, your own firewall rules must set the mark");
+    Key::new("scheduler", Kind::Word(&SCHEDULER), "IPVS scheduler. Defaults to `mh` in a routed VIP group, or if `connections: keep` is set and `sync` is not").default("`wlc`");
+    Key::new("flags", Kind::List(&Kind::Word(&FLAG)), "Scheduler flags");
+    Key::new("one_packet", Kind::Boolean, "One-packet scheduling, for UDP and `fwmark`").default("`false`")
+        => one_packet.omit_default();
+    Key::new("forwarding", Kind::Word(&forwarding::FORWARDING), "Direct routing, NAT or tunnelling").default("`dr`");
+    Key::new("tunnel", Kind::Map(&forwarding::TUNNEL), "With `forwarding: tunnel`");
+    Key::new("gateway", Kind::Name, "With `nat`: the VIP group that real servers route their replies through")
+        => gateway;
+    Key::new("persistence", Kind::Duration(&persistence::PERSISTENCE), "How long a client stays on its real server, in whole seconds").default("`0s`");
+    Key::new("persistence_netmask", Kind::Text("IPv4 netmask"), "With `persistence`: IPv4 clients in the same network under this netmask share a real server").default("`255.255.255.255`");
+    Key::new("persistence_prefix", Kind::Number(&persistence::PERSISTENCE_PREFIX), "With `persistence`: IPv6 clients with the same prefix of this length share a real server").default("`128`");
+    Key::new("persistence_engine", Kind::Word(&persistence::ENGINE), "Persist by SIP Call-ID; UDP only");
+    Key::new("pool", Kind::Name, "Its pool").required() => pool;
     Key::new("probe", Kind::Boolean, "Another director sends a TCP SYN through IPVS every 15 s. A failure is only \
-        reported").default("`true`"),
+        reported").default("`true`")
+        => probe.since(5);
     Key::new("passive_check", Kind::Boolean, "Reports real servers whose new TCP connections do not complete, or \
-        whose agent finds no listening socket").default("`true`"),
-] };
+        whose agent finds no listening socket").default("`true`")
+        => passive_check.since(5);
+}
 
 pub(crate) const SCHEDULER: Words<Scheduler> =
     Words { noun: "scheduler", all: &Scheduler::ALL, name: Scheduler::name, planned: &[] };
@@ -74,6 +82,7 @@ pub(super) fn read(at: At<'_>, document: &Document, faults: &mut Faults) -> Serv
         None if hash && !named => Scheduler::Mh,
         None => Scheduler::default(),
     };
+    let bound = SETTINGS.read(&mut map);
     let mut service = Service {
         name,
         vip,
@@ -81,13 +90,9 @@ pub(super) fn read(at: At<'_>, document: &Document, faults: &mut Faults) -> Serv
         listen,
         scheduler,
         flags,
-        one_packet: map.optional("one_packet", boolean).unwrap_or_default(),
         forwarding: forwarding::read(&mut map).unwrap_or_default(),
-        gateway: map.optional("gateway", string),
         persistence: persistence::read(&mut map),
-        pool: map.required("pool", string).unwrap_or_default(),
-        probe: map.optional("probe", boolean).unwrap_or(true),
-        passive_check: map.optional("passive_check", boolean).unwrap_or(true),
+        ..bound
     };
     if by_port && (!routed || service.persistence.timeout.is_zero()) {
         service.flags.insert(SchedulerFlag::MhPort);
@@ -110,8 +115,8 @@ pub(super) fn write(service: &Service) -> Value {
     let flags: Vec<_> = service.flags.iter().collect();
     let default = Persistence::default();
     let persistence = &service.persistence;
-    object(
-        &SERVICE,
+    SETTINGS.write(
+        service,
         [
             Some(service.name.as_str().into()),
             Some(service.vip.as_str().into()),
@@ -122,18 +127,13 @@ pub(super) fn write(service: &Service) -> Value {
             ports,
             Some(service.scheduler.name().into()),
             (!flags.is_empty()).then(|| values(&flags, |flag| flag.name().into())),
-            service.one_packet.then_some(Value::Bool(true)),
             Some(service.forwarding.name().into()),
             forwarding::write_tunnel(service.forwarding),
-            service.gateway.as_deref().map(Value::from),
             Some(span(persistence.timeout)),
             (persistence.netmask != default.netmask)
                 .then(|| persistence.netmask.to_string().into()),
             (persistence.prefix != default.prefix).then(|| u32::from(persistence.prefix).into()),
             persistence.engine.map(|engine| engine.name().into()),
-            Some(service.pool.as_str().into()),
-            (!service.probe).then_some(Value::Bool(false)),
-            (!service.passive_check).then_some(Value::Bool(false)),
         ],
     )
 }
@@ -377,16 +377,11 @@ pub(super) fn differences(old: &Service, new: &Service, difference: &mut Differe
         service.flags.iter().map(|flag| flag.name()).collect::<Vec<_>>().join(",")
     };
     difference.field("flags", flags(old), flags(new));
-    difference.field("one_packet", old.one_packet, new.one_packet);
-    difference.field("probe", old.probe, new.probe);
-    difference.field("passive_check", old.passive_check, new.passive_check);
     difference.field(
         "forwarding",
         forwarding::told(old.forwarding),
         forwarding::told(new.forwarding),
     );
-    let gateway = |service: &Service| service.gateway.clone().unwrap_or_default();
-    difference.field("gateway", gateway(old), gateway(new));
     persistence::differences(&old.persistence, &new.persistence, difference);
-    difference.field("pool", &old.pool, &new.pool);
+    SETTINGS.differences("", old, new, difference);
 }

@@ -9,12 +9,12 @@ use ipnet::IpNet;
 
 use super::grammar::{
     At, Difference, Faults, Findings, Map, Object, Value, Words, address, addresses, boolean,
-    duration, interface, is_link_local, list, names, number, object, span, string, unique_names,
-    values,
+    interface, is_link_local, list, names, object, string, unique_names, values,
 };
 use super::{routed_vips, routes_and_rules, vrrp};
+use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
-use crate::model::{Attach, Document, Garp, NoQuorum, Routed, Vip, Vrrp, text};
+use crate::model::{Attach, Document, Garp, NoQuorum, Routed, Vip, Vrrp};
 
 #[rustfmt::skip]
 pub(crate) const VIP: Object = Object { name: "Vip", planned: &[], keys: &[
@@ -35,13 +35,15 @@ pub(crate) const VIP: Object = Object { name: "Vip", planned: &[], keys: &[
         off if the network answers every request. That needs `no_quorum: strict` or `sticky`").default("`true`"),
 ] };
 
-/// `garp` of a VIP group.
-#[rustfmt::skip]
-pub(crate) const GARP: Object = Object { name: "Garp", planned: &[], keys: &[
-    Key::new("repeat", Kind::Number(&GARP_REPEAT), "Number of announcements for each address after a failover").default("`9`"),
-    Key::new("refresh", Kind::Duration(&GARP_REFRESH), "Interval between periodic announcements after the initial burst. `0s` disables them").default("`30s`"),
-    Key::new("interval", Kind::Duration(&GARP_INTERVAL), "Minimum time between two announcements on the interface").default("`0s`"),
-] };
+settings! {
+    GARP, GARP_SETTINGS: Garp {}
+    Key::new("repeat", Kind::Number(&GARP_REPEAT), "Number of announcements for each address after a failover").default("`9`")
+        => repeat;
+    Key::new("refresh", Kind::Duration(&GARP_REFRESH), "Interval between periodic announcements after the initial burst. `0s` disables them").default("`30s`")
+        => refresh;
+    Key::new("interval", Kind::Duration(&GARP_INTERVAL), "Minimum time between two announcements on the interface").default("`0s`")
+        => interval;
+}
 
 pub(crate) const ATTACH: Words<Attach> =
     Words { noun: "attach mode", all: &Attach::ALL, name: Attach::name, planned: &[] };
@@ -134,12 +136,7 @@ fn prefixed(at: At<'_>, faults: &mut Faults) -> IpNet {
 
 fn garp(at: At<'_>, faults: &mut Faults) -> Garp {
     let mut map = Map::open(at, &GARP, faults);
-    let default = Garp::default();
-    Garp {
-        repeat: map.optional("repeat", number(&GARP_REPEAT)).unwrap_or(default.repeat),
-        refresh: map.optional("refresh", duration).unwrap_or(default.refresh),
-        interval: map.optional("interval", duration).unwrap_or(default.interval),
-    }
+    GARP_SETTINGS.read(&mut map)
 }
 
 pub(super) fn write(vip: &Vip) -> Value {
@@ -155,7 +152,7 @@ pub(super) fn write(vip: &Vip) -> Value {
             held.then(|| vip.interface.as_str().into()),
             Some(vip.attach.name().into()),
             held.then(|| values(&vip.preference, |name| name.as_str().into())),
-            (vip.garp != Garp::default()).then(|| write_garp(&vip.garp)),
+            (vip.garp != Garp::default()).then(|| GARP_SETTINGS.write(&vip.garp, [])),
             held.then(|| vrrp::write(&vip.vrrp)),
             (!vip.arbiters.is_empty()).then(|| addresses(&vip.arbiters)),
             vip.unnumbered.then_some(Value::Bool(true)),
@@ -165,11 +162,6 @@ pub(super) fn write(vip: &Vip) -> Value {
             (!vip.probe).then_some(Value::Bool(false)),
         ],
     )
-}
-
-fn write_garp(garp: &Garp) -> Value {
-    let Garp { repeat, refresh, interval } = *garp;
-    object(&GARP, [Some(u32::from(repeat).into()), Some(span(refresh)), Some(span(interval))])
 }
 
 pub(super) fn rules(document: &Document, found: &mut Findings) {
@@ -317,13 +309,7 @@ pub(super) fn differences(old: &Vip, new: &Vip, difference: &mut Difference) {
     difference.field("attach", old.attach.name(), new.attach.name());
     difference.field("preference", names(&old.preference), names(&new.preference));
     difference.list("arbiter", &old.arbiters, &new.arbiters, ToString::to_string);
-    difference.field("garp.repeat", old.garp.repeat, new.garp.repeat);
-    for (name, old, new) in [
-        ("garp.refresh", old.garp.refresh, new.garp.refresh),
-        ("garp.interval", old.garp.interval, new.garp.interval),
-    ] {
-        difference.field(name, text::duration(old), text::duration(new));
-    }
+    GARP_SETTINGS.differences("garp.", &old.garp, &new.garp, difference);
     if !old.is_routed() && !new.is_routed() {
         vrrp::differences(&old.vrrp, &new.vrrp, difference);
     }

@@ -4,27 +4,36 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::grammar::{
-    At, Difference, Faults, Findings, Map, Object, Value, Words, address, addresses, boolean,
-    duration, number, object, outside, secret, span, whole,
+    At, Difference, Faults, Findings, Map, Object, Value, Words, address, addresses, number,
+    object, outside, secret, whole,
 };
+use crate::document::grammar::scalars::enum_fields;
+use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{Key, Kind};
 use crate::model::{
     Auth, Checksum, Coexist, Document, NoQuorum, Peers, Vip, Vrrp, VrrpVersion, text,
 };
 
-#[rustfmt::skip]
-pub(crate) const VRRP: Object = Object { name: "Vrrp", planned: &[], keys: &[
-    Key::new("vrid", Kind::Number(&VRID), "Virtual router ID, unique on the interface").required(),
-    Key::new("version", Kind::Number(&VRRP_VERSION), "VRRP version. An IPv6-only group needs 3. A dual-stack group is advertised over IPv4").default("`2`"),
-    Key::new("advert_interval", Kind::Text("duration"), "Time between VRRP adverts. Version 2: 1s to 255s in whole seconds. Version 3: 10ms to 40950ms in steps of 10ms").default("`1s`"),
-    Key::new("priority", Kind::Number(&PRIORITY), "Priority in VRRP adverts. The same on every director, so that a keepalived outside the fleet sees no change at a failover. At least 2 unless `no_quorum` is `strict`").default("`200`"),
-    Key::new("auth", Kind::Map(&AUTH), "Authentication of version 2"),
-    Key::new("checksum", Kind::Word(&CHECKSUM), "Version 3 over IPv4: whether the checksum covers a pseudo-header. Cisco and Juniper send `plain`").default("`pseudo`"),
-    Key::new("coexist", Kind::Word(&COEXIST), "What the holder does if a router outside the fleet is master").default("`yield`"),
-    Key::new("peers", Kind::Word(&PEERS), "`unicast` sends adverts to the other directors and to `unicast_peers`").default("`multicast`"),
-    Key::new("unicast_peers", Kind::List(&Kind::Text("address")), "Up to 32 VRRP routers outside the fleet"),
-    Key::new("virtual_mac", Kind::Boolean, "Use the VRRP virtual MAC address. Requires `attach: responder`").default("`false`"),
-] };
+settings! {
+    VRRP, SETTINGS: Vrrp { version, auth, peers }
+    Key::new("vrid", Kind::Number(&VRID), "Virtual router ID, unique on the interface").required() => vrid;
+    Key::new("version", Kind::Number(&VRRP_VERSION), "VRRP version. An IPv6-only group needs 3. A dual-stack group is advertised over IPv4").default("`2`");
+    Key::new("advert_interval", Kind::Text("duration"), "Time between VRRP adverts. Version 2: 1s to 255s in whole seconds. Version 3: 10ms to 40950ms in steps of 10ms").default("`1s`")
+        => advert_interval;
+    Key::new("priority", Kind::Number(&PRIORITY), "Priority in VRRP adverts. The same on every director, so that a keepalived outside the fleet sees no change at a failover. At least 2 unless `no_quorum` is `strict`").default("`200`")
+        => priority;
+    Key::new("auth", Kind::Map(&AUTH), "Authentication of version 2");
+    Key::new("checksum", Kind::Word(&CHECKSUM), "Version 3 over IPv4: whether the checksum covers a pseudo-header. Cisco and Juniper send `plain`").default("`pseudo`")
+        => checksum;
+    Key::new("coexist", Kind::Word(&COEXIST), "What the holder does if a router outside the fleet is master").default("`yield`")
+        => coexist;
+    Key::new("peers", Kind::Word(&PEERS), "`unicast` sends adverts to the other directors and to `unicast_peers`").default("`multicast`");
+    Key::new("unicast_peers", Kind::List(&Kind::Text("address")), "Up to 32 VRRP routers outside the fleet");
+    Key::new("virtual_mac", Kind::Boolean, "Use the VRRP virtual MAC address. Requires `attach: responder`").default("`false`")
+        => virtual_mac.omit_default();
+}
+
+enum_fields!(Checksum: CHECKSUM, Coexist: COEXIST);
 
 /// `vrrp.auth`.
 #[rustfmt::skip]
@@ -78,19 +87,12 @@ pub const UNICAST_PEERS: RangeInclusive<usize> = 0..=32;
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> Vrrp {
     let mut map = Map::open(at, &VRRP, faults);
-    let default = Vrrp::new(map.required("vrid", number(&VRID)).unwrap_or_default());
+    let bound = SETTINGS.read(&mut map);
     Vrrp {
         version: map.optional("version", version).unwrap_or_default(),
-        advert_interval: map
-            .optional("advert_interval", duration)
-            .unwrap_or(default.advert_interval),
-        priority: map.optional("priority", number(&PRIORITY)).unwrap_or(default.priority),
         auth: map.optional("auth", auth),
-        checksum: map.word("checksum", &CHECKSUM).unwrap_or_default(),
-        coexist: map.word("coexist", &COEXIST).unwrap_or_default(),
         peers: peers(&mut map),
-        virtual_mac: map.optional("virtual_mac", boolean).unwrap_or_default(),
-        ..default
+        ..bound
     }
 }
 
@@ -132,19 +134,13 @@ fn auth(at: At<'_>, faults: &mut Faults) -> Auth {
 
 pub(super) fn write(vrrp: &Vrrp) -> Value {
     let auth = |Auth::Pass(pass): &Auth| object(&AUTH, [Some(Value::from(pass.as_str()))]);
-    object(
-        &VRRP,
+    SETTINGS.write(
+        vrrp,
         [
-            Some(u32::from(vrrp.vrid).into()),
             Some(u32::from(vrrp.version.number()).into()),
-            Some(span(vrrp.advert_interval)),
-            Some(u32::from(vrrp.priority).into()),
             vrrp.auth.as_ref().map(auth),
-            Some(vrrp.checksum.name().into()),
-            Some(vrrp.coexist.name().into()),
             Some(vrrp.peers.name().into()),
             (!vrrp.peers.listed().is_empty()).then(|| addresses(vrrp.peers.listed())),
-            vrrp.virtual_mac.then_some(Value::Bool(true)),
         ],
     )
 }
@@ -275,16 +271,8 @@ pub(super) fn unicast_peers(path: &str, vip: &Vip, vips: &[Vip], found: &mut Fin
 }
 
 pub(super) fn differences(old: &Vrrp, new: &Vrrp, difference: &mut Difference) {
-    difference.field("vrrp.virtual_mac", old.virtual_mac, new.virtual_mac);
-    difference.field("vrrp.vrid", old.vrid, new.vrid);
     difference.field("vrrp.version", old.version.number(), new.version.number());
-    let interval = |span| text::duration(span);
-    difference.field(
-        "vrrp.advert_interval",
-        interval(old.advert_interval),
-        interval(new.advert_interval),
-    );
-    difference.field("vrrp.priority", old.priority, new.priority);
+    SETTINGS.differences("vrrp.", old, new, difference);
     match (&old.auth, &new.auth) {
         (None, Some(Auth::Pass(_))) => difference.0.push("vrrp.auth added".to_owned()),
         (Some(Auth::Pass(_)), None) => difference.0.push("vrrp.auth removed".to_owned()),
@@ -293,8 +281,6 @@ pub(super) fn differences(old: &Vrrp, new: &Vrrp, difference: &mut Difference) {
         }
         (None, None) | (Some(_), Some(_)) => {}
     }
-    difference.field("vrrp.checksum", old.checksum.name(), new.checksum.name());
-    difference.field("vrrp.coexist", old.coexist.name(), new.coexist.name());
     difference.field("vrrp.peers", old.peers.name(), new.peers.name());
     let (old, new) = (old.peers.listed(), new.peers.listed());
     difference.list("vrrp.unicast_peer", old, new, ToString::to_string);

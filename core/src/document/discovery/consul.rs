@@ -4,54 +4,38 @@ use std::fmt::Write as _;
 
 use super::common::{asked_for, page};
 use crate::document::grammar::keys;
-use crate::document::grammar::{
-    At, Faults, Findings, Map, Object, Value, boolean, names, object, string, values,
-};
+use crate::document::grammar::simple_fields::settings;
+use crate::document::grammar::{At, Faults, Findings, Map, Value, names, string, values};
 use crate::document::grammar::{Key, Kind};
 use crate::document::tls;
 use crate::model::ConsulSource;
 
-#[rustfmt::skip]
-pub(crate) const CONSUL_SOURCE: Object = Object { name: "ConsulSource", planned: &[], keys: &[
-    Key::new("service", Kind::Text("name"), "Service name").required(),
-    Key::new("url", Kind::Text("URL"), "Consul's HTTP API, as the leader reaches it").default("`http://127.0.0.1:8500`"),
-    Key::new("datacenter", Kind::Text("name"), "Datacenter").default("the Consul agent's"),
-    Key::new("tags", Kind::List(&Kind::Text("tag")), "An instance must have all of these tags"),
-    Key::new("token_file", Kind::SecretFile, "File containing a Consul ACL token with `service:read` and `node:read`"),
-    keys::VERIFY,
-    keys::CA_FILE,
-    keys::CERT_FILE,
-    keys::KEY_FILE,
-] };
+settings! {
+    CONSUL_SOURCE, SETTINGS: ConsulSource { tags, tls }
+    Key::new("service", Kind::Text("name"), "Service name").required() => service;
+    Key::new("url", Kind::Text("URL"), "Consul's HTTP API, as the leader reaches it").default("`http://127.0.0.1:8500`")
+        => url;
+    Key::new("datacenter", Kind::Text("name"), "Datacenter").default("the Consul agent's") => datacenter;
+    Key::new("tags", Kind::List(&Kind::Text("tag")), "An instance must have all of these tags");
+    Key::new("token_file", Kind::SecretFile, "File containing a Consul ACL token with `service:read` and `node:read`")
+        => token_file;
+    keys::VERIFY => verify.write_if(|it| it.url.starts_with("https:"));
+    keys::CA_FILE;
+    keys::CERT_FILE;
+    keys::KEY_FILE;
+}
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> ConsulSource {
     let mut map = Map::open(at, &CONSUL_SOURCE, faults);
-    ConsulSource {
-        service: map.required("service", string).unwrap_or_default(),
-        url: map.optional("url", string).unwrap_or_else(|| ConsulSource::URL.to_owned()),
-        datacenter: map.optional("datacenter", string),
-        tags: map.list("tags", string),
-        token_file: map.optional("token_file", string),
-        verify: map.optional("verify", boolean).unwrap_or(true),
-        tls: tls::read(&mut map),
-    }
+    let bound = SETTINGS.read(&mut map);
+    ConsulSource { tags: map.list("tags", string), tls: tls::read(&mut map), ..bound }
 }
 
 pub(super) fn write(consul: &ConsulSource) -> Value {
     let [ca_file, cert_file, key_file] = tls::write(&consul.tls);
-    object(
-        &CONSUL_SOURCE,
-        [
-            Some(consul.service.as_str().into()),
-            Some(consul.url.as_str().into()),
-            consul.datacenter.as_deref().map(Into::into),
-            Some(values(&consul.tags, |tag| tag.as_str().into())),
-            consul.token_file.as_deref().map(Into::into),
-            consul.url.starts_with("https:").then_some(Value::Bool(consul.verify)),
-            ca_file,
-            cert_file,
-            key_file,
-        ],
+    SETTINGS.write(
+        consul,
+        [Some(values(&consul.tags, |tag| tag.as_str().into())), ca_file, cert_file, key_file],
     )
 }
 

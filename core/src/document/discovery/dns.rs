@@ -4,26 +4,25 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 
-use super::common::DEFAULT_INTERVAL;
 use crate::document::grammar::keys;
-use crate::document::grammar::limits::{DEFAULT_WEIGHT, INTERVAL, PORT, WEIGHT};
+use crate::document::grammar::limits::{INTERVAL, PORT};
+use crate::document::grammar::simple_fields::settings;
 use crate::document::grammar::{
-    At, Faults, Findings, Map, NO_ADDRESS, Object, Value, Words, duration, names, number, object,
-    span, string, values, word, wrong_type,
+    At, Faults, Findings, Map, NO_ADDRESS, Value, Words, names, values, word, wrong_type,
 };
 use crate::document::grammar::{Key, Kind};
 use crate::model::{DnsRecord, DnsSource, text};
 
-/// `discovery.dns`.
-#[rustfmt::skip]
-pub(crate) const DNS_SOURCE: Object = Object { name: "DnsSource", planned: &[], keys: &[
-    Key::new("name", Kind::Text("DNS name"), "Name to look up").required(),
-    Key::new("record", Kind::Word(&DNS_RECORD), "Record type").required(),
-    Key::new("port", Kind::Number(&PORT), "Port of the real servers").default("required, except with `srv`"),
-    Key::new("weight", Kind::Number(&FOUND_WEIGHT), "Weight of the real servers; not used with `srv`").default("`1`"),
-    Key::new("servers", Kind::List(&Kind::Text("`ADDRESS` or `ADDRESS:PORT`")), "DNS servers. Queried over TCP to avoid truncation, and over UDP if TCP fails").default("from `/etc/resolv.conf`"),
-    keys::POLL,
-] };
+settings! {
+    DNS_SOURCE, SETTINGS: DnsSource { record = DnsRecord::Srv, servers }
+    Key::new("name", Kind::Text("DNS name"), "Name to look up").required() => name;
+    Key::new("record", Kind::Word(&DNS_RECORD), "Record type").required();
+    Key::new("port", Kind::Number(&PORT), "Port of the real servers").default("required, except with `srv`") => port;
+    Key::new("weight", Kind::Number(&FOUND_WEIGHT), "Weight of the real servers; not used with `srv`").default("`1`")
+        => weight.write_if(|it| it.record != DnsRecord::Srv);
+    Key::new("servers", Kind::List(&Kind::Text("`ADDRESS` or `ADDRESS:PORT`")), "DNS servers. Queried over TCP to avoid truncation, and over UDP if TCP fails").default("from `/etc/resolv.conf`");
+    keys::POLL => interval;
+}
 
 pub(crate) const DNS_RECORD: Words<DnsRecord> =
     Words { noun: "DNS record type", all: &DnsRecord::ALL, name: DnsRecord::name, planned: &[] };
@@ -39,16 +38,14 @@ pub const FOUND_WEIGHT: RangeInclusive<u64> = 0..=65_535;
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> DnsSource {
     let mut map = Map::open(at, &DNS_SOURCE, faults);
+    let bound = SETTINGS.read(&mut map);
     DnsSource {
-        name: map.required("name", string).unwrap_or_default(),
         record: map
             .required("record", |at, faults| word(at, faults, &DNS_RECORD))
             .flatten()
             .unwrap_or(DnsRecord::Srv),
-        port: map.optional("port", number(&PORT)),
-        weight: map.optional("weight", number(&WEIGHT)).unwrap_or(DEFAULT_WEIGHT),
         servers: map.list("servers", read_server),
-        interval: map.optional("interval", duration).unwrap_or(DEFAULT_INTERVAL),
+        ..bound
     }
 }
 
@@ -72,17 +69,11 @@ pub(in super::super) fn read_server(at: At<'_>, faults: &mut Faults) -> SocketAd
 }
 
 pub(super) fn write(dns: &DnsSource) -> Value {
-    // SRV records carry both themselves.
-    let ported = dns.record != DnsRecord::Srv;
-    object(
-        &DNS_SOURCE,
+    SETTINGS.write(
+        dns,
         [
-            Some(dns.name.as_str().into()),
             Some(dns.record.name().into()),
-            dns.port.map(|port| u32::from(port).into()),
-            ported.then(|| dns.weight.into()),
             Some(values(&dns.servers, |&server| shown_server(server).into())),
-            Some(span(dns.interval)),
         ],
     )
 }

@@ -5,24 +5,23 @@ use std::ops::RangeInclusive;
 
 use super::common::{address, asked_for, login};
 use crate::document::grammar::keys;
-use crate::document::grammar::{
-    At, Faults, Findings, Map, Object, Value, boolean, names, object, string, values,
-};
+use crate::document::grammar::simple_fields::settings;
+use crate::document::grammar::{At, Faults, Findings, Map, Value, names, string, values};
 use crate::document::grammar::{Key, Kind};
 use crate::document::tls;
 use crate::model::EtcdSource;
 
-#[rustfmt::skip]
-pub(crate) const ETCD_SOURCE: Object = Object { name: "EtcdSource", planned: &[], keys: &[
-    Key::new("prefix", Kind::Text("1 to 255 bytes"), "Key prefix").required(),
-    Key::new("endpoints", Kind::List(&Kind::Text("URL")), "Up to 9 etcd client URLs, tried in order").default("`[\"http://127.0.0.1:2379\"]`"),
-    keys::USER_NAME,
-    keys::PASSWORD_FILE,
-    keys::VERIFY,
-    keys::CA_FILE,
-    keys::CERT_FILE,
-    keys::KEY_FILE,
-] };
+settings! {
+    ETCD_SOURCE, SETTINGS: EtcdSource { endpoints, tls }
+    Key::new("prefix", Kind::Text("1 to 255 bytes"), "Key prefix").required() => prefix;
+    Key::new("endpoints", Kind::List(&Kind::Text("URL")), "Up to 9 etcd client URLs, tried in order").default("`[\"http://127.0.0.1:2379\"]`");
+    keys::USER_NAME => user;
+    keys::PASSWORD_FILE => password_file;
+    keys::VERIFY => verify.write_if(is_encrypted);
+    keys::CA_FILE;
+    keys::CERT_FILE;
+    keys::KEY_FILE;
+}
 
 /// Members of one etcd that may be asked.
 const ENDPOINTS: RangeInclusive<usize> = 1..=9;
@@ -30,30 +29,19 @@ const ENDPOINTS: RangeInclusive<usize> = 1..=9;
 pub(in crate::document) fn read(at: At<'_>, faults: &mut Faults) -> EtcdSource {
     let mut map = Map::open(at, &ETCD_SOURCE, faults);
     let endpoints = map.has("endpoints").then(|| map.list("endpoints", string));
+    let bound = SETTINGS.read(&mut map);
     EtcdSource {
-        prefix: map.required("prefix", string).unwrap_or_default(),
         endpoints: endpoints.unwrap_or_else(|| vec![EtcdSource::ENDPOINT.to_owned()]),
-        user: map.optional("user", string),
-        password_file: map.optional("password_file", string),
-        verify: map.optional("verify", boolean).unwrap_or(true),
         tls: tls::read(&mut map),
+        ..bound
     }
 }
 
 pub(in crate::document) fn write(etcd: &EtcdSource) -> Value {
     let [ca_file, cert_file, key_file] = tls::write(&etcd.tls);
-    object(
-        &ETCD_SOURCE,
-        [
-            Some(etcd.prefix.as_str().into()),
-            Some(values(&etcd.endpoints, |url| url.as_str().into())),
-            etcd.user.as_deref().map(Into::into),
-            etcd.password_file.as_deref().map(Into::into),
-            is_encrypted(etcd).then_some(Value::Bool(etcd.verify)),
-            ca_file,
-            cert_file,
-            key_file,
-        ],
+    SETTINGS.write(
+        etcd,
+        [Some(values(&etcd.endpoints, |url| url.as_str().into())), ca_file, cert_file, key_file],
     )
 }
 

@@ -5,35 +5,31 @@ use std::fmt::Write as _;
 use super::common::{asked_for, page};
 use super::dns::dns_name;
 use crate::document::grammar::keys;
-use crate::document::grammar::{At, Faults, Findings, Map, Object, Value, boolean, object, string};
+use crate::document::grammar::simple_fields::settings;
+use crate::document::grammar::{At, Faults, Findings, Map, Value};
 use crate::document::grammar::{Key, Kind};
 use crate::document::tls;
 use crate::model::KubernetesSource;
 
-#[rustfmt::skip]
-pub(crate) const KUBERNETES_SOURCE: Object = Object { name: "KubernetesSource", planned: &[], keys: &[
-    Key::new("service", Kind::Text("DNS name"), "Service name").required(),
-    Key::new("namespace", Kind::Text("DNS name"), "Namespace").default("the pod's namespace, or `default`"),
-    Key::new("port", Kind::Text("name"), "Name of the service's port").default("the only one"),
-    Key::new("url", Kind::Text("URL"), "API server. Required outside a pod").default("the pod's"),
-    Key::new("token_file", Kind::SecretFile, "File containing a bearer token with `list` and `watch` permissions on `endpointslices`").default("the pod's"),
-    Key::new("ca_file", Kind::SecretFile, "CA certificates, PEM").default("the pod's CA, or the system CAs"),
-    keys::VERIFY,
-    keys::CERT_FILE,
-    keys::KEY_FILE,
-] };
+settings! {
+    KUBERNETES_SOURCE, SETTINGS: KubernetesSource { tls }
+    Key::new("service", Kind::Text("DNS name"), "Service name").required() => service;
+    Key::new("namespace", Kind::Text("DNS name"), "Namespace").default("the pod's namespace, or `default`")
+        => namespace;
+    Key::new("port", Kind::Text("name"), "Name of the service's port").default("the only one") => port;
+    Key::new("url", Kind::Text("URL"), "API server. Required outside a pod").default("the pod's") => url;
+    Key::new("token_file", Kind::SecretFile, "File containing a bearer token with `list` and `watch` permissions on `endpointslices`").default("the pod's")
+        => token_file;
+    Key::new("ca_file", Kind::SecretFile, "CA certificates, PEM").default("the pod's CA, or the system CAs");
+    keys::VERIFY => verify.write_if(is_encrypted);
+    keys::CERT_FILE;
+    keys::KEY_FILE;
+}
 
 pub(super) fn read(at: At<'_>, faults: &mut Faults) -> KubernetesSource {
     let mut map = Map::open(at, &KUBERNETES_SOURCE, faults);
-    KubernetesSource {
-        service: map.required("service", string).unwrap_or_default(),
-        namespace: map.optional("namespace", string),
-        port: map.optional("port", string),
-        url: map.optional("url", string),
-        token_file: map.optional("token_file", string),
-        tls: tls::read(&mut map),
-        verify: map.optional("verify", boolean).unwrap_or(true),
-    }
+    let bound = SETTINGS.read(&mut map);
+    KubernetesSource { tls: tls::read(&mut map), ..bound }
 }
 
 /// Whether its API server may have a certificate.
@@ -43,21 +39,7 @@ fn is_encrypted(kubernetes: &KubernetesSource) -> bool {
 
 pub(super) fn write(kubernetes: &KubernetesSource) -> Value {
     let [ca_file, cert_file, key_file] = tls::write(&kubernetes.tls);
-    let text = |text: &Option<String>| text.as_deref().map(Into::into);
-    object(
-        &KUBERNETES_SOURCE,
-        [
-            Some(kubernetes.service.as_str().into()),
-            text(&kubernetes.namespace),
-            text(&kubernetes.port),
-            text(&kubernetes.url),
-            text(&kubernetes.token_file),
-            ca_file,
-            is_encrypted(kubernetes).then_some(Value::Bool(kubernetes.verify)),
-            cert_file,
-            key_file,
-        ],
-    )
+    SETTINGS.write(kubernetes, [ca_file, cert_file, key_file])
 }
 
 pub(super) fn rules(path: &str, kubernetes: &KubernetesSource, found: &mut Findings) {

@@ -6,13 +6,15 @@
 use std::mem::take;
 
 use super::vip::newer_keys;
+use crate::document::grammar::simple_fields::Settings;
 use crate::document::pool::{SETTINGS, check_name};
+use crate::document::service;
+use crate::model::Vip;
 use crate::model::{
     Check, ConsulAgent, ConsulSource, Discovery, Document, EtcdSource, HttpSource,
     KubernetesSource, NacosSource, PoolSource, Registry, TlsFiles, Webhook, WebhookFormat,
     WebhookUrl,
 };
-use crate::model::{Pool, Vip};
 use crate::version::UNDECLARED;
 
 /// Older clients refuse a webhook without `url`, so one with `url_file` is hidden whole.
@@ -39,14 +41,9 @@ pub fn for_client(document: &Document, level: u32) -> Document {
     if level < 5 {
         visible.vips.retain(|vip| !vip.addresses.is_empty());
         visible.vips.iter_mut().for_each(|vip| vip.probe = true);
-        visible.services.iter_mut().for_each(|it| (it.probe, it.passive_check) = (true, true));
     }
-    let default = Pool::new("", Vec::new());
-    for pool in &mut visible.pools {
-        for setting in SETTINGS.beyond(level.max(UNDECLARED), pool) {
-            (setting.copy)(&default, pool);
-        }
-    }
+    hide(&SETTINGS, &mut visible.pools, level);
+    hide(&service::SETTINGS, &mut visible.services, level);
     visible
 }
 
@@ -74,17 +71,16 @@ pub fn keep_hidden(sent: &mut Document, current: &Document, level: u32) -> Vec<S
     }
     if level < 5 {
         keep_groups(sent, current, level, &mut kept);
-        keep_in_services(sent, current, &mut kept);
     }
-    for (index, pool) in current.pools.iter().enumerate() {
-        for setting in SETTINGS.beyond(level.max(UNDECLARED), pool) {
-            let own = sent.pools.iter_mut().find(|own| own.name == pool.name);
-            if let Some(own) = own.filter(|own| (setting.get)(own).is_default()) {
-                (setting.copy)(pool, own);
-                kept.push(format!("pools[{index}].{}", setting.key.name));
-            }
-        }
-    }
+    kept.extend(keep(&SETTINGS, "pools", &mut sent.pools, &current.pools, |it| &it.name, level));
+    kept.extend(keep(
+        &service::SETTINGS,
+        "services",
+        &mut sent.services,
+        &current.services,
+        |it| &it.name,
+        level,
+    ));
     kept
 }
 
@@ -116,22 +112,33 @@ fn keep_in_vips(sent: &mut Document, current: &Document, kept: &mut Vec<String>)
     }
 }
 
-fn keep_in_services(sent: &mut Document, current: &Document, kept: &mut Vec<String>) {
-    for (index, service) in
-        current.services.iter().enumerate().filter(|(_, it)| !it.probe || !it.passive_check)
-    {
-        let Some(own) = sent.services.iter_mut().find(|own| own.name == service.name) else {
-            continue;
-        };
-        for (key, own, enabled) in [
-            ("probe", &mut own.probe, service.probe),
-            ("passive_check", &mut own.passive_check, service.passive_check),
-        ] {
-            if !enabled && take(own) {
-                kept.push(format!("services[{index}].{key}"));
+fn hide<T>(settings: &Settings<T>, objects: &mut [T], level: u32) {
+    for object in objects {
+        settings.beyond(level.max(UNDECLARED), object).iter().for_each(|it| it.reset(object));
+    }
+}
+
+/// Undoes [`hide`] for the objects of that list.
+fn keep<T>(
+    settings: &Settings<T>,
+    list: &str,
+    sent: &mut [T],
+    current: &[T],
+    name: fn(&T) -> &String,
+    level: u32,
+) -> Vec<String> {
+    let mut kept = Vec::new();
+    for (index, object) in current.iter().enumerate() {
+        for setting in settings.beyond(level.max(UNDECLARED), object) {
+            if let Some(own) =
+                sent.iter_mut().find(|own| name(own) == name(object) && setting.is_default(own))
+            {
+                setting.copy(object, own);
+                kept.push(format!("{list}[{index}].{}", setting.key.name));
             }
         }
     }
+    kept
 }
 
 /// Keeps `probe`, and the groups that are hidden whole.

@@ -1,6 +1,7 @@
 //! Levels of the keys of pools, their health checks and their discovery sources.
 
 use super::key_levels::{Needs, as_old_as_its_parent};
+use crate::document::health_check;
 use crate::document::pool::{SETTINGS, check_name};
 use crate::model::{
     By, Check, CheckKind, ConsulSource, Discovery, DnsRecord, DnsSource, EtcdSource, Exchange,
@@ -26,7 +27,7 @@ pub(super) fn needs(index: usize, pool: &Pool, needs: &mut Needs) {
         Some(Sorry { pool: None, quorum, hysteresis: _ }) => needs.add(3, path("quorum"), quorum),
     }
     for setting in SETTINGS.beyond(OLDEST, pool) {
-        needs.add(setting.level, path(setting.key.name), (setting.get)(pool).shown());
+        needs.add(setting.level, path(setting.key.name), setting.shown(pool));
     }
     if checks.len() > 1 {
         needs.add(3, path("check"), "a list");
@@ -60,32 +61,8 @@ fn of_discovery(path: &str, source: &Discovery, guard: Guard, needs: &mut Needs)
 }
 
 fn of_check(path: &str, check: &Check, needs: &mut Needs) {
-    let Check {
-        kind,
-        through,
-        by,
-        source,
-        fwmark,
-        rise,
-        only,
-        // Every release has these.
-        port: _,
-        interval: _,
-        timeout: _,
-        retries: _,
-        delay_before_retry: _,
-        // These came with the kinds that have them.
-        host: _,
-        verify: _,
-        page: _,
-        command: _,
-        dynamic: _,
-        file: _,
-        lookup: _,
-        helo: _,
-        exchange: _,
-        service: _,
-    } = check;
+    // The declaration of the keys is exhaustive. Those without a level came with their kind.
+    let Check { kind, source, only, .. } = check;
     let path = |key: &str| format!("{path}.{key}");
     match kind {
         CheckKind::Tcp => {}
@@ -101,19 +78,11 @@ fn of_check(path: &str, check: &Check, needs: &mut Needs) {
         | CheckKind::Grpcs
         | CheckKind::Ping => needs.add(3, path("kind"), kind.name()),
     }
-    match through {
-        Through::Address => {}
-        Through::Vip => needs.add(3, path("through"), through.name()),
-    }
-    match by {
-        By::Director => {}
-        By::Agent | By::Both => needs.add(3, path("by"), by.name()),
+    for setting in health_check::SETTINGS.beyond(OLDEST, check) {
+        needs.add(setting.level, path(setting.key.name), setting.shown(check));
     }
     if let Some(source) = source {
         needs.add(3, path("source"), source);
-    }
-    if let Some(fwmark) = fwmark {
-        needs.add(3, path("fwmark"), fwmark);
     }
     if let Some(real_server) = only.first() {
         needs.add(4, path("only"), real_server);
@@ -121,12 +90,11 @@ fn of_check(path: &str, check: &Check, needs: &mut Needs) {
     if let Some(header) = check.host_header() {
         needs.add(4, path("headers"), &header.name);
     }
-    if *rise != 1 {
-        needs.add(3, path("rise"), rise);
-    }
 }
 
 as_old_as_its_parent! {
+    Through => Through::Address | Through::Vip,
+    By => By::Director | By::Agent | By::Both,
     RealServer => RealServer {
         address: _, port: _, weight: _, upper_threshold: _, lower_threshold: _, forwarding: _,
     },

@@ -1,35 +1,23 @@
 //! Levels of the keys of VIP groups and their services.
 
 use super::key_levels::{Needs, as_old_as_its_parent};
+use crate::document::service::SETTINGS;
 use crate::model::{
     Attach, Auth, Checksum, Coexist, Encapsulation, Engine, Forwarding, Garp, Listen, Marking,
     Peers, Persistence, PortRange, Protocol, Routed, Scheduler, SchedulerFlag, Service,
     TunnelChecksum, Unserved, Vip, VipRoute, VipRule, Vrrp, VrrpVersion,
 };
+use crate::version::OLDEST;
 
 pub(super) fn needs(index: usize, service: &Service, needs: &mut Needs) {
-    let Service {
-        addresses,
-        probe,
-        passive_check,
-        // Every release has these.
-        name: _,
-        vip: _,
-        listen: _,
-        scheduler: _,
-        flags: _,
-        one_packet: _,
-        forwarding: _,
-        gateway: _,
-        persistence: _,
-        pool: _,
-    } = service;
-    for (key, _) in
-        [("probe", probe), ("passive_check", passive_check)].iter().filter(|(_, on)| !**on)
-    {
-        needs.add(5, format!("services[{index}].{key}"), false);
+    for setting in SETTINGS.beyond(OLDEST, service) {
+        needs.add(
+            setting.level,
+            format!("services[{index}].{}", setting.key.name),
+            setting.shown(service),
+        );
     }
-    if let Some(address) = addresses.first() {
+    if let Some(address) = service.addresses.first() {
         needs.add(3, format!("services[{index}].addresses"), address);
     }
 }
