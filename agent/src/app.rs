@@ -3,6 +3,7 @@
 //! *In*: `agent.toml` and the data directory. *Out*: a running agent, until SIGTERM or SIGINT; SIGHUP has it read again what it can. Starting and stopping change nothing in the
 //! kernel, except what a lease that is given up takes with it.
 
+mod auto_join;
 mod error;
 mod optional_listener;
 mod preflight;
@@ -28,6 +29,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
+pub use auto_join::join_if_configured;
 pub use error::AppError;
 use error::system;
 use preflight::{make_run_dir, warn_without_ipvs};

@@ -39,6 +39,9 @@ pub enum Command {
         /// A join token from `lvs-agent init` or `lvsctl token create`. Not used with an external CA.
         #[arg(long, value_name = "TOKEN")]
         token: Option<String>,
+        /// Read the token from this file, so that it is not in the process list.
+        #[arg(long, value_name = "FILE", conflicts_with = "token")]
+        token_file: Option<PathBuf>,
         /// Rejoin under a new node ID, with the roles and addresses now in agent.toml. The agent must be stopped. The kernel state is not changed.
         #[arg(long)]
         replace: bool,
@@ -47,7 +50,7 @@ pub enum Command {
         #[command(flatten)]
         common: Common,
     },
-    /// Run the agent until SIGTERM.
+    /// Run the agent until SIGTERM. If agent.toml has a `join` section, first join a fleet if necessary.
     Run {
         #[command(flatten)]
         common: Common,
@@ -83,9 +86,11 @@ pub enum Command {
         #[arg(long, value_name = "FILE", default_value = config::PATH)]
         config: PathBuf,
     },
-    /// Exit with 1 if this machine has not joined a fleet. Used by the systemd unit.
-    #[command(hide = true)]
+    /// Exit with 1 if this machine has not joined a fleet. Use it to run `init` or `join` only once.
     InFleet {
+        /// Also succeed if agent.toml has a `join` section. Used by the systemd unit.
+        #[arg(long)]
+        or_joining: bool,
         #[command(flatten)]
         common: Common,
     },

@@ -4,6 +4,7 @@
 
 mod check_programs;
 mod interfaces;
+mod join;
 mod lease_timing;
 mod log;
 mod notify;
@@ -25,6 +26,8 @@ use lvsmesh_core::kernel_planner::Interfaces;
 use lvsmesh_core::model::{NodeName, Role, text as words};
 
 pub use check_programs::Checks;
+pub use join::Join;
+pub(crate) use join::derived_keys;
 pub use lease_timing::Beat;
 pub use notify::{Ensure, NotifyScript};
 pub use routing_daemon::RoutingDaemon;
@@ -53,6 +56,7 @@ pub fn template() -> String {
 /// Where the file is looked for unless `--config` says otherwise.
 pub const PATH: &str = "/etc/lvsmesh/agent.toml";
 
+const DEFAULT_DATA_DIR: &str = "/var/lib/lvsmesh";
 const DEFAULT_GRPC: &str = "0.0.0.0:7400";
 const DEFAULT_LEASE: &str = "0.0.0.0:7401";
 const DEFAULT_METRICS: &str = "127.0.0.1:7402";
@@ -106,6 +110,8 @@ pub struct Config {
     pub track: Track,
     /// The daemon whose BGP sessions `status` and `doctor` show.
     pub routing: Option<RoutingDaemon>,
+    /// How `run` joins a fleet.
+    pub join: Option<Join>,
     /// Logs, traces, metrics.
     pub telemetry: Telemetry,
 }
@@ -195,13 +201,18 @@ fn lines(faults: &[Fault]) -> String {
 }
 
 impl Config {
-    /// Reads and checks the file.
+    /// Reads and checks the file. A missing name, roles or addresses are those that the node joined with.
     ///
     /// # Errors
     ///
     /// If it cannot be read, is no TOML, or has faults: then all of them.
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
-        Self::from_table(table(path)?)
+        let written = table(path)?;
+        let data_dir =
+            written.get("data_dir").and_then(toml::Value::as_str).unwrap_or(DEFAULT_DATA_DIR);
+        let mut merged = table(&derived_keys(data_dir.as_ref())).unwrap_or_default();
+        merged.extend(written);
+        Self::from_table(merged)
             .map_err(|faults| ConfigError::Faults { path: path.to_owned(), faults })
     }
 
@@ -267,7 +278,7 @@ impl Config {
         let roles = root.required("roles", roles);
         let addresses = root.required("addresses", addresses);
         let interfaces = root.optional("interfaces", interfaces::read).unwrap_or_default();
-        let data_dir = root.or("data_dir", "/var/lib/lvsmesh", absolute);
+        let data_dir = root.or("data_dir", DEFAULT_DATA_DIR, absolute);
         let run_dir = root.or("run_dir", "/run/lvsmesh", absolute);
         let secrets = root.or("secrets", "/etc/lvsmesh/secrets", absolute);
         let certificate_lifetime = root.or("certificate_lifetime", "720h", lifetime);
@@ -317,6 +328,7 @@ impl Config {
 
         let director = roles.as_ref().is_none_or(|roles| roles.contains(&Role::Director));
         let routing = routing_daemon::read(root.section("routing"), director);
+        let join = root.subsection("join").and_then(join::read);
         let telemetry = telemetry::read(root.section("telemetry"));
         root.finish();
 
@@ -351,6 +363,7 @@ impl Config {
                 checks,
                 track,
                 routing,
+                join,
                 telemetry: telemetry?,
             })
         };

@@ -15,7 +15,7 @@ use lvsmesh_agent::pki::join_token::JoinToken;
 use lvsmesh_agent::setup::bootstrap::Started;
 use lvsmesh_agent::setup::doctor::Examined;
 use lvsmesh_agent::setup::initial_ca::Invitation;
-use lvsmesh_agent::setup::machine_config::{Machine, MachineError, MachineOptions};
+use lvsmesh_agent::setup::machine_config::{Machine, MachineError, MachineOptions, lock};
 use lvsmesh_agent::setup::{bootstrap, doctor, enrol, leave, recover};
 use lvsmesh_agent::telemetry::{Telemetry, stderr};
 use lvsmesh_agent::{app, crash_guard, scripts};
@@ -58,7 +58,7 @@ fn main() -> ExitCode {
         Some(Command::CheckConfig { config }) => check_config(&config),
         Some(Command::Reload { config }) => ask_agent(&config, UnitRequest::Reload),
         Some(Command::HandOver { config }) => ask_agent(&config, UnitRequest::HandOver),
-        Some(Command::InFleet { common }) => in_fleet(&common.config),
+        Some(Command::InFleet { common, or_joining }) => in_fleet(&common.config, or_joining),
         Some(Command::Doctor { machine, config }) => examine(&config, &machine),
         Some(command) => in_runtime(command),
     };
@@ -93,7 +93,7 @@ fn ask_agent(path: &Path, request: UnitRequest) -> Result<(), Failure> {
 fn check_config(path: &Path) -> Result<(), Failure> {
     Config::outline(path).map_err(failure(config::ConfigError::hint))?;
     // Until `init` or `join`, the file may lack the keys that they add.
-    if !path.exists() || in_fleet(path).is_ok() {
+    if !path.exists() || in_fleet(path, false).is_ok() {
         Config::load(path).map_err(failure(config::ConfigError::hint))?;
     }
     check_scripts(path)?;
@@ -114,10 +114,10 @@ fn check_scripts(config: &Path) -> Result<(), Failure> {
 }
 
 /// Only a machine without an identity is in no fleet. About anything else that is wrong `run` has more to say, and fails.
-fn in_fleet(config: &Path) -> Result<(), Failure> {
+fn in_fleet(config: &Path, or_joining: bool) -> Result<(), Failure> {
     let Ok(config) = Config::outline(config) else { return Ok(()) };
     match Identity::load(&config.data_dir, &config.name) {
-        Err(error @ IdentityError::Absent { .. }) => {
+        Err(error @ IdentityError::Absent { .. }) if !(or_joining && config.join.is_some()) => {
             let hint = sandbox_paths::why(&config.data_dir).or_else(|| error.hint());
             Err(Failure { error: chain(&error), hint })
         }
@@ -151,11 +151,20 @@ fn in_runtime(command: Command) -> Result<(), Failure> {
     else {
         return Ok(());
     };
-    let mut machine = machine(&command, &common.config)?;
-    let config = machine.config.clone();
     let insecure = common.insecure;
     // Fails only if there is one already.
     drop(rustls::crypto::ring::default_provider().install_default());
+    if matches!(command, Command::Run { .. }) {
+        // The configured log needs the node's name.
+        let log = tracing_subscriber::fmt().with_writer(io::stderr).with_ansi(false).finish();
+        tracing::subscriber::with_default(log, || {
+            block_on(app::join_if_configured(&common.config, insecure))
+        })?;
+    }
+    let _lock = matches!(command, Command::Init { .. } | Command::Join { .. })
+        .then(|| lock(&common.config));
+    let mut machine = machine(&command, &common.config)?;
+    let config = machine.config.clone();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     if !config.roles.contains(&Role::Director) {
         runtime.worker_threads(REAL_SERVER_WORKERS);
@@ -233,14 +242,15 @@ async fn execute(
             // Whoever closes the pipe has read enough.
             drop(io::stdout().write_all(next_machines(&config, &invitations).as_bytes()));
         }
-        Command::Join { address, token, replace, .. } => {
+        Command::Join { address, token, token_file, replace, .. } => {
             machine.replaces = replace;
             let hint = bootstrap::BootstrapError::hint;
             let agent = bootstrap::resolve(&address).map_err(failure(hint))?;
-            let joined = match token.as_deref().map(JoinToken::read) {
+            let token = token.map(|text| Ok(JoinToken::read(&text)?));
+            let joined = match token.or_else(|| token_file.as_deref().map(enrol::read_token)) {
                 None => bootstrap::join(machine, agent, insecure).await,
                 Some(Ok(ticket)) => enrol::join(machine, agent, &ticket, insecure).await,
-                Some(Err(error)) => Err(error.into()),
+                Some(Err(error)) => Err(error),
             };
             let identity = joined.map_err(failure(hint))?;
             tracing::info!(fleet = identity.fleet, node = identity.name, id = %identity.id, data_dir, "joined; start the agent with `systemctl enable --now lvs-agent`");

@@ -4,6 +4,7 @@
 
 pub mod endpoint;
 mod fleet_state;
+mod probes;
 mod routed_vips;
 mod sample;
 pub mod scrape_targets;

@@ -55,6 +55,11 @@ pub(crate) fn commands(program: &Command) -> String {
         let (shared, own): (Vec<&Arg>, Vec<&Arg>) =
             own_arguments(command).partition(|argument| counts.contains_key(&row(argument)));
         page += &table(&own.into_iter().map(row).collect::<Vec<_>>());
+        let help = command
+            .get_after_long_help()
+            .or_else(|| command.get_after_help())
+            .map(ToString::to_string);
+        page.extend(help.map(|text| format!("\n```text\n{}\n```\n", text.trim_end())));
         if !shared.is_empty() {
             let names = shared.iter().filter_map(|option| option.get_long());
             let names: Vec<String> = names.map(|name| format!("`--{name}`")).collect();

@@ -46,6 +46,7 @@ fi
 
 %files
 /usr/bin/*
+/usr/lib/firewalld/services/*
 /usr/lib/systemd/system/*
 /usr/share/lvsmesh
 /usr/share/bash-completion/completions/*

@@ -5,6 +5,7 @@
 
 mod changes;
 mod clients;
+mod deploy;
 mod failover;
 mod fencing;
 mod floating_ip;

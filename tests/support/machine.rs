@@ -95,6 +95,12 @@ impl Machine {
         children.split_whitespace().next()?.parse().map(Pid::from_raw).ok()
     }
 
+    /// Its first process.
+    #[must_use]
+    pub const fn init(&self) -> Pid {
+        self.init
+    }
+
     /// Where a file of this machine is for the test.
     #[must_use]
     pub fn file(&self, path: &str) -> PathBuf {

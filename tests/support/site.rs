@@ -1,5 +1,6 @@
-//! Three machines on which a fleet is installed as the manual says, with nothing on them but the package.
+//! Machines on which a fleet is installed as the manual says, with nothing on them but the package.
 
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::time::Duration;
@@ -36,17 +37,34 @@ impl Site {
     /// If one does not come up.
     #[must_use]
     pub fn boot(root: &Path) -> Self {
-        let lab = Lab::new(&[LVS_1, LVS_2, RS_1, CLIENT]);
-        let package = package();
-        let name = package.file_name().expect("it is a file");
-        let boot = |machine| {
-            let booted = Machine::boot(&lab, machine, root);
-            std::fs::copy(&package, booted.file("/root").join(name)).expect("there is room");
-            (machine, booted)
-        };
-        let machines = at_once(&ROLES.map(|(machine, _)| machine), |machine| boot(*machine));
-        let serving = [LVS_2, RS_1].map(|(name, _)| Pages::serve(lab.node(name), 80));
-        Self { machines, _pages: serving.into(), root: root.to_owned(), lab }
+        let site = Self::with_root(&[LVS_1, LVS_2, RS_1], root);
+        Self {
+            _pages: [LVS_2, RS_1].map(|(name, _)| Pages::serve(site.lab.node(name), 80)).into(),
+            ..site
+        }
+    }
+
+    /// Boots these machines from the host's Debian.
+    #[must_use]
+    pub fn of(nodes: &[(&'static str, Ipv4Addr)]) -> Self {
+        Self::with_root(nodes, Path::new("/"))
+    }
+
+    fn with_root(nodes: &[(&'static str, Ipv4Addr)], root: &Path) -> Self {
+        let lab = Lab::new(&[nodes, &[CLIENT]].concat());
+        let machines = at_once(nodes, |(name, _)| (*name, fresh(&lab, name, root)));
+        Self { machines, _pages: Vec::new(), root: root.to_owned(), lab }
+    }
+
+    /// Powers a machine off, and boots it from a new disk.
+    ///
+    /// # Panics
+    ///
+    /// If it does not come up.
+    pub fn reimage(&mut self, name: &'static str) {
+        self.machines.retain(|(other, _)| *other != name);
+        std::fs::remove_dir_all(self.lab.run_directory(name).join("upper")).expect("it had a disk");
+        self.machines.push((name, fresh(&self.lab, name, &self.root)));
     }
 
     /// Shuts one of them down, does that meanwhile, and starts it again.
@@ -140,6 +158,13 @@ impl Site {
             assert!([LVS_2.0, RS_1.0].contains(&page.as_str()), "{page}");
         }
     }
+}
+
+fn fresh(lab: &Lab, name: &str, root: &Path) -> Machine {
+    let (machine, package) = (Machine::boot(lab, name, root), package());
+    let copy = machine.file("/root").join(package.file_name().expect("it is a file"));
+    std::fs::copy(&package, copy).expect("there is room");
+    machine
 }
 
 /// Does the same for each, as somebody does who has a window for every machine.

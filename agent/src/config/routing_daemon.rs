@@ -8,7 +8,7 @@ use super::value_parsers::absolute;
 /// A routing daemon, by its socket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoutingDaemon {
-    /// BIRD 2's control socket.
+    /// BIRD's control socket.
     Bird(PathBuf),
     /// The vty socket of FRR's bgpd.
     Frr(PathBuf),

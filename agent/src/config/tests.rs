@@ -62,6 +62,10 @@ fn every_default_that_the_file_shows_is_the_default() {
     let mut expected = parse(LEAST).unwrap();
     // Those that have no default show an example.
     expected.notify = vec!["/etc/lvsmesh/notify".to_owned()];
+    expected.join = Some(Join {
+        peers: vec!["192.0.2.2".into()],
+        token_file: Some("/etc/lvsmesh/join-token".into()),
+    });
     expected.routing = Some(RoutingDaemon::Bird("/run/bird/bird.ctl".into()));
     expected.notify_fifo = Some("/run/lvsmesh/notify".into());
     let program = ["/usr/lib/nagios/plugins/check_mysql_alive", "--verbose"];

@@ -2,6 +2,7 @@
 
 use lvsmesh_core::doctor::process_privileges::Process;
 use nix::sys::resource::{Resource, getrlimit};
+use nix::sys::statvfs::{FsFlags, statvfs};
 
 /// Capabilities(7).
 const CAP_SYS_NICE: u64 = 1 << 23;
@@ -19,6 +20,8 @@ pub(super) fn read() -> Process {
         files: hard(Resource::RLIMIT_NOFILE),
         may_come_first: favoured.zip(limit).map(|(favoured, limit)| favoured || limit),
         ungated: None,
+        read_only_sysctls: statvfs("/proc/sys/net")
+            .is_ok_and(|it| it.flags().contains(FsFlags::ST_RDONLY)),
     }
 }
 

@@ -61,7 +61,7 @@ impl Endpoint {
 
     /// Serves the page until `shutdown` is cancelled.
     pub async fn serve(self, sources: Sources, shutdown: CancellationToken) {
-        let router = router(sources);
+        let router = router(sources.clone()).merge(super::probes::router(sources));
         let stop = async move {
             shutdown.cancelled().await;
         };

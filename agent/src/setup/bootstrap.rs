@@ -114,7 +114,7 @@ pub fn init(machine: &Machine, fleet: &str, insecure: bool) -> Result<Started, B
         epoch: 0,
     };
     initial_log::found(&log, fleet, candidate(config), doors)?;
-    machine.settle()?;
+    machine.save()?;
     identity.store(&config.data_dir)?;
     Ok(Started { identity, invitations })
 }
@@ -157,7 +157,7 @@ pub async fn join(
     }
     forget_old_node(machine)?;
     initial_log::join(&log, identity.id, &seed)?;
-    machine.settle()?;
+    machine.save()?;
     identity.store(&config.data_dir)?;
     Ok(identity)
 }
@@ -194,7 +194,9 @@ pub(super) fn room_to_join(machine: &Machine) -> Result<PathBuf, BootstrapError>
     let dir = &machine.config.data_dir;
     let log = log_path(dir);
     if !machine.replaces {
-        room_for_log(dir)
+        room_for_log(dir)?;
+        machine.check_disk()?;
+        Ok(log)
     } else if let Err(StoreError::InUse { .. }) = RedbStore::open(&log) {
         Err(BootstrapError::Running { dir: dir.clone() })
     } else {

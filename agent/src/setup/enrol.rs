@@ -13,7 +13,7 @@ use rcgen::KeyPair;
 use super::bootstrap::{self, answer, candidate, forget_old_node, remove, room_to_join};
 use super::error::BootstrapError;
 use super::machine_config::Machine;
-use crate::config::Config;
+use crate::config::{Config, derived_keys};
 use crate::node::identity::Identity;
 use crate::pki::anonymous_client;
 use crate::pki::issuer::{IssueError, Request, pins_of};
@@ -22,6 +22,18 @@ use crate::pki::key_store::{CertificateBundle, KeyStore};
 use crate::raft::initial_log;
 use crate::transport::channels::Channels;
 use crate::transport::dial::{Connector, JOIN_TIMEOUT, is_by_another_authority, shake_hands};
+
+/// Reads a file that has only a token.
+///
+/// # Errors
+///
+/// If it cannot be read, or has something else.
+pub fn read_token(path: &Path) -> Result<JoinToken, BootstrapError> {
+    let text = lvsmesh_common::text::file(path);
+    let text =
+        text.map_err(|source| BootstrapError::TokenFile { path: path.to_owned(), source })?;
+    Ok(JoinToken::read(text.as_str())?)
+}
 
 /// Joins the fleet that the token is for by way of the agent at `address`.
 ///
@@ -93,7 +105,7 @@ async fn enter(
     let wire::Papers { certificate, authority } = bundle;
     KeyStore::below(data_dir)?.store(&key, &CertificateBundle { certificate, authority })?;
     initial_log::join(log, identity.id, &seed)?;
-    machine.settle()?;
+    machine.save()?;
     identity.store(data_dir)?;
     Ok(identity)
 }
@@ -110,6 +122,7 @@ fn unmet(address: SocketAddr, error: &std::io::Error) -> BootstrapError {
 fn clear(dir: &Path, log: &Path) {
     drop(remove(log.to_owned()));
     drop(KeyStore::forget(dir));
+    drop(remove(derived_keys(dir)));
     // Only if nothing else is in it.
     drop(std::fs::remove_dir(dir));
 }

@@ -52,6 +52,9 @@ pub enum BootstrapError {
     Token { insecure: bool },
     #[error(transparent)]
     Ticket(#[from] InvalidToken),
+    /// `--token-file` or `join.token_file`.
+    #[error("cannot read the join token in {}", path.display())]
+    TokenFile { path: PathBuf, source: lvsmesh_common::text::Unreadable },
     /// The first node of such a fleet is no director.
     #[error("the first node of a fleet must be a director, because it stores the CA key")]
     NoDirector,
@@ -126,10 +129,10 @@ impl BootstrapError {
             Self::Insecure => Some(
                 "join with a token to get a certificate from the built-in CA, or configure your own certificate under [tls] in agent.toml; with --insecure, anyone who can reach the port has full control of the fleet".to_owned(),
             ),
-            Self::NoToken => Some(
+            Self::NoToken | Self::TokenFile { .. } => Some(
                 "`lvsctl token create`, as root on a director, prints a join command with a token".to_owned(),
             ),
-            Self::Token { .. } => Some("omit --token".to_owned()),
+            Self::Token { .. } => Some("omit --token or `join.token_file`".to_owned()),
             Self::NoDirector => Some("run `lvs-agent init` on a director, and join from this machine".to_owned()),
             Self::OtherFleet { .. } => Some(
                 "check the address, and that the token is complete. If both are right, the fleet has rotated its CA since: create a new token with `lvsctl token create` on a director".to_owned(),

@@ -41,6 +41,7 @@ pub async fn leave(config: &Config, insecure: bool) -> Result<(), BootstrapError
     let log = clear(config, insecure, "its agent has left the fleet").await?;
     Identity::remove(&config.data_dir)?;
     KeyStore::forget(&config.data_dir)?;
+    remove(crate::config::derived_keys(&config.data_dir))?;
     drop(log);
     remove(log_path(&config.data_dir))
 }

@@ -10,10 +10,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use lvsmesh_core::model::Role;
+use lvsmesh_kernel::chain;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
 
 use crate::config::{self, Config, ConfigError, Fault};
+use crate::node::private_file;
 
 /// What the command line says of a machine that `agent.toml` does not describe yet.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -103,7 +105,7 @@ pub struct Machine {
     draft: Option<Draft>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Draft {
     path: PathBuf,
     /// What stands there, if anything does.
@@ -140,7 +142,7 @@ impl Machine {
         };
         let lacks = |key: &&str| table.as_ref().is_none_or(|table| !table.contains_key(*key));
         let missing: Vec<&str> = KEYS.into_iter().filter(lacks).collect();
-        let machine = if missing.is_empty() {
+        let machine = if missing.is_empty() || Config::load(path).is_ok() {
             Self::from(Config::load(path)?)
         } else {
             Self::draw_up(path, table.is_some(), missing, said, towards)?
@@ -212,6 +214,46 @@ impl Machine {
         self.config.roles.clone_from(roles);
     }
 
+    /// Fails if the agent could not listen.
+    pub(crate) fn check_ports(&self) -> Result<(), MachineError> {
+        let config::Listen { grpc, lease, .. } = self.config.listen;
+        std::net::TcpListener::bind(grpc)
+            .map_err(system(format!("listen on listen.grpc {grpc}")))?;
+        UdpSocket::bind(lease).map(drop).map_err(system(format!("listen on listen.lease {lease}")))
+    }
+
+    /// Fails if the data directory is read-only or full.
+    pub(super) fn check_disk(&self) -> Result<(), MachineError> {
+        let path = self.config.data_dir.join("write-test");
+        let written = fs::write(&path, vec![0; 1 << 20]).and(fs::remove_file(&path));
+        written.map_err(system(format!("write to {}", self.config.data_dir.display())))
+    }
+
+    /// Keeps what the file lacked in the data directory, because the file may be read-only or be restored. Without
+    /// `[join]`, also adds it to the file.
+    pub(super) fn save(&self) -> Result<(), MachineError> {
+        let (Some(draft), Config { name, roles, addresses, data_dir, join, .. }) =
+            (&self.draft, &self.config)
+        else {
+            return Ok(());
+        };
+        let roles: Vec<String> = roles.iter().map(|role| word(*role).to_owned()).collect();
+        let text = Draft { written: Some(String::new()), ..draft.clone() }.text(
+            name,
+            &roles,
+            addresses[0],
+        );
+        let path = config::derived_keys(data_dir);
+        private_file::write(&path, &text).map_err(system(format!("write {}", path.display())))?;
+        match join.as_ref().map_or_else(|| self.settle(), |_| Ok(())) {
+            Err(error) if draft.written.is_some() => {
+                tracing::warn!("{}; the missing keys are in {}", chain(&error), path.display());
+                Ok(())
+            }
+            outcome => outcome,
+        }
+    }
+
     /// Writes what the file lacked; the whole file, if there was none.
     ///
     /// # Errors
@@ -226,6 +268,12 @@ impl Machine {
         let write = if draft.written.is_some() { replace } else { create };
         write(path, &text).map_err(system(format!("write {}", path.display())))
     }
+}
+
+/// Locks `agent.toml`, if there is one, so that `init`, `join` and a waiting `run` take turns in the data directory.
+#[must_use]
+pub fn lock(path: &Path) -> Option<fs::File> {
+    fs::File::open(path).ok().filter(|file| file.lock().is_ok())
 }
 
 /// What a machine has to know of itself, in the order in which the file has it.

@@ -5,7 +5,8 @@ use super::finding::{Check, Finding};
 /// What to do where the kernel refuses for lack of rights.
 pub const PRIVILEGES: &str = "lvs-agent needs CAP_NET_ADMIN and CAP_NET_RAW in the host's user namespace, and a writable /proc/sys/net: run it as root, keep the systemd unit's `CapabilityBoundingSet=`, and in a container grant both capabilities";
 /// What the gate needs.
-pub const GATE: &str = "the filter needs Linux 5.8 or later, and CAP_BPF and `SystemCallFilter=bpf` in the systemd unit; `beat.gate = false` in agent.toml disables it";
+pub const GATE: &str = "the filter needs Linux 5.8 or later, and CAP_BPF and `SystemCallFilter=bpf` in the \
+    systemd unit, or in a container a seccomp profile that allows `bpf`; `beat.gate = false` in agent.toml disables it";
 /// What lets the lease come first.
 pub const PRIORITY: &str = "set `LimitNICE=-20` in the systemd unit";
 
@@ -26,6 +27,8 @@ pub struct Process {
     pub may_come_first: Option<bool>,
     /// Why the gate is not in force, if it should be.
     pub ungated: Option<String>,
+    /// `/proc/sys/net` is read-only, as in a container.
+    pub read_only_sysctls: bool,
 }
 
 impl Process {
@@ -38,6 +41,14 @@ impl Process {
                 let what = format!("this process lacks {}", missing.join(" and "));
                 findings.push(Finding::fault(Check::Capabilities, what, PRIVILEGES));
             }
+        }
+        if self.read_only_sysctls {
+            let what = "/proc/sys/net is read-only, so only VIPs with `attach: address` and no service work";
+            findings.push(Finding::warning(
+                Check::Capabilities,
+                what,
+                "mount it with `-v /proc/sys/net:/proc/sys/net`",
+            ));
         }
         if let Some(reason) = &self.ungated {
             let what = format!(

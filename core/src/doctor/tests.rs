@@ -83,6 +83,7 @@ fn healthy() -> (Machine, Purpose) {
             files: Some(4096),
             may_come_first: Some(true),
             ungated: None,
+            read_only_sysctls: false,
         },
         disk: Disk {
             path: "/var/lib/lvsmesh".into(),
@@ -118,7 +119,7 @@ fn each_fault_is_found_by_itself_and_says_what_to_do() {
     type Break = fn(&mut Machine, &mut Purpose);
     let member = |name: &str, ahead| Offset { member: name.into(), ahead };
     #[rustfmt::skip]
-    let cases: [(Break, &str, &str, &str); 27] = [
+    let cases: [(Break, &str, &str, &str); 28] = [
         (|m, _| { m.modules.insert("ip_vs".into(), Presence::Missing); },            "module",       "fault",   "modprobe ip_vs"),
         (|m, _| { m.modules.insert("ip_vs_wlc".into(), Presence::Missing); },        "module",       "fault",   "CONFIG_IP_VS_WLC"),
         (|m, _| { m.modules.insert("cls_bpf".into(), Presence::Missing); },          "gate",         "warning", "CONFIG_NET_CLS_BPF"),
@@ -136,6 +137,7 @@ fn each_fault_is_found_by_itself_and_says_what_to_do() {
         (|_, p| { p.plan.as_mut().unwrap().real_server.paths.ports.insert(GuePort { ipv6: false, port: 6080 }); }, "mtu", "warning", "grow to 1512"),
         (|m, _| m.process.capabilities = Some(!(1 << 12)),                           "capabilities", "fault",   "lacks CAP_NET_ADMIN;"),
         (|m, _| m.process.ungated = Some("EPERM".into()),                            "gate",         "warning", "SystemCallFilter=bpf"),
+        (|m, _| m.process.read_only_sysctls = true, "capabilities", "warning", "-v /proc/sys/net"),
         (|_, p| p.probed = 2000,                                                     "open-files",   "warning", "LimitNOFILE=5024"),
         (|m, _| m.process.may_come_first = Some(false),                              "priority",     "warning", "LimitNICE=-20"),
         (|m, _| m.disk.free = Some(300 << 20),                                       "space",        "warning", "300 MiB are free"),

@@ -1,4 +1,4 @@
-//! The API server of a Kubernetes, with endpoint slices and nothing else.
+//! kube-apiserver, with the certificates that kubeadm makes for a control plane on the VIP.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,6 +12,7 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::{Etcd, start};
+use crate::document::VIP;
 use crate::lab::{Lab, Node};
 use crate::pace;
 use crate::pki::Files;
@@ -23,7 +24,7 @@ const TOKEN: &str = "sesame-and-poppy";
 /// Endpoints of a slice, as the controller of a whole Kubernetes makes them.
 const IN_A_SLICE: usize = 100;
 
-const KINDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/peers/k8s/bin");
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 
 /// A real API server on port 6443 of a machine, over an etcd of its own.
@@ -49,30 +50,65 @@ impl Kubernetes {
         let (directory, node) = (lab.directory(&node.name), node.clone());
         let mut server =
             Self { process: None, _etcd: etcd, directory, node, slices: BTreeMap::new() };
-        server.run();
-        // A whole Kubernetes has that kind built in, and checks more of it.
-        let names = json!({
-            "plural": "endpointslices", "singular": "endpointslice",
-            "kind": "EndpointSlice", "listKind": "EndpointSliceList",
-        });
-        let schema = json!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true });
-        let version = json!({
-            "name": "v1", "served": true, "storage": true, "schema": { "openAPIV3Schema": schema },
-        });
-        let kind = json!({
-            "apiVersion": "apiextensions.k8s.io/v1",
-            "kind": "CustomResourceDefinition",
-            "metadata": {
-                "name": "endpointslices.discovery.k8s.io",
-                "annotations": { "api-approved.kubernetes.io": "unapproved, for tests" },
-            },
-            "spec": {
-                "group": "discovery.k8s.io", "scope": "Namespaced", "names": names, "versions": [version],
-            },
-        });
-        let _made = server.send("POST", KINDS, &kind);
-        server.serves();
+        let address = server.node.address;
+        let setup = format!(
+            "echo {TOKEN},test,1,system:masters >tokens.csv; cat >kubeadm.yaml <<END
+apiVersion: kubeadm.k8s.io/v1beta4
+kind: InitConfiguration
+localAPIEndpoint: {{ advertiseAddress: {address} }}
+---
+apiVersion: kubeadm.k8s.io/v1beta4
+kind: ClusterConfiguration
+kubernetesVersion: v1.34.0
+controlPlaneEndpoint: {VIP}:6443
+certificatesDir: $PWD/pki
+encryptionAlgorithm: ECDSA-P256
+END
+kubeadm init phase certs all --config kubeadm.yaml
+kubeadm init phase kubeconfig super-admin --config kubeadm.yaml --kubeconfig-dir $PWD"
+        );
+        Self::shell(&server.directory, &server.node, &setup)
+            .expect("kubeadm makes the certificates");
+        server.resume();
         server
+    }
+
+    /// Runs shell lines as the administrator of the cluster in `directory`. Returns their output if they succeed.
+    #[must_use]
+    pub fn shell(directory: &Path, node: &Node, lines: &str) -> Option<String> {
+        let output = node.namespace.inside(|| command(directory, lines).output()).ok()?;
+        pace::note(&String::from_utf8_lossy(&output.stderr));
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+    }
+
+    /// Starts an API server of this cluster on that machine.
+    #[must_use]
+    pub fn api_server(&self, node: &Node) -> Process {
+        self.spawn(node, "kube-apiserver", &format!(
+            "--etcd-servers http://{}:2379 --advertise-address {} --client-ca-file pki/ca.crt \
+             --tls-cert-file pki/apiserver.crt --tls-private-key-file pki/apiserver.key \
+             --service-account-key-file pki/sa.pub --service-account-signing-key-file pki/sa.key \
+             --service-account-issuer https://kubernetes.default.svc --service-cluster-ip-range 10.96.0.0/12 \
+             --authorization-mode RBAC --enable-bootstrap-token-auth --token-auth-file tokens.csv",
+            self.node.address, node.address))
+    }
+
+    /// Starts the controllers that publish the CA for `kubeadm join` and for service accounts.
+    #[must_use]
+    pub fn controller_manager(&self) -> Process {
+        let options = "--kubeconfig $KUBECONFIG --leader-elect=false --secure-port 0 --root-ca-file pki/ca.crt \
+                       --controllers root-ca-cert-publisher,bootstrapsigner";
+        self.spawn(&self.node, "kube-controller-manager", options)
+    }
+
+    fn spawn(&self, node: &Node, program: &str, options: &str) -> Process {
+        let log = self.directory.join(format!("{program}-{}.log", node.name));
+        start(
+            node,
+            program,
+            &mut command(&self.directory, &format!("exec {program} {options}")),
+            log,
+        )
     }
 
     /// Files with the token and with the authority of its certificate, below that directory.
@@ -84,7 +120,7 @@ impl Kubernetes {
     pub fn account(&self, directory: &Path) -> [PathBuf; 2] {
         let [token, authority] = ["kubernetes", "kubernetes-ca"].map(|file| directory.join(file));
         std::fs::write(&token, TOKEN).expect("the lab's directory is writable");
-        std::fs::copy(self.directory.join("kubernetes/apiserver.crt"), &authority)
+        std::fs::copy(self.directory.join("pki/ca.crt"), &authority)
             .expect("the server has made its certificate");
         [token, authority]
     }
@@ -159,33 +195,9 @@ impl Kubernetes {
     ///
     /// As [`Self::start`].
     pub fn resume(&mut self) {
-        self.run();
-        self.serves();
-    }
-
-    fn run(&mut self) {
-        let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/peers/kubernetes");
-        assert!(program.exists(), "Kubernetes: `tests/install kubernetes` not found brings it");
-        let address = self.node.address;
-        let mut command = Command::new(program);
-        command
-            .arg(format!("--etcd-servers=http://{address}:2379"))
-            .arg(format!("--bind-address={address}"))
-            .arg("--secure-port=6443")
-            .arg("--cert-dir")
-            .arg(self.directory.join("kubernetes"))
-            .arg(format!("--token={TOKEN}"));
-        let log = self.directory.join("kubernetes.log");
-        self.process = Some(start(&self.node, "kubernetes", &mut command, log));
-        pace::eventually("the API server answers", Duration::from_secs(60), || {
-            self.ask("GET", KINDS, &Value::Null).is_ok().then_some(())
-        });
-    }
-
-    /// Waits until it has slices.
-    fn serves(&self) {
-        pace::eventually("there are endpoint slices", Duration::from_secs(60), || {
-            self.ask("GET", SLICES, &Value::Null).is_ok().then_some(())
+        self.process = Some(self.api_server(&self.node));
+        pace::eventually("the API server has its namespace", Duration::from_secs(60), || {
+            self.ask("GET", "/api/v1/namespaces/default", &Value::Null).ok()
         });
     }
 
@@ -212,6 +224,13 @@ impl Kubernetes {
             false => Err(format!("{status}: {said}")),
         }
     }
+}
+
+fn command(directory: &Path, lines: &str) -> Command {
+    let mut command = Command::new("sh");
+    command.args(["-ec", &format!("PATH=$0:$PATH\n{lines}"), PROGRAMS]).current_dir(directory);
+    command.env("KUBECONFIG", directory.join("super-admin.conf")).env("HOME", directory);
+    command
 }
 
 fn slice(name: &str, kind: &str, weight: u32, endpoints: &[Value], port: u16) -> Value {

@@ -1,0 +1,28 @@
+---
+# An upgrade restarts a running agent.
+- name: Install the Debian package
+  ansible.builtin.apt:
+    deb: "/var/cache/lvsmesh/{{ lvsmesh_file }}"
+    allow_downgrade: true
+  when: lvsmesh_file.endswith('.deb')
+
+- name: Install the RPM
+  ansible.builtin.dnf:
+    name: "/var/cache/lvsmesh/{{ lvsmesh_file }}"
+    allow_downgrade: true
+    # `deploy/package` does not sign it.
+    disable_gpg_check: true
+  when: not lvsmesh_file.endswith('.deb')
+
+# Releases before 0.3.0 have no `check-config`, and exit with 2.
+- name: Validate and activate agent.toml
+  ansible.builtin.shell: |
+    set -e
+    cd /var/cache/lvsmesh
+    lvs-agent check-config --config "$PWD/agent.toml" || [ $? = 2 ]
+    if ! cmp -s agent.toml /etc/lvsmesh/agent.toml; then
+      install -m 644 agent.toml /etc/lvsmesh/agent.toml
+      systemctl try-restart lvs-agent
+    fi
+    sha256sum {{ lvsmesh_file | quote }} >installed
+  changed_when: true

@@ -1,0 +1,58 @@
+---
+- name: Ask whether this machine is a member
+  ansible.builtin.command: lvs-agent in-fleet
+  register: lvsmesh_in_fleet
+  changed_when: false
+  failed_when: false
+  check_mode: false
+
+- name: Ask every director, also outside the play
+  ansible.builtin.command: lvs-agent in-fleet
+  delegate_to: "{{ item }}"
+  loop: "{{ lvsmesh_directors }}"
+  when: inventory_hostname == ansible_play_batch[0]
+  register: lvsmesh_survey
+  ignore_unreachable: true
+  changed_when: false
+  failed_when: false
+  check_mode: false
+
+- name: Choose the director through which the others join
+  vars:
+    answers: "{{ hostvars[ansible_play_batch[0]].lvsmesh_survey.results }}"
+    members: "{{ answers | selectattr('rc', 'defined') | selectattr('rc', 'eq', 0) }}"
+  ansible.builtin.set_fact:
+    lvsmesh_members: "{{ members }}"
+    lvsmesh_unreachable: "{{ answers | rejectattr('rc', 'defined') }}"
+    lvsmesh_seed: "{{ members[0].item if members else lvsmesh_directors[0] }}"
+
+- name: Refuse to create what may be a second fleet
+  ansible.builtin.assert:
+    that:
+      - ansible_limit is undefined
+      - lvsmesh_directors is subset(ansible_play_batch)
+      - lvsmesh_unreachable | length == 0
+      - 0 not in ansible_play_batch | map('extract', hostvars, ['lvsmesh_in_fleet', 'rc'])
+    fail_msg: >-
+      no reachable director is a member. A fleet is created only without --limit, if every director answers, and if no
+      machine is a member
+    quiet: true
+  when: lvsmesh_members | length == 0
+
+# It prints tokens.
+- name: Create the fleet
+  ansible.builtin.shell: "lvs-agent init --fleet {{ lvsmesh_fleet | quote }} >/dev/null"
+  register: lvsmesh_init
+  changed_when: true
+  when: lvsmesh_members | length == 0 and inventory_hostname == lvsmesh_seed
+
+- name: Start the members' agents
+  ansible.builtin.systemd:
+    name: lvs-agent
+    state: started
+    enabled: true
+  when: lvsmesh_in_fleet.rc == 0 or lvsmesh_init is not skipped
+
+- name: Join the other machines
+  ansible.builtin.include_tasks: join.yml
+  when: lvsmesh_in_fleet.rc != 0 and lvsmesh_init is skipped and not ansible_check_mode

@@ -1,0 +1,81 @@
+//! Deployment from files, by the guides: `[join]`, Ansible, containers and Kubernetes.
+
+mod ansible;
+mod container;
+mod examples;
+mod join;
+mod kubernetes;
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
+use lvsmesh_tests::pages::{Client, Pages};
+use lvsmesh_tests::site::Site;
+use lvsmesh_tests::{eventually, pace};
+
+use crate::releases::readme::markdown::blocks;
+
+const A: &str = LVS_1.0;
+const B: &str = LVS_2.0;
+const FIVE: [(&str, Ipv4Addr); 5] = [
+    LVS_1,
+    LVS_2,
+    ("lvs-3", Ipv4Addr::new(192, 168, 3, 103)),
+    RS_1,
+    ("rs-2", Ipv4Addr::new(192, 168, 3, 4)),
+];
+
+fn block(guide: &str, language: &str, index: usize) -> String {
+    let text = std::fs::read_to_string(format!(
+        "{}/../docs/guides/{guide}.md",
+        env!("CARGO_MANIFEST_DIR")
+    ));
+    blocks(&text.expect("the guide exists"), Some(language)).remove(index)
+}
+
+/// For `agent.toml`.
+fn timing() -> String {
+    format!("[beat]\nprofile = {:?}\n", pace::profile())
+}
+
+/// The one for directors, from the output of `init`.
+fn first_token(output: &str) -> &str {
+    output.split_whitespace().skip_while(|it| *it != "--token").nth(1).expect("there is a token")
+}
+
+/// Succeeds if that many nodes are up.
+fn converged(count: usize) -> String {
+    format!("[ $(lvsctl status | grep -c ' converged$') = {count} ]")
+}
+
+/// A client of the VIP, on which every machine answers with its name.
+struct Traffic {
+    client: Client,
+    _pages: Vec<Pages>,
+}
+
+impl Traffic {
+    fn start(site: &Site) -> Self {
+        let pages = site.lab.nodes().iter().map(|node| Pages::serve(node, 81)).collect();
+        let (interval, timeout) = (Duration::from_millis(20), Duration::from_secs(3));
+        Self {
+            client: Client::start(site.lab.node(CLIENT.0), (VIP, 81).into(), interval, timeout),
+            _pages: pages,
+        }
+    }
+
+    /// Waits for a new answer from a machine whose name begins with that.
+    fn served_by(&self, name: &str) {
+        let before = self.client.requests().len();
+        eventually(name, Duration::from_secs(30), || {
+            self.client
+                .requests()
+                .split_off(before)
+                .pop()?
+                .answer
+                .ok()
+                .filter(|it| it.starts_with(name))
+        });
+    }
+}

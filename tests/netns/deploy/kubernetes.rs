@@ -1,0 +1,71 @@
+//! `docs/guides/kubernetes.md`, with two real API servers.
+
+use std::time::Duration;
+
+use lvsmesh_tests::document::{CLIENT, LVS_1, LVS_2, RS_1, VIP};
+use lvsmesh_tests::eventually;
+use lvsmesh_tests::peers::Kubernetes;
+use lvsmesh_tests::pki::Authority;
+use lvsmesh_tests::site::Site;
+
+use super::{A, B, Traffic, block};
+
+#[test]
+fn kubectl_and_kubeadm_reach_the_vip_from_every_node_after_an_api_server_dies() {
+    let site = Site::of(&[LVS_1, LVS_2, RS_1]);
+    site.run(&block("floating-ip", "sh", 0));
+    for name in [A, B] {
+        site.machine(name).succeed(&format!(
+            "echo '{}' >>/etc/lvsmesh/agent.toml",
+            block("kubernetes", "toml", 0)
+        ));
+    }
+    site.run(&block("floating-ip", "sh", 1).replace("--wait ready", ""));
+    let (lab, traffic) = (&site.lab, Traffic::start(&site));
+    traffic.served_by("lvs");
+
+    let certificate = Authority::new("etcd").node(&lab.directory(A), "etcd");
+    let mut cluster = Kubernetes::start(lab, lab.node(A), &certificate);
+    traffic.served_by(A);
+    let _others = [cluster.api_server(lab.node(B)), cluster.controller_manager()];
+    let run = |name: &str, lines: &str| {
+        eventually(lines, Duration::from_secs(60), || {
+            Kubernetes::shell(&lab.directory(A), lab.node(name), lines)
+        })
+    };
+    run(
+        A,
+        "for phase in bootstrap-token 'upload-config all'; do
+           kubeadm init phase $phase --config kubeadm.yaml --kubeconfig $KUBECONFIG; done",
+    );
+    let join = run(A, "kubeadm token create --print-join-command")
+        .replace(" join ", " join phase preflight --ignore-preflight-errors all ");
+    assert!(join.contains(&VIP.to_string()), "{join}");
+    let example = block("kubernetes", "text", 0);
+    let (kubectl, expected) = example[2..].split_once('\n').unwrap();
+    let works_everywhere = || {
+        for name in [A, B, RS_1.0, CLIENT.0] {
+            assert_eq!(run(name, kubectl), expected.trim());
+            run(name, &join);
+        }
+    };
+    works_everywhere();
+
+    for name in [A, B] {
+        site.machine(name).succeed("mkdir -p /etc/lvsmesh/secrets");
+        let secrets = site.machine(name).file("/etc/lvsmesh");
+        let recipe = block("discovery", "sh", 1).replace("/etc/lvsmesh", secrets.to_str().unwrap());
+        // The account exists the second time.
+        run(A, &format!("set +e\n{recipe}"));
+    }
+    cluster.publish(&[("192.168.3.3:80", 1)]);
+    // The service would need IPVS.
+    let document = block("kubernetes", "yaml", 0);
+    site.machine(A)
+        .succeed(&format!("echo '{document}' | sed '/^services/,$d' | lvsctl apply -f - --yes"));
+
+    cluster.crash();
+    traffic.served_by(B);
+    works_everywhere();
+    site.machine(B).eventually("lvsctl status | grep 'ingress *kubernetes *1 *synced'");
+}
