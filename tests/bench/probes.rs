@@ -22,8 +22,15 @@ fn main() {
         machines().with_management(),
         &Options { pure: true, two: true, ..Options::default() },
     );
-    fleet.lab.on(RS_1.0, &format!("sysctl -q net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2; ip address add {VIP} dev lo
-             nft 'table ip t {{ chain c {{ type nat hook prerouting priority 0; meta l4proto tcp dnat to :80; }}; }}'"));
+    fleet.lab.on(
+        RS_1.0,
+        &format!(
+            "sysctl -q net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2
+             ip address add {VIP} dev lo
+             nft 'table ip t {{ chain c {{ type nat hook prerouting priority 0
+                  meta l4proto tcp dnat to :80; }}; }}'"
+        ),
+    );
     let listener =
         fleet.lab.node(RS_1.0).namespace.inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, 80)));
     std::thread::spawn(move || listener.expect("the port is free").incoming().for_each(drop));

@@ -147,9 +147,11 @@ fn healthy_services_raise_no_alarm_through_failovers_and_drains() {
         let _drained = scene.lvsctl(&format!("drain {} --wait --deadline 20s", RS_1.0)).succeeded();
         let _undrained = scene.lvsctl(&format!("undrain {}", RS_1.0)).succeeded();
         let _moved = scene.lvsctl(&format!("failover --to {next}")).succeeded();
-        eventually("clients are served", MINUTE, || {
-            scene.failing_clients().is_empty().then_some(())
-        });
+        assert!(
+            (0..5).any(|_| scene.failing_clients().is_empty()),
+            "{:?}",
+            scene.failing_clients()
+        );
     }
     let events = scene.lvsctl("events -n 0 -o json").succeeded();
     assert!(!events.contains("path-failed"), "{events}");

@@ -7,7 +7,6 @@ use ipnet::IpNet;
 use lvsmesh_core::command::{Command, Rejection};
 use lvsmesh_core::model::{Member, Role};
 use lvsmesh_core::pki::join_tokens::{Token, TokenRefusal};
-use lvsmesh_core::state::State;
 use lvsmesh_kernel::clock::unix_ms;
 use lvsmesh_proto::v1;
 use tonic::{Request, Response};
@@ -46,7 +45,7 @@ pub(super) async fn create(
                 Ok(v1::CreateTokenResponse {
                     token: Some((&token).into()),
                     text: ticket.to_string(),
-                    address: address(&pki.fleet.applied()),
+                    address: address(&pki.fleet),
                 })
             },
             async |channels, address| {
@@ -110,9 +109,11 @@ pub(super) async fn for_member(
     Ok(issue(fleet, keys, context, &wish(&request)?, request.lifetime_ms).await?.1)
 }
 
-/// Of the first director: the asked agent need not be one.
-fn address(state: &State) -> String {
-    let director = state.members().find(|member| member.is_director());
+/// Of a director; this one if possible, because another may be the dead one that the token is to replace.
+fn address(fleet: &FleetHandle) -> String {
+    let state = fleet.applied();
+    let director =
+        state.members().filter(|it| it.is_director()).min_by_key(|it| it.id != fleet.identity.id);
     director.map_or_else(String::new, |member| member.grpc.to_string())
 }
 

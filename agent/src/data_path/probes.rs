@@ -66,6 +66,10 @@ impl DataPath {
             .flat_map(|(places, all)| places.into_iter().zip(all))
             .collect();
         memory.sources.extend(replies.values().map(|(source, _)| source.ip()));
+        // Connection sync also copies the probes of other directors.
+        memory
+            .sources
+            .extend(state.members().filter(|it| it.is_director()).flat_map(|it| &it.addresses));
         let sources = memory.sources.clone();
         let (sample, templates) = spawn_blocking(move || sample::read(&sources)).await.ok()??;
         self.observer.probe_templates.send_replace(templates);

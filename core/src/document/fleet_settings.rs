@@ -15,11 +15,15 @@ settings! {
     Key::new("name", Kind::Name, "The name given to `lvs-agent init`").required() => name;
     Key::new("no_quorum", Kind::Word(&NO_QUORUM), "What happens to the VIPs when quorum is lost").default("`strict`")
         => no_quorum;
-    Key::new("failback", Kind::Word(&FAILBACK), "Whether the VIPs move back to a preferred director").default("`never`");
+    Key::new("failback", Kind::Word(&FAILBACK), "Whether the VIPs move back to a preferred director")
+        .default("`never`");
     Key::new("ipvs", Kind::Map(&ipvs::IPVS), "IPVS settings for all directors");
-    Key::new("failback_delay", Kind::Duration(&FAILBACK_DELAY), "With `failback: delayed`: how long the preferred director must stay eligible before the VIPs move back").default("`60s`");
+    Key::new("failback_delay", Kind::Duration(&FAILBACK_DELAY),
+        "With `failback: delayed`: how long the preferred director must stay eligible before the VIPs move back")
+        .default("`60s`");
     Key::new("notifications", Kind::Map(&notifications::NOTIFICATIONS), "Mail and webhook notifications of events");
-    Key::new("publish", Kind::List(&Kind::Map(&service_registration::PUBLICATION)), "Up to 16 registries in which services are published");
+    Key::new("publish", Kind::List(&Kind::Map(&service_registration::PUBLICATION)),
+        "Up to 16 registries in which services are published");
 }
 
 enum_fields!(NoQuorum: NO_QUORUM);

@@ -25,45 +25,59 @@ settings! {
     Key::new("kind", Kind::Word(&CHECK_KIND), "Type of health check").required();
     Key::new("port", Kind::Number(&PORT), "Port to probe; not for `ping` and `file`").default("the real server's")
         => port;
-    Key::new("only", Kind::List(&Kind::Text("`ADDRESS:PORT`")), "The real servers that this check applies to").default("all");
-    Key::new("through", Kind::Word(&THROUGH), "`vip` sends the probe to the VIP on the real server, like client traffic. Only for connection-based checks; not with `forwarding: nat`").default("`address`")
-        => through.since(3);
+    Key::new("only", Kind::List(&Kind::Text("`ADDRESS:PORT`")), "The real servers that this check applies to")
+        .default("all");
+    Key::new("through", Kind::Word(&THROUGH),
+        "`vip` sends the probe to the VIP on the real server, like client traffic. Only for connection-based checks; \
+        not with `forwarding: nat`").default("`address`") => through.since(3);
     Key::new("by", Kind::Word(&BY), "Where the check runs; not for `ping`").default("`director`") => by.since(3);
-    Key::new("source", Kind::Text("network or address"), "Network that selects the probes' source address from `addresses` in the director's `agent.toml`; not for `command`, `file` and `ping`").default("as routed");
+    Key::new("source", Kind::Text("network or address"),
+        "Network that selects the probes' source address from `addresses` in the director's `agent.toml`; not for \
+        `command`, `file` and `ping`").default("as routed");
     Key::new("fwmark", Kind::Number(&MARK), "Firewall mark of the probes; not for `command`, `file` and `ping`")
         => fwmark.since(3);
     Key::new("interval", Kind::Duration(&INTERVAL), "Time between probes; keepalived's `delay_loop`").default("`6s`")
         => interval;
     Key::new("timeout", Kind::Duration(&TIMEOUT), "Timeout of a probe").default("`3s`") => timeout;
-    Key::new("retries", Kind::Number(&RETRIES), "Failed retries before a real server is down. `fall: N` means `retries: N-1`").default("`3`")
-        .or(&Key::new("fall", Kind::Number(&FALL), "Consecutive failures before a real server is down; replaces `retries`"))
-        => retries;
-    Key::new("delay_before_retry", Kind::Duration(&RETRY_DELAY), "Time between a failed probe and its retry").default("`3s`")
-        => delay_before_retry;
+    Key::new("retries", Kind::Number(&RETRIES),
+        "Failed retries before a real server is down. `fall: N` means `retries: N-1`").default("`3`")
+        .or(&Key::new("fall", Kind::Number(&FALL),
+        "Consecutive failures before a real server is down; replaces `retries`")) => retries;
+    Key::new("delay_before_retry", Kind::Duration(&RETRY_DELAY), "Time between a failed probe and its retry")
+        .default("`3s`") => delay_before_retry;
     Key::new("rise", Kind::Number(&RISE), "Consecutive successes before a real server is up again").default("`1`")
         => rise.since(3);
-    Key::new("host", Kind::Text("host name or address"), "`tls`, `http`, `https`, `grpc`, `grpcs`: Host header and SNI").default("the real server's address")
-        => host;
-    Key::new("verify", Kind::Boolean, "`tls`, `https`, `grpcs`: verify the certificate for `host` against the system's CAs").default("`true`")
+    Key::new("host", Kind::Text("host name or address"),
+        "`tls`, `http`, `https`, `grpc`, `grpcs`: Host header and SNI").default("the real server's address") => host;
+    Key::new("verify", Kind::Boolean,
+        "`tls`, `https`, `grpcs`: verify the certificate for `host` against the system's CAs").default("`true`")
         => verify.write_if(|it| it.kind.is_encrypted());
     Key::new("path", Kind::Text("path"), "`http`, `https`: path and query").default("`/`");
     Key::new("method", Kind::Word(&http_get::METHOD), "`http`, `https`: request method").default("`get`");
     Key::new("http2", Kind::Boolean, "`http`, `https`: require HTTP/2").default("`false`");
     Key::new("headers", Kind::List(&Kind::Map(&headers::HEADER)), "`http`, `https`: up to 16 request headers");
-    Key::new("status", Kind::List(&Kind::Range), "`http`, `https`: healthy status codes. Redirects are not followed").default("200-299");
-    Key::new("body", Kind::Text("regular expression"), "`http`, `https`: regular expression that must match in the first 1 MiB of the body");
-    Key::new("digest", Kind::Text("32 hexadecimal digits"), "`http`, `https`: MD5 sum of the body, as from keepalived's `genhash`");
-    Key::new("command", Kind::Text("name"), "Name of a script in each director's `agent.toml`").default("required with `command`");
-    Key::new("dynamic", Kind::Boolean, "`command`: the exit status sets the weight. At most one such check per pool; not with `by: both`").default("`false`")
-        => dynamic.omit_default();
-    Key::new("file", Kind::Text("absolute path"), "`file`: file to read. The check passes if the file is missing or contains 0").default("required with `file`");
-    Key::new("name", Kind::Text("DNS name"), "`dns`: name to query. An authoritative server refuses `.`; use one of its zones").default("`.`");
+    Key::new("status", Kind::List(&Kind::Range), "`http`, `https`: healthy status codes. Redirects are not followed")
+        .default("200-299");
+    Key::new("body", Kind::Text("regular expression"),
+        "`http`, `https`: regular expression that must match in the first 1 MiB of the body");
+    Key::new("digest", Kind::Text("32 hexadecimal digits"),
+        "`http`, `https`: MD5 sum of the body, as from keepalived's `genhash`");
+    Key::new("command", Kind::Text("name"), "Name of a script in each director's `agent.toml`")
+        .default("required with `command`");
+    Key::new("dynamic", Kind::Boolean,
+        "`command`: the exit status sets the weight. At most one such check per pool; not with `by: both`")
+        .default("`false`") => dynamic.omit_default();
+    Key::new("file", Kind::Text("absolute path"),
+        "`file`: file to read. The check passes if the file is missing or contains 0").default("required with `file`");
+    Key::new("name", Kind::Text("DNS name"),
+        "`dns`: name to query. An authoritative server refuses `.`; use one of its zones").default("`.`");
     Key::new("record", Kind::Word(&dns::RECORD), "`dns`: record type").default("`soa`");
     Key::new("helo", Kind::Text("host name"), "`smtp`: name in `HELO`").default("the director's address") => helo;
-    Key::new("payload", Kind::Text("text, or hex such as `'0x0a1b'`"), "`udp`: datagram to send").default("a line feed");
-    Key::new("reply", Kind::Text("as `payload`"), "`udp`: expected start of the reply. `X` matches any hex digit, and an empty string any reply");
-    Key::new("service", Kind::Text("name"), "`grpc`, `grpcs`: service to check").default("the whole server")
-        => service;
+    Key::new("payload", Kind::Text("text, or hex such as `'0x0a1b'`"), "`udp`: datagram to send")
+        .default("a line feed");
+    Key::new("reply", Kind::Text("as `payload`"),
+        "`udp`: expected start of the reply. `X` matches any hex digit, and an empty string any reply");
+    Key::new("service", Kind::Text("name"), "`grpc`, `grpcs`: service to check").default("the whole server") => service;
 }
 
 enum_fields!(Through: THROUGH, By: BY);

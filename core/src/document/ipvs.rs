@@ -25,16 +25,17 @@ pub(crate) const IPVS: Object = Object { name: "Ipvs", planned: &[], keys: &[
 settings! {
     TIMEOUTS = "IpvsTimeouts", TIMEOUT_SETTINGS: Timeouts {}
     Key::new("tcp", Kind::Duration(&IPVS_TIMEOUT), "Idle TCP connections").default("the kernel's, 900s") => tcp;
-    Key::new("tcp_fin", Kind::Duration(&IPVS_TIMEOUT), "Timeout of TCP connections after a FIN").default("the kernel's, 120s")
-        => tcp_fin;
+    Key::new("tcp_fin", Kind::Duration(&IPVS_TIMEOUT), "Timeout of TCP connections after a FIN")
+        .default("the kernel's, 120s") => tcp_fin;
     Key::new("udp", Kind::Duration(&IPVS_TIMEOUT), "UDP flows").default("the kernel's, 300s") => udp;
 }
 
 settings! {
     SYNC = "IpvsSync", SYNC_SETTINGS: Sync { group = Sync::GROUP }
     Key::new("interface", Kind::Text("1 to 15 bytes"), "Interface of the sync daemon").required() => interface;
-    Key::new("id", Kind::Number(&SYNC_ID), "Sync ID, which separates fleets on the same network segment. A receiver with ID 0 accepts any sender").default("`0`")
-        => id;
+    Key::new("id", Kind::Number(&SYNC_ID),
+        "Sync ID, which separates fleets on the same network segment. A receiver with ID 0 accepts any sender")
+        .default("`0`") => id;
     Key::new("group", Kind::Text("multicast address"), "Destination address").default("`224.0.0.81`");
     Key::new("port", Kind::Number(&PORT), "UDP port").default("`8848`") => port;
     Key::new("ttl", Kind::Number(&SYNC_TTL), "Multicast TTL").default("`1`") => ttl;

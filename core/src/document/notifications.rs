@@ -26,9 +26,9 @@ settings! {
     MAIL, SETTINGS: Mail { to, server, port }
     Key::new("to", Kind::List(&Kind::Text("mail address")), "1 to 50 recipients").required();
     Key::new("from", Kind::Text("mail address"), "Sender").required() => from;
-    Key::new("server", Kind::Text("`HOST` or `HOST:PORT`"), "SMTP server. The default port is 25, 587 with `starttls`, and 465 with `tls`").required();
-    Key::new("tls", Kind::Word(&TLS), "Encryption. `starttls` never falls back to plain text").default("`none`")
-        => tls;
+    Key::new("server", Kind::Text("`HOST` or `HOST:PORT`"),
+        "SMTP server. The default port is 25, 587 with `starttls`, and 465 with `tls`").required();
+    Key::new("tls", Kind::Word(&TLS), "Encryption. `starttls` never falls back to plain text").default("`none`") => tls;
     keys::VERIFY => verify.write_if(|it| it.tls != MailTls::None);
     Key::new("user", Kind::Text("1 to 255 bytes"), "SMTP user name. Requires TLS") => user;
     keys::PASSWORD_FILE => password_file;

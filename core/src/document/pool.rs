@@ -23,16 +23,28 @@ use crate::model::{Document, Guard, NewServers, OnFailure, Pool, PoolSource, tex
 settings! {
     POOL, SETTINGS: Pool { name, source = PoolSource::Listed(Vec::new()), guard, checks, sorry }
     Key::new("name", Kind::Name, "Name of the pool").required();
-    Key::new("real_servers", Kind::List(&Kind::Map(&real_server::REAL_SERVER)), "Static real servers. `[]` is an empty pool").default("required, or `discovery`");
+    Key::new("real_servers", Kind::List(&Kind::Map(&real_server::REAL_SERVER)),
+        "Static real servers. `[]` is an empty pool").default("required, or `discovery`");
     Key::new("discovery", Kind::Map(&discovery::DISCOVERY), "One discovery source");
-    Key::new("check", Kind::OneOrList(&Kind::Map(&health_check::CHECK)), "Health checks, all of which must pass: up to 16 for a real server and 1024 for a pool. A real server without one counts as up");
-    Key::new("min_healthy", Kind::Number(&MIN_HEALTHY), "Health checks never reduce the pool below this many real servers").default("`0`") => min_healthy;
+    Key::new("check", Kind::OneOrList(&Kind::Map(&health_check::CHECK)),
+        "Health checks, all of which must pass: up to 16 for a real server and 1024 for a pool. A real server without \
+        one counts as up");
+    Key::new("min_healthy", Kind::Number(&MIN_HEALTHY),
+        "Health checks never reduce the pool below this many real servers").default("`0`") => min_healthy;
     Key::new("sorry", Kind::Name, "Fallback pool, used while this pool is below `quorum`");
-    Key::new("quorum", Kind::Number(&sorry_pool::QUORUM), "Minimum total weight of healthy real servers for the pool to count as up").default("`1`");
-    Key::new("hysteresis", Kind::Integer, "Margin around `quorum`: the pool goes down below `quorum` minus this, and recovers at `quorum` plus this. Must be less than `quorum`").default("`0`");
-    Key::new("on_failure", Kind::Word(&ON_FAILURE), "What happens to a real server that fails its health check. `remove` ends its connections. `drain` keeps them, with weight 0").default("`remove`") => on_failure.since(3);
-    Key::new("new_servers", Kind::Word(&NEW_SERVERS), "State of a new real server until its first check result. A real server that is already up in another pool starts as up").default("`up`") => new_servers.since(3);
-    Key::new("slow_start", Kind::Duration(&SLOW_START), "A recovered or undrained server reaches its weight in ten steps over this time") => slow_start.since(3);
+    Key::new("quorum", Kind::Number(&sorry_pool::QUORUM),
+        "Minimum total weight of healthy real servers for the pool to count as up").default("`1`");
+    Key::new("hysteresis", Kind::Integer,
+        "Margin around `quorum`: the pool goes down below `quorum` minus this, and recovers at `quorum` plus this. \
+        Must be less than `quorum`").default("`0`");
+    Key::new("on_failure", Kind::Word(&ON_FAILURE),
+        "What happens to a real server that fails its health check. `remove` ends its connections. `drain` keeps them, \
+        with weight 0").default("`remove`") => on_failure.since(3);
+    Key::new("new_servers", Kind::Word(&NEW_SERVERS),
+        "State of a new real server until its first check result. A real server that is already up in another pool \
+        starts as up").default("`up`") => new_servers.since(3);
+    Key::new("slow_start", Kind::Duration(&SLOW_START),
+        "A recovered or undrained server reaches its weight in ten steps over this time") => slow_start.since(3);
 }
 
 pub(crate) const ON_FAILURE: Words<OnFailure> =

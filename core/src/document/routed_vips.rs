@@ -17,11 +17,14 @@ use crate::model::{
 
 settings! {
     ROUTED, SETTINGS: Routed { directors }
-    Key::new("directors", Kind::List(&Kind::Name), "Directors that announce the group. They need not be voters").default("all");
-    Key::new("unserved", Kind::Word(&UNSERVED), "What happens to a VIP when no real server is serving it. Use `withdraw` if another site also announces the VIP").default("`announce`")
-        => unserved;
-    Key::new("warm_up", Kind::Duration(&WARM_UP), "How long a starting director announces only a spare (backup) route, while connection sync catches up").default("30s with `sync`, else 0s")
-        => warm_up;
+    Key::new("directors", Kind::List(&Kind::Name), "Directors that announce the group. They need not be voters")
+        .default("all");
+    Key::new("unserved", Kind::Word(&UNSERVED),
+        "What happens to a VIP when no real server is serving it. Use `withdraw` if another site also announces the \
+        VIP").default("`announce`") => unserved;
+    Key::new("warm_up", Kind::Duration(&WARM_UP),
+        "How long a starting director announces only a spare (backup) route, while connection sync catches up")
+        .default("30s with `sync`, else 0s") => warm_up;
 }
 
 enum_fields!(Unserved: UNSERVED);

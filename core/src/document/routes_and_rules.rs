@@ -19,14 +19,16 @@ settings! {
     Key::new("metric", Kind::Number(&METRIC), "Route metric").default("the kernel's");
     Key::new("table", Kind::Number(&TABLE), "Routing table; 254 is `main`. 7400 to 8399 are reserved").default("`254`")
         => table.omit_default();
-    Key::new("blackhole", Kind::Boolean, "Drop packets to this destination. Cannot be combined with `via` or `interface`").default("`false`")
+    Key::new("blackhole", Kind::Boolean,
+        "Drop packets to this destination. Cannot be combined with `via` or `interface`").default("`false`")
         => blackhole.omit_default();
 }
 
 settings! {
     RULE, RULE_SETTINGS: VipRule { from, to }
     Key::new("priority", Kind::Number(&PRIORITY), "Rule priority. 7400 is reserved").required() => priority;
-    Key::new("from", Kind::Text("network"), "Source network. A rule with neither `from` nor `to` is for IPv4").default("any");
+    Key::new("from", Kind::Text("network"), "Source network. A rule with neither `from` nor `to` is for IPv4")
+        .default("any");
     Key::new("to", Kind::Text("network"), "Destination").default("any");
     Key::new("fwmark", Kind::Number(&MARK), "Firewall mark").default("any") => fwmark;
     Key::new("interface", Kind::Text("1 to 15 bytes"), "Incoming interface").default("any") => interface;

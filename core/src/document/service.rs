@@ -27,12 +27,19 @@ settings! {
     }
     Key::new("name", Kind::Name, "Name of the service").required();
     Key::new("vip", Kind::Name, "Its VIP group").required();
-    Key::new("addresses", Kind::List(&Kind::Text("address")), "Addresses of the VIP group to listen on. Other services can use the same port on the group's other addresses").default("all");
-    Key::new("port", Kind::Number(&PORT_OR_ALL), "Port to listen on. 0 matches all ports and requires `persistence`").default("required, or `fwmark`");
+    Key::new("addresses", Kind::List(&Kind::Text("address")),
+        "Addresses of the VIP group to listen on. Other services can use the same port on the group's other \
+        addresses").default("all");
+    Key::new("port", Kind::Number(&PORT_OR_ALL), "Port to listen on. 0 matches all ports and requires `persistence`")
+        .default("required, or `fwmark`");
     Key::new("protocol", Kind::Word(&listen::PROTOCOL), "Protocol").default("`tcp`");
     Key::new("fwmark", Kind::Number(&MARK), "Match packets with this firewall mark instead of a port");
-    Key::new("ports", Kind::List(&Kind::Range), "With `fwmark`: up to 64 ports or ranges that the directors mark. If omitted, your own firewall rules must set the mark");
-    Key::new("scheduler", Kind::Word(&SCHEDULER), "IPVS scheduler. Defaults to `mh` in a routed VIP group, or if `connections: keep` is set and `sync` is not").default("`wlc`");
+    Key::new("ports", Kind::List(&Kind::Range),
+        "With `fwmark`: up to 64 ports or ranges that the directors mark. If omitted, your own firewall rules must set \
+        the mark");
+    Key::new("scheduler", Kind::Word(&SCHEDULER),
+        "IPVS scheduler. Defaults to `mh` in a routed VIP group, or if `connections: keep` is set and `sync` is not")
+        .default("`wlc`");
     Key::new("flags", Kind::List(&Kind::Word(&FLAG)), "Scheduler flags");
     Key::new("one_packet", Kind::Boolean, "One-packet scheduling, for UDP and `fwmark`").default("`false`")
         => one_packet.omit_default();
@@ -40,17 +47,19 @@ settings! {
     Key::new("tunnel", Kind::Map(&forwarding::TUNNEL), "With `forwarding: tunnel`");
     Key::new("gateway", Kind::Name, "With `nat`: the VIP group that real servers route their replies through")
         => gateway;
-    Key::new("persistence", Kind::Duration(&persistence::PERSISTENCE), "How long a client stays on its real server, in whole seconds").default("`0s`");
-    Key::new("persistence_netmask", Kind::Text("IPv4 netmask"), "With `persistence`: IPv4 clients in the same network under this netmask share a real server").default("`255.255.255.255`");
-    Key::new("persistence_prefix", Kind::Number(&persistence::PERSISTENCE_PREFIX), "With `persistence`: IPv6 clients with the same prefix of this length share a real server").default("`128`");
+    Key::new("persistence", Kind::Duration(&persistence::PERSISTENCE),
+        "How long a client stays on its real server, in whole seconds").default("`0s`");
+    Key::new("persistence_netmask", Kind::Text("IPv4 netmask"),
+        "With `persistence`: IPv4 clients in the same network under this netmask share a real server")
+        .default("`255.255.255.255`");
+    Key::new("persistence_prefix", Kind::Number(&persistence::PERSISTENCE_PREFIX),
+        "With `persistence`: IPv6 clients with the same prefix of this length share a real server").default("`128`");
     Key::new("persistence_engine", Kind::Word(&persistence::ENGINE), "Persist by SIP Call-ID; UDP only");
     Key::new("pool", Kind::Name, "Its pool").required() => pool;
     Key::new("probe", Kind::Boolean, "Another director sends a TCP SYN through IPVS every 15 s. A failure is only \
-        reported").default("`true`")
-        => probe.since(5);
+        reported").default("`true`") => probe.since(5);
     Key::new("passive_check", Kind::Boolean, "Reports real servers whose new TCP connections do not complete, or \
-        whose agent finds no listening socket").default("`true`")
-        => passive_check.since(5);
+        whose agent finds no listening socket").default("`true`") => passive_check.since(5);
 }
 
 pub(crate) const SCHEDULER: Words<Scheduler> =

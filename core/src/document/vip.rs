@@ -37,12 +37,13 @@ pub(crate) const VIP: Object = Object { name: "Vip", planned: &[], keys: &[
 
 settings! {
     GARP, GARP_SETTINGS: Garp {}
-    Key::new("repeat", Kind::Number(&GARP_REPEAT), "Number of announcements for each address after a failover").default("`9`")
-        => repeat;
-    Key::new("refresh", Kind::Duration(&GARP_REFRESH), "Interval between periodic announcements after the initial burst. `0s` disables them").default("`30s`")
+    Key::new("repeat", Kind::Number(&GARP_REPEAT), "Number of announcements for each address after a failover")
+        .default("`9`") => repeat;
+    Key::new("refresh", Kind::Duration(&GARP_REFRESH),
+        "Interval between periodic announcements after the initial burst. `0s` disables them").default("`30s`")
         => refresh;
-    Key::new("interval", Kind::Duration(&GARP_INTERVAL), "Minimum time between two announcements on the interface").default("`0s`")
-        => interval;
+    Key::new("interval", Kind::Duration(&GARP_INTERVAL), "Minimum time between two announcements on the interface")
+        .default("`0s`") => interval;
 }
 
 pub(crate) const ATTACH: Words<Attach> =

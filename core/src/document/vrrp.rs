@@ -17,20 +17,25 @@ use crate::model::{
 settings! {
     VRRP, SETTINGS: Vrrp { version, auth, peers }
     Key::new("vrid", Kind::Number(&VRID), "Virtual router ID, unique on the interface").required() => vrid;
-    Key::new("version", Kind::Number(&VRRP_VERSION), "VRRP version. An IPv6-only group needs 3. A dual-stack group is advertised over IPv4").default("`2`");
-    Key::new("advert_interval", Kind::Text("duration"), "Time between VRRP adverts. Version 2: 1s to 255s in whole seconds. Version 3: 10ms to 40950ms in steps of 10ms").default("`1s`")
-        => advert_interval;
-    Key::new("priority", Kind::Number(&PRIORITY), "Priority in VRRP adverts. The same on every director, so that a keepalived outside the fleet sees no change at a failover. At least 2 unless `no_quorum` is `strict`").default("`200`")
-        => priority;
+    Key::new("version", Kind::Number(&VRRP_VERSION),
+        "VRRP version. An IPv6-only group needs 3. A dual-stack group is advertised over IPv4").default("`2`");
+    Key::new("advert_interval", Kind::Text("duration"),
+        "Time between VRRP adverts. Version 2: 1s to 255s in whole seconds. Version 3: 10ms to 40950ms in steps of \
+        10ms").default("`1s`") => advert_interval;
+    Key::new("priority", Kind::Number(&PRIORITY),
+        "Priority in VRRP adverts. The same on every director, so that a keepalived outside the fleet sees no change \
+        at a failover. At least 2 unless `no_quorum` is `strict`").default("`200`") => priority;
     Key::new("auth", Kind::Map(&AUTH), "Authentication of version 2");
-    Key::new("checksum", Kind::Word(&CHECKSUM), "Version 3 over IPv4: whether the checksum covers a pseudo-header. Cisco and Juniper send `plain`").default("`pseudo`")
-        => checksum;
-    Key::new("coexist", Kind::Word(&COEXIST), "What the holder does if a router outside the fleet is master").default("`yield`")
-        => coexist;
-    Key::new("peers", Kind::Word(&PEERS), "`unicast` sends adverts to the other directors and to `unicast_peers`").default("`multicast`");
+    Key::new("checksum", Kind::Word(&CHECKSUM),
+        "Version 3 over IPv4: whether the checksum covers a pseudo-header. Cisco and Juniper send `plain`")
+        .default("`pseudo`") => checksum;
+    Key::new("coexist", Kind::Word(&COEXIST), "What the holder does if a router outside the fleet is master")
+        .default("`yield`") => coexist;
+    Key::new("peers", Kind::Word(&PEERS), "`unicast` sends adverts to the other directors and to `unicast_peers`")
+        .default("`multicast`");
     Key::new("unicast_peers", Kind::List(&Kind::Text("address")), "Up to 32 VRRP routers outside the fleet");
-    Key::new("virtual_mac", Kind::Boolean, "Use the VRRP virtual MAC address. Requires `attach: responder`").default("`false`")
-        => virtual_mac.omit_default();
+    Key::new("virtual_mac", Kind::Boolean, "Use the VRRP virtual MAC address. Requires `attach: responder`")
+        .default("`false`") => virtual_mac.omit_default();
 }
 
 enum_fields!(Checksum: CHECKSUM, Coexist: COEXIST);

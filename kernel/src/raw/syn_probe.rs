@@ -1,8 +1,10 @@
 //! Sends TCP SYNs for VIPs to another director's MAC address, and reads the replies (ADR 0015). Blocks.
 //!
-//! Each is reset instead of acknowledged, so no server accepts a connection, and IPVS never counts one as active.
+//! Each is reset, so that no server accepts a connection. IPVS ignores that in SYN_RECV, and would count an active
+//! connection for a minute, so an ACK and a second reset follow.
 #![forbid(unsafe_code)]
 
+use std::collections::BTreeMap;
 use std::io::{self, Read as _};
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -18,6 +20,13 @@ use super::{ETH_P_IP, ETH_P_IPV6, link_address, station_address};
 use crate::neighbour::Neighbour;
 
 const TCP_HEADER: u8 = 20;
+
+#[derive(Clone, Copy)]
+enum Flag {
+    Syn,
+    Ack(TcpSeqNumber),
+    Reset,
+}
 
 /// Probes each target from `source`, a local address of the same family. Returns each probe's source port and reply.
 /// `sequence`: a random number.
@@ -44,11 +53,12 @@ pub fn send_syns(
     let reserved: Vec<(Socket, SocketAddr)> =
         targets.iter().map(|_| reserve(source)).collect::<io::Result<_>>()?;
     let mut results: Vec<_> = reserved.iter().map(|(_, own)| (*own, Reply::Timeout)).collect();
+    let mut acks: BTreeMap<SocketAddr, TcpSeqNumber> = BTreeMap::new();
     for _attempt in 0..2 {
         for ((own, _), target) in
             results.iter().zip(targets).filter(|((_, reply), _)| *reply == Reply::Timeout)
         {
-            socket.send_to(&segment(*own, *target, sequence, true)?, &station)?;
+            socket.send_to(&segment(*own, *target, sequence, Flag::Syn)?, &station)?;
         }
         let (deadline, mut buffer) = (Instant::now() + timeout / 2, [0; 256]);
         while Instant::now() < deadline && results.iter().any(|(_, reply)| *reply == Reply::Timeout)
@@ -58,10 +68,11 @@ pub fn send_syns(
             ))?;
             let packet =
                 (&socket).read(&mut buffer).ok().and_then(|length| parse(&buffer[..length]));
-            let Some((from, to, reply)) = packet else { continue };
+            let Some((from, to, reply, ack)) = packet else { continue };
             if let Some((result, target)) =
                 results.iter_mut().zip(targets).find(|((own, _), _)| *own == to)
             {
+                acks.insert(to, ack);
                 result.1 = if reply == Reply::Accepted && from != *target {
                     Reply::Untranslated
                 } else {
@@ -71,7 +82,11 @@ pub fn send_syns(
         }
     }
     for ((own, _), target) in results.iter().zip(targets) {
-        socket.send_to(&segment(*own, *target, next, false)?, &station)?;
+        for flag in
+            [Flag::Reset, Flag::Ack(acks.get(own).copied().unwrap_or_default()), Flag::Reset]
+        {
+            socket.send_to(&segment(*own, *target, next, flag)?, &station)?;
+        }
     }
     Ok(results)
 }
@@ -85,8 +100,8 @@ fn reserve(source: IpAddr) -> io::Result<(Socket, SocketAddr)> {
     Ok((socket, own))
 }
 
-/// A SYN or a reset, with its IP header.
-fn segment(from: SocketAddr, to: SocketAddr, sequence: u32, syn: bool) -> Result<Vec<u8>, Errno> {
+/// With its IP header.
+fn segment(from: SocketAddr, to: SocketAddr, sequence: u32, flag: Flag) -> Result<Vec<u8>, Errno> {
     if from.is_ipv4() != to.is_ipv4() {
         return Err(Errno::EAFNOSUPPORT);
     }
@@ -98,15 +113,21 @@ fn segment(from: SocketAddr, to: SocketAddr, sequence: u32, syn: bool) -> Result
     tcp.set_dst_port(to.port());
     tcp.set_seq_number(TcpSeqNumber(sequence.cast_signed()));
     tcp.set_header_len(TCP_HEADER);
-    tcp.set_syn(syn);
-    tcp.set_rst(!syn);
+    match flag {
+        Flag::Syn => tcp.set_syn(true),
+        Flag::Reset => tcp.set_rst(true),
+        Flag::Ack(number) => {
+            tcp.set_ack(true);
+            tcp.set_ack_number(number);
+        }
+    }
     tcp.set_window_len(u16::MAX);
     tcp.fill_checksum(&ip.src_addr(), &ip.dst_addr());
     Ok(packet)
 }
 
-/// The source, the destination, and the kind of a reply.
-fn parse(packet: &[u8]) -> Option<(SocketAddr, SocketAddr, Reply)> {
+/// The source, the destination and the kind of a reply, and the number that acknowledges it.
+fn parse(packet: &[u8]) -> Option<(SocketAddr, SocketAddr, Reply, TcpSeqNumber)> {
     let (from, to, payload): (IpAddr, IpAddr, _) = if packet.first()? >> 4 == 4 {
         let ip = Ipv4Packet::new_checked(packet).ok()?;
         (ip.src_addr().into(), ip.dst_addr().into(), ip.payload())
@@ -116,5 +137,5 @@ fn parse(packet: &[u8]) -> Option<(SocketAddr, SocketAddr, Reply)> {
     };
     let tcp = TcpPacket::new_checked(payload).ok().filter(|it| it.syn() || it.rst())?;
     let reply = if tcp.rst() { Reply::Reset } else { Reply::Accepted };
-    Some(((from, tcp.src_port()).into(), (to, tcp.dst_port()).into(), reply))
+    Some(((from, tcp.src_port()).into(), (to, tcp.dst_port()).into(), reply, tcp.seq_number() + 1))
 }

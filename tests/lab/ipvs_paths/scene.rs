@@ -132,7 +132,11 @@ fn network(services: &[Service]) -> Lab {
     }
     for service in services {
         if service.is("far") {
-            service.run(&lab, "ip -4 address flush eth0; ip address add $SERVER/24 dev eth0; ip route replace default via 10.8.0.254");
+            service.run(
+                &lab,
+                "ip -4 address flush eth0; ip address add $SERVER/24 dev eth0; \
+                 ip route replace default via 10.8.0.254",
+            );
         }
         service.run(&lab, service.case.2);
         service.listen(

@@ -32,7 +32,9 @@ fn play(site: &Site, down: &str, arguments: &[&str]) -> (bool, String) {
         let init = site.machine(&node.name).init().to_string();
         fs::write(machines.path().join(node.address.to_string()), init).expect("/tmp is writable");
     }
-    let variables = json!({ "lvsmesh_config": timing(), "ansible_become": false, "ansible_python_interpreter": "/usr/bin/python3" });
+    let variables = json!({
+        "lvsmesh_config": timing(), "ansible_become": false, "ansible_python_interpreter": "/usr/bin/python3",
+    });
     let output = Command::new("ansible-playbook")
         .current_dir(site.lab.directory("ansible"))
         .args([
@@ -95,9 +97,8 @@ fn a_pair_is_created_only_by_a_complete_run_and_upgraded_with_planned_failovers(
 
     prepare(&site, &package(), "");
     site.machine(B).succeed("pkill -STOP --exact lvs-agent");
-    assert!(
-        matches!(play(&site, "", &["-e", "lvsmesh_can_stop_retries=1"]), (false, it) if it.contains("because lvs-1 failed"))
-    );
+    let (succeeded, output) = play(&site, "", &["-e", "lvsmesh_can_stop_retries=1"]);
+    assert!(!succeeded && output.contains("because lvs-1 failed"));
     site.machine(B).succeed("pkill -CONT --exact lvs-agent");
     site.machine(A)
         .eventually(&format!("lvs-agent --version | grep 0.2.0; lvsctl status; {}", converged(2)));

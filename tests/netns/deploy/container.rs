@@ -59,9 +59,11 @@ fn a_pair_fails_over_when_a_container_is_stopped_killed_or_hung() {
         machine.eventually("podman exec lvsmesh curl -f 127.0.0.1:7402/readyz");
         std::fs::write(machine.file("/etc/lvsmesh/keepalived.conf"), KEEPALIVED).unwrap();
         machine.succeed(
-            "lvsctl import keepalived --node $(hostname)=/etc/lvsmesh/keepalived.conf --fleet web --out /var/lib/lvsmesh/i
+            "lvsctl import keepalived --node $(hostname)=/etc/lvsmesh/keepalived.conf --fleet web \
+               --out /var/lib/lvsmesh/i
              sed -n '/^\\[/,$p' /var/lib/lvsmesh/i/*/agent.toml >>/etc/lvsmesh/agent.toml
-             podman kill -s HUP lvsmesh");
+             podman kill -s HUP lvsmesh",
+        );
     }
     a.succeed("lvsctl apply -f /var/lib/lvsmesh/i/*.yaml; lvsctl fleet set no_quorum=auto");
     // It fails the test if two machines answer one request.

@@ -26,13 +26,10 @@ fn each_guide_shows_real_output() {
         for step in block(guide, "text", 0).split("$ ").skip(1) {
             let (command, expected) = step.split_once('\n').unwrap();
             let mut outputs = Vec::new();
-            let shown = pace::within(
-                Duration::from_secs(if expected.contains("TODO") { 0 } else { 10 }),
-                || {
-                    outputs.push(site.machine(A).succeed(&format!("{command} 2>&1 || true")));
-                    (letters(outputs.last()?) == letters(expected)).then_some(())
-                },
-            );
+            let shown = pace::within(Duration::from_secs(10), || {
+                outputs.push(site.machine(A).succeed(&format!("{command} 2>&1 || true")));
+                (letters(outputs.last()?) == letters(expected)).then_some(())
+            });
             wrong.extend(shown.is_none().then(|| format!("$ {command}\n{}", outputs[0])));
         }
     }

@@ -20,7 +20,9 @@ settings! {
     Key::new("port", Kind::Number(&PORT), "Port of the real servers").default("required, except with `srv`") => port;
     Key::new("weight", Kind::Number(&FOUND_WEIGHT), "Weight of the real servers; not used with `srv`").default("`1`")
         => weight.write_if(|it| it.record != DnsRecord::Srv);
-    Key::new("servers", Kind::List(&Kind::Text("`ADDRESS` or `ADDRESS:PORT`")), "DNS servers. Queried over TCP to avoid truncation, and over UDP if TCP fails").default("from `/etc/resolv.conf`");
+    Key::new("servers", Kind::List(&Kind::Text("`ADDRESS` or `ADDRESS:PORT`")),
+        "DNS servers. Queried over TCP to avoid truncation, and over UDP if TCP fails")
+        .default("from `/etc/resolv.conf`");
     keys::POLL => interval;
 }
 

@@ -14,7 +14,8 @@ use crate::model::EtcdSource;
 settings! {
     ETCD_SOURCE, SETTINGS: EtcdSource { endpoints, tls }
     Key::new("prefix", Kind::Text("1 to 255 bytes"), "Key prefix").required() => prefix;
-    Key::new("endpoints", Kind::List(&Kind::Text("URL")), "Up to 9 etcd client URLs, tried in order").default("`[\"http://127.0.0.1:2379\"]`");
+    Key::new("endpoints", Kind::List(&Kind::Text("URL")), "Up to 9 etcd client URLs, tried in order")
+        .default("`[\"http://127.0.0.1:2379\"]`");
     keys::USER_NAME => user;
     keys::PASSWORD_FILE => password_file;
     keys::VERIFY => verify.write_if(is_encrypted);

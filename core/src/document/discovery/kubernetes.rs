@@ -18,7 +18,8 @@ settings! {
         => namespace;
     Key::new("port", Kind::Text("name"), "Name of the service's port").default("the only one") => port;
     Key::new("url", Kind::Text("URL"), "API server. Required outside a pod").default("the pod's") => url;
-    Key::new("token_file", Kind::SecretFile, "File containing a bearer token with `list` and `watch` permissions on `endpointslices`").default("the pod's")
+    Key::new("token_file", Kind::SecretFile,
+        "File containing a bearer token with `list` and `watch` permissions on `endpointslices`").default("the pod's")
         => token_file;
     Key::new("ca_file", Kind::SecretFile, "CA certificates, PEM").default("the pod's CA, or the system CAs");
     keys::VERIFY => verify.write_if(is_encrypted);

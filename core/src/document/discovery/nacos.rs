@@ -13,11 +13,12 @@ use crate::model::{NacosSource, text};
 settings! {
     NACOS_SOURCE, SETTINGS: NacosSource { clusters, tls }
     Key::new("service", Kind::Text("name"), "Service name").required() => service;
-    Key::new("url", Kind::Text("URL"), "Base URL of the Nacos HTTP API, including the context path").default("`http://127.0.0.1:8848/nacos`")
-        => url;
+    Key::new("url", Kind::Text("URL"), "Base URL of the Nacos HTTP API, including the context path")
+        .default("`http://127.0.0.1:8848/nacos`") => url;
     Key::new("group", Kind::Text("name"), "Service group").default("`DEFAULT_GROUP`") => group;
     Key::new("namespace", Kind::Text("ID"), "Namespace ID").default("public") => namespace;
-    Key::new("clusters", Kind::List(&Kind::Text("name")), "Use only service instances of these Nacos clusters").default("all");
+    Key::new("clusters", Kind::List(&Kind::Text("name")), "Use only service instances of these Nacos clusters")
+        .default("all");
     keys::USER_NAME => user;
     keys::PASSWORD_FILE => password_file;
     keys::VERIFY => verify.write_if(|it| it.url.starts_with("https:"));

@@ -15,7 +15,8 @@ use crate::render::service_health;
 pub(in crate::command) enum Until {
     /// Every node has applied the revision to its kernel.
     Applied,
-    /// In addition, every VIP is served, every health check has a result, and every real server that should get traffic does.
+    /// In addition, every VIP is served, every health check has a result, and every real server that should get
+    /// traffic does.
     Ready,
 }
 
