@@ -315,16 +315,25 @@ fn host_name(path: &str, host: &str, hint: &str, found: &mut Findings) {
 
 pub(super) fn differences(old: &Check, new: &Check, difference: &mut Difference) {
     difference.field("check.kind", old.kind.name(), new.kind.name());
+    SETTINGS.compare("check.", "port", (old, new), difference);
     difference.field("check.only", names(&old.only), names(&new.only));
+    SETTINGS.compare("check.", "through by", (old, new), difference);
     let network = |check: &Check| check.source.map(|it| it.to_string()).unwrap_or_default();
     difference.field("check.source", network(old), network(new));
-    SETTINGS.differences("check.", old, new, difference);
+    difference.field("check.fwmark", old.fwmark.unwrap_or(0), new.fwmark.unwrap_or(0));
+    SETTINGS.compare(
+        "check.",
+        "interval timeout delay_before_retry retries rise host",
+        (old, new),
+        difference,
+    );
     for (name, old, new) in
         [("check.command", &old.command, &new.command), ("check.file", &old.file, &new.file)]
     {
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
         difference.field(name, text(old), text(new));
     }
+    SETTINGS.compare("check.", "helo service verify dynamic", (old, new), difference);
     let page = |check: &Check| check.page.clone().unwrap_or_default();
     http_get::differences(&page(old), &page(new), difference);
     headers::differences(&page(old), &page(new), difference);

@@ -284,8 +284,14 @@ pub(super) fn differences(old: &Notifications, new: &Notifications, difference: 
     match (&old.mail, &new.mail) {
         (Some(old), Some(new)) => {
             difference.field("notifications.mail.to", names(&old.to), names(&new.to));
+            SETTINGS.compare("notifications.mail.", "from", (old, new), difference);
             difference.field("notifications.mail.server", old.shown_server(), new.shown_server());
-            SETTINGS.differences("notifications.mail.", old, new, difference);
+            SETTINGS.compare(
+                "notifications.mail.",
+                "tls verify user password_file helo timeout",
+                (old, new),
+                difference,
+            );
         }
         (old, new) => {
             let to = |mail: &Option<Mail>| {

@@ -386,11 +386,13 @@ pub(super) fn differences(old: &Service, new: &Service, difference: &mut Differe
         service.flags.iter().map(|flag| flag.name()).collect::<Vec<_>>().join(",")
     };
     difference.field("flags", flags(old), flags(new));
+    SETTINGS.compare("", "one_packet", (old, new), difference);
     difference.field(
         "forwarding",
         forwarding::told(old.forwarding),
         forwarding::told(new.forwarding),
     );
+    SETTINGS.compare("", "gateway", (old, new), difference);
     persistence::differences(&old.persistence, &new.persistence, difference);
-    SETTINGS.differences("", old, new, difference);
+    SETTINGS.compare("", "pool probe passive_check", (old, new), difference);
 }

@@ -276,8 +276,9 @@ pub(super) fn unicast_peers(path: &str, vip: &Vip, vips: &[Vip], found: &mut Fin
 }
 
 pub(super) fn differences(old: &Vrrp, new: &Vrrp, difference: &mut Difference) {
+    SETTINGS.compare("vrrp.", "virtual_mac vrid", (old, new), difference);
     difference.field("vrrp.version", old.version.number(), new.version.number());
-    SETTINGS.differences("vrrp.", old, new, difference);
+    SETTINGS.compare("vrrp.", "advert_interval priority", (old, new), difference);
     match (&old.auth, &new.auth) {
         (None, Some(Auth::Pass(_))) => difference.0.push("vrrp.auth added".to_owned()),
         (Some(Auth::Pass(_)), None) => difference.0.push("vrrp.auth removed".to_owned()),
@@ -286,6 +287,7 @@ pub(super) fn differences(old: &Vrrp, new: &Vrrp, difference: &mut Difference) {
         }
         (None, None) | (Some(_), Some(_)) => {}
     }
+    SETTINGS.compare("vrrp.", "checksum coexist", (old, new), difference);
     difference.field("vrrp.peers", old.peers.name(), new.peers.name());
     let (old, new) = (old.peers.listed(), new.peers.listed());
     difference.list("vrrp.unicast_peer", old, new, ToString::to_string);

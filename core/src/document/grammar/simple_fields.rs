@@ -170,6 +170,20 @@ impl<T> Settings<T> {
         }
     }
 
+    /// The same for some keys, separated by spaces. The history of released versions has its changes in that order.
+    pub(crate) fn compare(
+        &self,
+        prefix: &str,
+        keys: &str,
+        (old, new): (&T, &T),
+        difference: &mut Difference,
+    ) {
+        for key in keys.split(' ') {
+            let it = self.bound.iter().find(|it| it.key.name == key).expect("the key is bound");
+            difference.field(&format!("{prefix}{key}"), it.shown(old), it.shown(new));
+        }
+    }
+
     /// The settings that `model` uses and a reader of that feature level does not know.
     pub(crate) fn beyond(&self, level: u32, model: &T) -> Vec<&'static Setting<T>> {
         self.bound.iter().filter(|it| it.level > level && !it.is_default(model)).collect()
