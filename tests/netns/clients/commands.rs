@@ -36,6 +36,8 @@ const TRIED: &str = "
     ! service add dns vip=web port=80 protocol=udp pool=wbe
     ! service set dns scheduler=rr
     ! service remove dns
+    fleet set no_quorum=sticky --dry-run
+    ! fleet set no_quorum=never
     pool add api check.kind=tcp --dry-run
     ! pool add web check.kind=tcp
     pool set web min_healthy=1 --dry-run
@@ -61,6 +63,7 @@ const TRIED: &str = "
     undrain rs-1
     ! undrain nobody
     ! explain wbe
+    ! probe wbe
     status
     ! status -o xml
     ~ top --once

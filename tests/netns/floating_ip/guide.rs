@@ -101,8 +101,10 @@ fn the_vip_follows_the_postgresql_primary_and_never_a_replica() {
     postgres(B, &format!("pg_basebackup -h {} -D data -R -c fast; {start}", LVS_1.1));
     site.run(&(block("sh", 0) + &block("sh", 1)));
     // The reload has to start the script runner. Each failed check logs whether the VIP is still there.
-    let item = block("toml", 1)
-        .replace("-qx f", "-qx f || { ip -o -4 address show to VIP >>/tmp/held; exit 1; }");
+    let item = block("toml", 1).replace(
+        "-qx f",
+        "-qx f && echo >>/tmp/passed || { ip -o -4 address show to VIP >>/tmp/held; exit 1; }",
+    );
     for name in [B, A] {
         site.machine(name).succeed(
             &(append(&item.replace("VIP", &VIP.to_string())) + "systemctl reload lvs-agent"),
@@ -116,6 +118,8 @@ fn the_vip_follows_the_postgresql_primary_and_never_a_replica() {
         || pace::throughout("no VIP", Duration::from_secs(6), || has_vip(B).then(String::new));
     site.machine(B).eventually(&writes);
 
+    // Until an item has passed `rise` checks, its first failure counts.
+    site.machine(A).eventually("[ $(wc -l </tmp/passed) -gt 2 ]");
     postgres(A, "pg_ctl stop -m immediate");
     eventually("the VIP is released", Duration::from_secs(20), || (!has_vip(A)).then_some(()));
     replica_stays_out();

@@ -48,6 +48,9 @@ fn a_script_is_told_of_each_change_in_its_order() {
     fleet.held_by(LVS_1.0);
     let second = listen(&mut fleet, LVS_2.0, "");
     hears(&second, &["BACKUP"]);
+    eventually("the standby can take over", Duration::from_secs(20), || {
+        (fleet.ctl.run(&["node", "can-stop", LVS_1.0]).code == 0).then_some(())
+    });
     let first = listen(&mut fleet, LVS_1.0, "");
     hears(&second, &["BACKUP", "MASTER"]);
     hears(&first, &["BACKUP"]);
