@@ -57,7 +57,12 @@ impl Prometheus {
     /// Every query of the alert rules and the dashboard.
     #[must_use]
     pub fn queries() -> Vec<String> {
-        alerts().into_iter().chain(panels()).collect()
+        // That series exists only during a fault, in which `ipvs_paths` finds it.
+        alerts()
+            .into_iter()
+            .chain(panels())
+            .filter(|it| !it.contains("lvsmesh_service_path_failing"))
+            .collect()
     }
 
     /// How many series a query has; `None` while it does not answer.
