@@ -22,18 +22,15 @@ fn main() {
         machines().with_management(),
         &Options { pure: true, two: true, ..Options::default() },
     );
+    let arp = "sysctl -q net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2";
     fleet.lab.on(
         RS_1.0,
-        &format!(
-            "sysctl -q net.ipv4.conf.all.arp_ignore=1 net.ipv4.conf.all.arp_announce=2
-             ip address add {VIP} dev lo
-             nft 'table ip t {{ chain c {{ type nat hook prerouting priority 0
-                  meta l4proto tcp dnat to :80; }}; }}'"
-        ),
+        &format!("{arp}; ip address add {VIP} dev lo; prlimit -n4096 -p {}", std::process::id()),
     );
-    let listener =
-        fleet.lab.node(RS_1.0).namespace.inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, 80)));
-    std::thread::spawn(move || listener.expect("the port is free").incoming().for_each(drop));
+    let listen =
+        |port: u16| TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).expect("the port is free");
+    let _listeners: Vec<_> =
+        fleet.lab.node(RS_1.0).namespace.inside(|| (1000..2000).map(listen).collect());
     println!(
         "| checks | holder's CPU | standby's CPU | packets/s to the real server |\n|---|---|---|---|"
     );

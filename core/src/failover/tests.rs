@@ -146,7 +146,8 @@ fn a_handover_needs_working_disks_and_a_complete_log() {
             match handover.step(now, &progress) {
                 Step::Wait(until) => now = until,
                 Step::SyncLogs => {
-                    progress.synced = [(HOLDER, true), (STANDBY, written), (NodeId(9), true)].into()
+                    progress.synced =
+                        [(HOLDER, true), (STANDBY, written), (NodeId(9), true)].into();
                 }
                 end @ (Step::Abdicate(_) | Step::Refuse(_)) => return (end, now),
             }

@@ -25,6 +25,8 @@ pub(super) fn guard_of(fleet: &Fleet, name: &str) -> Option<Pid> {
 /// Kills an agent's guard, and then the agent: nobody cleans up.
 pub(super) fn kill_with_guard(fleet: &mut Fleet, name: &str) {
     let guard = guard_of(fleet, name).expect("a director has a guard");
+    // It would replace a dead guard.
+    fleet.agent(name).process().signal(Signal::SIGSTOP);
     kill(guard, Signal::SIGKILL).expect("it runs");
     fleet.kill(name);
 }

@@ -20,7 +20,7 @@ impl Debian {
         let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/peers/trixie");
         // FRR 10 keeps state in fixed places, which each process gets for itself.
         let script = format!(
-            r#"mount -t tmpfs t /var/lib; mount -t tmpfs t /run; mkdir -m 777 /var/lib/frr /run/frr
+            r#"for it in /var/lib/frr /run/frr; do mkdir -p $it; mount -t tmpfs t $it; done
             lib=$0/usr/lib/{ARCH}-linux-gnu; exec "$lib"/ld-linux-* --library-path "$lib:$lib/frr" "$0{path}" "$@""#
         );
         let mut command = Command::new("unshare");
