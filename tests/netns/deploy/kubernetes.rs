@@ -27,7 +27,7 @@ fn kubectl_and_kubeadm_reach_the_vip_from_every_node_after_an_api_server_dies() 
     let certificate = Authority::new("etcd").node(&lab.directory(A), "etcd");
     let mut cluster = Kubernetes::start(lab, lab.node(A), &certificate);
     traffic.served_by(A);
-    let _others = [cluster.api_server(lab.node(B)), cluster.controller_manager()];
+
     let run = |name: &str, lines: &str| {
         eventually(lines, Duration::from_secs(60), || {
             Kubernetes::shell(&lab.directory(A), lab.node(name), lines)
@@ -38,6 +38,9 @@ fn kubectl_and_kubeadm_reach_the_vip_from_every_node_after_an_api_server_dies() 
         "for phase in bootstrap-token 'upload-config all'; do
            kubeadm init phase $phase --config kubeadm.yaml --kubeconfig $KUBECONFIG; done",
     );
+    // The controller manager exits unless an API server is healthy within 10 s.
+    run(A, "kubectl get --raw /readyz");
+    let _controllers = cluster.controller_manager();
     let join = run(A, "kubeadm token create --print-join-command")
         .replace(" join ", " join phase preflight --ignore-preflight-errors all ");
     assert!(join.contains(&VIP.to_string()), "{join}");
@@ -50,6 +53,7 @@ fn kubectl_and_kubeadm_reach_the_vip_from_every_node_after_an_api_server_dies() 
         }
     };
     works_everywhere();
+    let _second = cluster.api_server(lab.node(B));
 
     for name in [A, B] {
         site.machine(name).succeed("mkdir -p /etc/lvsmesh/secrets");
@@ -64,6 +68,7 @@ fn kubectl_and_kubeadm_reach_the_vip_from_every_node_after_an_api_server_dies() 
     site.machine(A)
         .succeed(&format!("echo '{document}' | sed '/^services/,$d' | lvsctl apply -f - --yes"));
 
+    site.machine(A).eventually("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
     cluster.crash();
     traffic.served_by(B);
     works_everywhere();
