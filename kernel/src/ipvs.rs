@@ -217,7 +217,7 @@ impl Ipvs {
         order.map_err(|malformed| error(LIST, OBJECT, malformed.into()))
     }
 
-    /// Whether a real server of that service has an established connection.
+    /// Whether a real server of that service has an established or half-open connection.
     ///
     /// # Errors
     ///
