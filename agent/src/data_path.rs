@@ -149,18 +149,11 @@ impl DataPath {
     async fn round(&self, memory: &mut Memory) {
         let due = memory.monitor.due(raw_now());
         let Some((mut sample, probes)) = self.probe_and_sample(memory, &due).await else { return };
-        let (now, complete) = (raw_now(), sample.complete);
+        let now = raw_now();
         sample.entries.retain(|(client, _), _| !memory.sources.contains(&client.ip()));
         memory.monitor.observe(now, sample);
-        let mut unseen = Vec::new();
         for ((index, _), probe) in due.into_iter().zip(probes) {
             memory.monitor.probed(now, index, probe);
-            unseen.extend((!complete && probe.is_some_and(Probe::has_failed)).then_some(index));
-        }
-        for index in unseen {
-            if sample::has_active_connections(&memory.monitor.listeners()[index]).await {
-                memory.monitor.outweigh(index);
-            }
         }
     }
 }

@@ -217,17 +217,6 @@ impl Ipvs {
         order.map_err(|malformed| error(LIST, OBJECT, malformed.into()))
     }
 
-    /// Whether a real server of that service has an established or half-open connection.
-    ///
-    /// # Errors
-    ///
-    /// If the request is refused or unanswered.
-    pub async fn has_active_connections(&mut self, key: ServiceKey) -> Result<bool, KernelError> {
-        let mut listing = Listing::default();
-        self.list_destinations(key, &mut listing).await?;
-        Ok(listing.counters.values().any(|it| it.active > 0))
-    }
-
     async fn list_destinations(
         &mut self,
         key: ServiceKey,

@@ -112,6 +112,21 @@ fn classic_mistakes_are_reported_with_their_hop_until_they_are_repaired() {
 }
 
 #[test]
+fn old_connections_in_a_large_table_do_not_hide_a_firewall() {
+    let case = Case("busy", "", "vip");
+    let scene = Scene::start(&[case]);
+    let _established = scene.connect(case, 6000);
+    scene.fleet.lab.on(LVS_1.0, "test $(wc -l </proc/net/ip_vs_conn) -gt 4200");
+    scene.repair(case, "lvs-1: drop input ip daddr $VIP tcp dport $PORT");
+    let began = Instant::now();
+    while scene.not_serving().is_empty() {
+        assert!(scene.failing_clients().contains(case.0));
+        assert!(began.elapsed() < MINUTE, "{}", scene.lvsctl("status").out);
+    }
+    assert!(scene.lvsctl("status").out.contains("probes fail"));
+}
+
+#[test]
 fn healthy_services_raise_no_alarm_through_failovers_and_drains() {
     let scene = Scene::start(&[
         Case("dr", "", "vip"),

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use lvsmesh_core::data_path::{Entry, Listener, Sample};
-use lvsmesh_core::model::{Listen, Protocol};
+use lvsmesh_core::data_path::{Entry, Sample};
+use lvsmesh_core::model::Protocol;
 use lvsmesh_core::plan::ServiceKey;
-use lvsmesh_kernel::ipvs::{Connection, Connections, Ipvs};
+use lvsmesh_kernel::ipvs::{Connection, Connections};
 
 use crate::fleet::local_service_health::ProbeTemplates;
 
@@ -22,7 +22,8 @@ pub(super) fn read(sources: &BTreeSet<IpAddr>) -> Option<(Sample, ProbeTemplates
         table.by_ref().take(ENTRIES).flatten()
     {
         if client.port() != 0 && protocol == "TCP" {
-            sample.entries.insert((client, virtual_address), Entry { destination, state, expires });
+            let entry = Entry { destination, state, expires, position: sample.entries.len() };
+            sample.entries.insert((client, virtual_address), entry);
         } else if client.port() == 0 && sources.contains(&client.ip()) {
             let key = match (protocol.as_str(), virtual_address.ip()) {
                 ("TCP", address) => ServiceKey::Address {
@@ -43,14 +44,4 @@ pub(super) fn read(sources: &BTreeSet<IpAddr>) -> Option<(Sample, ProbeTemplates
     }
     sample.complete = table.next().is_none();
     Some((sample, templates))
-}
-
-pub(super) async fn has_active_connections(listener: &Listener) -> bool {
-    let key = match listener.service.listen {
-        Listen::Port { protocol, port } => {
-            ServiceKey::Address { protocol, address: listener.vip, port }
-        }
-        Listen::Mark { mark, .. } => ServiceKey::Mark { ipv6: listener.vip.is_ipv6(), mark },
-    };
-    async { Ipvs::open().await?.has_active_connections(key).await }.await.unwrap_or(false)
 }

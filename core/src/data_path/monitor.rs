@@ -28,6 +28,8 @@ pub struct Entry {
     pub state: String,
     /// Seconds. Each packet resets it.
     pub expires: u64,
+    /// Its index in the order of the table.
+    pub position: usize,
 }
 
 impl Entry {
@@ -46,6 +48,16 @@ pub struct Sample {
 }
 
 impl Sample {
+    /// The position up to which an entry that `earlier` lacks is new. A sample of a shrinking table extends further
+    /// than the previous one, to old connections.
+    fn overlap(&self, earlier: &Self) -> usize {
+        if earlier.complete {
+            return usize::MAX;
+        }
+        let common = self.entries.iter().filter(|(key, _)| earlier.entries.contains_key(key));
+        common.map(|(_, entry)| entry.position).max().unwrap_or(0)
+    }
+
     /// Completes a reply with its entry. `None` if the prober, which has those addresses, may be the real server: a
     /// machine drops packets that come from its own address.
     #[must_use]
@@ -180,11 +192,6 @@ impl Monitor {
         }
     }
 
-    /// Clients of that listener are served, although the sample has none of them.
-    pub fn outweigh(&mut self, index: usize) {
-        self.paths[index].outweighed = true;
-    }
-
     /// Compares a sample, without the probes' entries, with the last one.
     pub fn observe(&mut self, now: Mono, sample: Sample) {
         let mut stuck = BTreeSet::new();
@@ -193,6 +200,7 @@ impl Monitor {
             return;
         };
         let (mut answered, mut half_open) = (BTreeSet::new(), Vec::new());
+        let overlap = sample.overlap(&before);
         for (key, entry) in &sample.entries {
             let old = before.entries.get(key);
             let Some((index, server)) = self.owner(key.1, entry.destination) else { continue };
@@ -208,7 +216,7 @@ impl Monitor {
                 half_open.push(((index, server), *key));
                 continue;
             }
-            let is_new = old.is_none_or(Entry::is_half_open);
+            let is_new = old.map_or(entry.position < overlap, Entry::is_half_open);
             answered.extend(is_new.then_some((index, server)));
             let in_use =
                 entry.state == "ESTABLISHED" && old.is_some_and(|it| entry.expires >= it.expires);

@@ -33,6 +33,7 @@ struct Director {
 impl Director {
     fn new(listener: Listener) -> Self {
         let mut director = Self::default();
+        director.table.complete = true;
         director.monitor.configure(director.now, vec![listener]);
         director.tick(&[], None);
         director
@@ -43,8 +44,10 @@ impl Director {
         self.now = self.now.after(TICK);
         self.table.entries.values_mut().for_each(|entry| entry.expires -= 5);
         for &(server, state) in new {
-            let client = at(200, self.table.entries.len().try_into().ok()?);
-            let entry = Entry { destination: at(server, 80), state: state.into(), expires: 900 };
+            let position = self.table.entries.len();
+            let client = at(200, position.try_into().ok()?);
+            let entry =
+                Entry { destination: at(server, 80), state: state.into(), expires: 900, position };
             self.table.entries.insert((client, at(100, 80)), entry);
         }
         self.monitor.observe(self.now, self.table.clone());
@@ -93,6 +96,21 @@ fn only_clients_that_are_served_after_a_probe_has_failed_outweigh_it() {
 }
 
 #[test]
+fn old_connections_that_enter_the_sample_of_a_large_table_hide_no_fault() {
+    for (first, probe, clients_fail) in [(&STUCK[3..], DROPPED, false), (&STUCK[..], None, true)] {
+        let mut director = Director::new(listener(80));
+        director.table.complete = false;
+        director.tick(first, probe);
+        let faults = [(); 3].map(|()| director.tick(&[(1, "FIN_WAIT")], probe));
+        assert_eq!(faults[1..], [Some(clients_fail); 2]);
+
+        // An entry before known ones is a new connection.
+        director.table.entries.values_mut().for_each(|entry| entry.position += 100);
+        assert_eq!(director.tick(&[(1, "FIN_WAIT")], probe), None);
+    }
+}
+
+#[test]
 fn batches_are_bounded_and_reach_every_service_but_disabled_and_draining_ones() {
     let mut all: Vec<Listener> = (1..=1000).map(listener).collect();
     all[0].service.probe = false;
@@ -113,6 +131,7 @@ fn batches_are_bounded_and_reach_every_service_but_disabled_and_draining_ones() 
 fn a_probe_that_ipvs_sends_back_to_the_prober_shows_nothing() {
     let mut director = Director::new(listener(80));
     director.tick(&[(1, "CLOSE")], None);
+    director.table.complete = false;
     let probe = |port: u16, prober: u8| {
         let probe = director.table.probe(
             &listener(80),

@@ -1,7 +1,7 @@
 //! A fleet with one service and one real server for each case. The client has an address in another network.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use lvsmesh_tests::ctl::Run;
@@ -175,6 +175,16 @@ impl Scene {
                 service.listen(&self.fleet.lab, service.at.ip());
             }
         }
+    }
+
+    /// Opens `count` connections, and closes all but the one that it returns.
+    pub(super) fn connect(&self, case: Case, count: usize) -> TcpStream {
+        let service = self.services.iter().find(|it| it.case == case).expect("a known case");
+        let connect = || TcpStream::connect(service.at).expect("the service accepts");
+        self.fleet.client().namespace.inside(|| {
+            (1..count).for_each(|_| drop(connect()));
+            connect()
+        })
     }
 
     /// Connects to each service once. Returns those that have not accepted after two seconds.
