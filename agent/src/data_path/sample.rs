@@ -17,11 +17,12 @@ const ENTRIES: usize = 4096;
 /// Blocks. `sources`: the addresses of probes.
 pub(super) fn read(sources: &BTreeSet<IpAddr>) -> Option<(Sample, ProbeTemplates)> {
     let (mut table, mut sample, mut templates) =
-        (Connections::open().ok()?, Sample::default(), ProbeTemplates::new());
-    for Connection { protocol, client, virtual_address, destination, state, expires, .. } in
-        table.by_ref().take(ENTRIES).flatten()
-    {
-        if client.port() != 0 && protocol == "TCP" {
+        (Connections::with_origin().ok()?, Sample::default(), ProbeTemplates::new());
+    for (connection, synced) in table.by_ref().take(ENTRIES) {
+        let Connection { protocol, client, virtual_address, destination, state, expires, .. } =
+            connection;
+        // A synced connection is evidence about another director.
+        if client.port() != 0 && protocol == "TCP" && !synced {
             let entry = Entry { destination, state, expires, position: sample.entries.len() };
             sample.entries.insert((client, virtual_address), entry);
         } else if client.port() == 0 && sources.contains(&client.ip()) {

@@ -8,6 +8,8 @@ use crate::error::KernelError;
 
 /// Of the network namespace of the thread that opens it; `/proc/net` would be that of the process's first thread.
 const FILE: &str = "/proc/thread-self/net/ip_vs_conn";
+/// The same with the column `Origin`, and without persistence engines.
+const SYNC_FILE: &str = "/proc/thread-self/net/ip_vs_conn_sync";
 const OPERATION: &str = "read";
 const OBJECT: &str = "IPVS connections (/proc/net/ip_vs_conn)";
 
@@ -46,7 +48,22 @@ impl Connections {
     ///
     /// [`KernelError::IpvsMissing`] if the kernel has no IPVS.
     pub fn open() -> Result<Self, KernelError> {
-        let file = File::open(FILE).map_err(|error| {
+        Self::open_file(FILE)
+    }
+
+    /// As [`Self::open`], with `true` for each connection that was synced from another director. It skips lines that
+    /// cannot be parsed, and ends at a read error.
+    ///
+    /// # Errors
+    ///
+    /// [`KernelError::IpvsMissing`] if the kernel has no IPVS.
+    pub fn with_origin() -> Result<impl Iterator<Item = (Connection, bool)>, KernelError> {
+        let lines = Self::open_file(SYNC_FILE)?.lines.lines().map_while(Result::ok);
+        Ok(lines.filter_map(|line| parse_with_origin(&line)))
+    }
+
+    fn open_file(path: &str) -> Result<Self, KernelError> {
+        let file = File::open(path).map_err(|error| {
             if error.kind() == io::ErrorKind::NotFound {
                 KernelError::IpvsMissing
             } else {
@@ -111,6 +128,12 @@ fn parse(line: &str) -> Option<Connection> {
     })
 }
 
+/// A line of `ip_vs_conn_sync_seq_show`, which has the origin before the seconds.
+fn parse_with_origin(line: &str) -> Option<(Connection, bool)> {
+    let synced = line.contains(" SYNC ");
+    Some((parse(&line.replacen(if synced { " SYNC " } else { " LOCAL " }, " ", 1))?, synced))
+}
+
 /// Eight digits in network order, or an IPv6 address with all its zeros.
 fn address(text: &str) -> Option<IpAddr> {
     if text.contains(':') {
@@ -165,6 +188,16 @@ mod tests {
         ];
         for (line, connection) in cases {
             assert_eq!(parse(line), Some(connection), "{line}");
+        }
+    }
+
+    #[test]
+    fn the_origin_marks_synced_connections() {
+        let line = |origin: &str| {
+            format!("TCP C0A80301 A4D2 C0A80364 0050 C0A80303 0050 SYN_RECV    {origin:6}      59")
+        };
+        for (origin, synced) in [("LOCAL", false), ("SYNC", true)] {
+            assert_eq!(parse_with_origin(&line(origin)), Some((parse(&line("")).unwrap(), synced)));
         }
     }
 

@@ -324,10 +324,13 @@ fn clients_are_served_through_restarts_of_each_agent_and_of_bird() {
 }
 
 #[test]
-fn a_firewall_on_one_director_is_reported() {
+fn a_firewall_on_one_director_is_reported_despite_synced_connections() {
     let fleet = start(1, "");
-    fleet.apply(&document("", "", "", equal(1)));
+    let sync = ", ipvs: { sync: { interface: eth0, id: 7 }, sysctls: { profile: recommended } }";
+    fleet.apply(&document(sync, "", "", equal(1)));
     fleet.all_ready();
+    fleet.network.lab.on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(1).1));
+    let mut served = vec![open(&fleet, 1)];
     assert!(!lvsctl(&fleet, "probe http").contains("unknown"));
     fleet.network.lab.on(
         "lvs-3",
@@ -341,9 +344,12 @@ fn a_firewall_on_one_director_is_reported() {
     );
     for command in ["status", "events"] {
         eventually(command, 3 * SOON, || {
+            served.push(open(&fleet, 1));
+            std::thread::sleep(Duration::from_secs(1));
             lvsctl(&fleet, command).contains("via lvs-3, probes fail").then_some(())
         });
     }
+    fleet.network.lab.on("lvs-3", "grep -q 'ESTABLISHED SYNC' /proc/net/ip_vs_conn_sync");
     fleet.all_ready();
 }
 
