@@ -12,7 +12,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use lvsmesh_core::command::Announcement;
-use lvsmesh_core::data_path::{Fault, Listener, Monitor, Probe, Server, TICK, listeners};
+use lvsmesh_core::data_path::{Fault, Listener, Monitor, Server, TICK, listeners};
 use lvsmesh_core::kernel_planner::{Interfaces, ListenAddress};
 use lvsmesh_core::model::{Listen, NodeName};
 use lvsmesh_core::state::State;
@@ -40,8 +40,8 @@ pub(crate) struct DataPath {
 #[derive(Debug, Default)]
 pub(crate) struct Memory {
     monitor: Monitor,
-    /// The state and the VIP groups that the monitor was configured for.
-    configured: Option<(Arc<State>, BTreeSet<String>)>,
+    /// The state and the VIP groups that the monitor was configured for, each with whether it is probed.
+    configured: Option<(Arc<State>, BTreeMap<String, bool>)>,
     /// Where probes have come from.
     sources: BTreeSet<IpAddr>,
     /// By real server: where nothing listens.
@@ -100,18 +100,16 @@ impl DataPath {
         }
     }
 
-    /// A drained director gets no probes, which would keep it from becoming idle.
+    /// The routed groups of a drained director get no probes, which would keep it from becoming idle.
     fn configure(&self, memory: &mut Memory) {
         let state = self.fleet.serving.state();
-        let mut groups: BTreeSet<String> =
-            self.fleet.lease.outlook.borrow().held().cloned().collect();
-        if !state.routes().drains.contains_key(&self.fleet.identity.name) {
-            let routes = self.observer.routes.borrow();
-            let announced = routes
-                .groups
-                .iter()
-                .filter(|(_, it)| it.report.route.best() != Announcement::Withdrawn);
-            groups.extend(announced.map(|(group, _)| group.clone()));
+        let drained = state.routes().drains.contains_key(&self.fleet.identity.name);
+        let mut groups: BTreeMap<String, bool> =
+            self.fleet.lease.outlook.borrow().held().map(|group| (group.clone(), true)).collect();
+        for (name, group) in &self.observer.routes.borrow().groups {
+            if group.report.route.best() != Announcement::Withdrawn {
+                groups.insert(name.clone(), !drained);
+            }
         }
         if memory
             .configured
@@ -119,7 +117,10 @@ impl DataPath {
             .is_none_or(|(known, its)| !Arc::ptr_eq(known, &state) || *its != groups)
         {
             let mut all = if groups.is_empty() { Vec::new() } else { listeners(&state) };
-            all.retain(|it| groups.contains(&it.service.vip));
+            all.retain(|it| groups.contains_key(&it.service.vip));
+            for listener in &mut all {
+                listener.service.probe &= groups[&listener.service.vip];
+            }
             memory.monitor.configure(raw_now(), all);
             memory.configured = Some((state, groups));
         }

@@ -127,6 +127,28 @@ fn old_connections_in_a_large_table_do_not_hide_a_firewall() {
 }
 
 #[test]
+fn failing_clients_are_reported_without_a_quorum() {
+    let case = Case("web", "", "vip");
+    let mut scene = Scene::start(&[case]);
+    for name in [LVS_2.0, RS_1.0] {
+        scene.fleet.kill(name);
+    }
+    for (script, fails) in [("drop input ip daddr $VIP", true), ("allow", false)] {
+        scene.repair(case, script);
+        let began = Instant::now();
+        loop {
+            let (clients, status) = (scene.failing_clients(), scene.lvsctl("status"));
+            if [clients.contains(case.0), status.out.contains("new connections do not complete")]
+                == [fails; 2]
+            {
+                break;
+            }
+            assert!(began.elapsed() < MINUTE, "{clients:?} {status:?}");
+        }
+    }
+}
+
+#[test]
 fn healthy_services_raise_no_alarm_through_failovers_and_drains() {
     let scene = Scene::start(&[
         Case("dr", "", "vip"),

@@ -1,6 +1,6 @@
 //! What fails on one director moves its traffic; what fails on all of them moves nothing.
 
-use std::net::UdpSocket;
+use std::net::{TcpStream, UdpSocket};
 use std::time::Duration;
 
 use lvsmesh_tests::disk::Small;
@@ -351,6 +351,28 @@ fn a_firewall_on_one_director_is_reported_despite_synced_connections() {
     }
     fleet.network.lab.on("lvs-3", "grep -q 'ESTABLISHED SYNC' /proc/net/ip_vs_conn_sync");
     fleet.all_ready();
+}
+
+#[test]
+fn failing_clients_of_a_drained_director_are_reported() {
+    let fleet = start(1, "");
+    fleet.apply(&document("", "", "", equal(1)));
+    fleet.all_ready();
+    // Like a router that accepts no other route.
+    fleet.network.lab.on(CLIENT.0, &format!("ip route replace {VIP} via {}", director(2).1));
+    open(&fleet, 1);
+    lvsctl(&fleet, "drain --director lvs-2");
+    fleet.network.lab.on(
+        "rs-1",
+        "nft 'table ip t { chain c { type filter hook input priority 0; tcp dport 80 drop; }; }'",
+    );
+    let status = eventually("status reports the clients", SOON, || {
+        let connect = || TcpStream::connect_timeout(&SERVICE, Duration::from_millis(500));
+        assert!(fleet.network.client().namespace.inside(connect).is_err());
+        let status = fleet.ctl.run(&["status"]);
+        status.out.contains("via lvs-2, new connections do not complete").then_some(status)
+    });
+    assert_eq!(status.code, 3, "{status:?}");
 }
 
 #[test]
