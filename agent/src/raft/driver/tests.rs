@@ -47,6 +47,7 @@ fn into(queue: mpsc::Sender<Input>) -> TellLease {
 struct Running {
     handle: RaftHandle,
     thread: JoinHandle<Result<(), RaftError>>,
+    lease: JoinHandle<()>,
     told: Arc<Mutex<Vec<Input>>>,
     gated: mpsc::Receiver<GateRequest>,
 }
@@ -67,7 +68,7 @@ impl Running {
         let (gate, gated) = mpsc::channel();
         let (lease_handle, lease_told) = (handle.clone(), Arc::clone(&told));
         // Ends when the raft thread drops its end of the queue.
-        std::thread::spawn(move || {
+        let lease = std::thread::spawn(move || {
             while let Ok(input) = inputs.recv() {
                 if let Input::Gate(request) = input {
                     if pass {
@@ -80,7 +81,7 @@ impl Running {
                 }
             }
         });
-        Self { handle, thread, told, gated }
+        Self { handle, thread, lease, told, gated }
     }
 
     /// Makes a leader hand over.
@@ -112,6 +113,8 @@ impl Running {
     fn stop(self) {
         self.handle.shutdown();
         self.thread.join().unwrap().unwrap();
+        // Only then is `told` complete.
+        self.lease.join().unwrap();
     }
 }
 
@@ -320,8 +323,9 @@ async fn a_failed_write_is_retried_and_the_leader_keeps_its_lease() {
         assert_eq!(outcome, Ok(Outcome::Admitted { id: NodeId(2) }));
         let status = one.until("it has recovered", |status| status.fault.is_none()).await;
         assert!(status.settled && status.term == term, "{status:?}");
-        assert!(!one.told.lock().unwrap().contains(&Input::Abdicate { successor: None }));
+        let told = Arc::clone(&one.told);
         one.stop();
+        assert!(!told.lock().unwrap().contains(&Input::Abdicate { successor: None }));
     }
 }
 
