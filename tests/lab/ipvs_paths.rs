@@ -130,6 +130,7 @@ fn old_connections_in_a_large_table_do_not_hide_a_firewall() {
 fn failing_clients_are_reported_without_a_quorum() {
     let case = Case("web", "", "vip");
     let mut scene = Scene::start(&[case]);
+    let _set = scene.lvsctl("fleet set no_quorum=sticky --yes --wait").succeeded();
     for name in [LVS_2.0, RS_1.0] {
         scene.fleet.kill(name);
     }
