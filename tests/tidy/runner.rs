@@ -66,7 +66,7 @@ fn ci(commit: u32, runner: &str) -> (Option<i32>, String) {
 #[test]
 fn ci_reaches_every_tier() {
     let mut ran = BTreeSet::new();
-    for commit in 8..12 {
+    for commit in 8..17 {
         let (code, output) = ci(commit, "echo \"[$1]\"; echo 2 passed, 0 failed, 1 skipped");
         assert!(
             code == Some(0) && output.ends_with("\n6 passed, 0 failed, 3 skipped\n"),
