@@ -120,6 +120,16 @@ struct Path {
     due: Mono,
 }
 
+/// The last sample, and what is known about its connections.
+#[derive(Clone, Debug, Default)]
+struct Previous {
+    sample: Sample,
+    /// Those that were counted as stuck.
+    counted: BTreeSet<(SocketAddr, SocketAddr)>,
+    /// Completed connections that it lacks and the sample before it had. Reading a changing table can skip entries.
+    missing: BTreeSet<(SocketAddr, SocketAddr)>,
+}
+
 /// The state of one director.
 #[derive(Clone, Debug, Default)]
 pub struct Monitor {
@@ -127,8 +137,7 @@ pub struct Monitor {
     /// One for each listener.
     paths: Vec<Path>,
     by_address: BTreeMap<(IpAddr, u16), Vec<usize>>,
-    /// The last sample, and its entries that were counted as stuck.
-    previous: Option<(Sample, BTreeSet<(SocketAddr, SocketAddr)>)>,
+    previous: Option<Previous>,
 }
 
 impl Monitor {
@@ -195,8 +204,8 @@ impl Monitor {
     /// Compares a sample, without the probes' entries, with the last one.
     pub fn observe(&mut self, now: Mono, sample: Sample) {
         let mut stuck = BTreeSet::new();
-        let Some((before, counted)) = self.previous.take() else {
-            self.previous = Some((sample, stuck));
+        let Some(Previous { sample: before, counted, missing }) = self.previous.take() else {
+            self.previous = Some(Previous { sample, ..Previous::default() });
             return;
         };
         let (mut answered, mut half_open) = (BTreeSet::new(), Vec::new());
@@ -216,7 +225,8 @@ impl Monitor {
                 half_open.push(((index, server), *key));
                 continue;
             }
-            let is_new = old.map_or(entry.position < overlap, Entry::is_half_open);
+            let is_new =
+                old.map_or(entry.position < overlap && !missing.contains(key), Entry::is_half_open);
             answered.extend(is_new.then_some((index, server)));
             let in_use =
                 entry.state == "ESTABLISHED" && old.is_some_and(|it| entry.expires >= it.expires);
@@ -233,7 +243,10 @@ impl Monitor {
         stuck.extend(
             half_open.into_iter().filter(|(owner, _)| answered.contains(owner)).map(|(_, key)| key),
         );
-        self.previous = Some((sample, stuck));
+        let completed = before.entries.into_iter().filter(|(_, entry)| !entry.is_half_open());
+        let missing =
+            completed.map(|(key, _)| key).filter(|key| !sample.entries.contains_key(key)).collect();
+        self.previous = Some(Previous { sample, counted: stuck, missing });
     }
 
     fn owner(&self, at: SocketAddr, destination: SocketAddr) -> Option<(usize, SocketAddr)> {

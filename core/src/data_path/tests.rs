@@ -111,6 +111,21 @@ fn old_connections_that_enter_the_sample_of_a_large_table_hide_no_fault() {
 }
 
 #[test]
+fn an_old_connection_that_one_sample_skips_hides_no_fault() {
+    for (new, probe, clients_fail) in [(&[][..], DROPPED, false), (&STUCK[..3], None, true)] {
+        let mut director = Director::new(listener(80));
+        director.tick(&[(1, "ESTABLISHED")], None);
+        director.tick(new, probe);
+        director.tick(&[], probe);
+
+        let mut partial = director.table.clone();
+        partial.entries.retain(|_, entry| entry.state != "ESTABLISHED");
+        director.monitor.observe(director.now, partial);
+        assert_eq!([(); 3].map(|()| director.tick(&[], probe)), [Some(clients_fail); 3]);
+    }
+}
+
+#[test]
 fn batches_are_bounded_and_reach_every_service_but_disabled_and_draining_ones() {
     let mut all: Vec<Listener> = (1..=1000).map(listener).collect();
     all[0].service.probe = false;
