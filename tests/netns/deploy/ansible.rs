@@ -96,7 +96,8 @@ fn a_pair_is_created_only_by_a_complete_run_and_upgraded_with_planned_failovers(
     assert_eq!(unchanged(&site, &["--check"]), 2);
 
     prepare(&site, &package(), "");
-    site.machine(B).succeed("pkill -STOP --exact lvs-agent");
+    // The watchdog would restart the agent after 30 s, which a play can take on a busy machine.
+    site.machine(B).succeed("systemctl service-watchdogs no; pkill -STOP --exact lvs-agent");
     let (succeeded, output) = play(&site, "", &["-e", "lvsmesh_can_stop_retries=1"]);
     assert!(!succeeded && output.contains("because lvs-1 failed"));
     site.machine(B).succeed("pkill -CONT --exact lvs-agent");
