@@ -307,11 +307,15 @@ fn a_change_that_is_made_twice_because_its_answer_was_lost_is_caught() {
 
 /// A seed in which a restored sole voter would hold beside the other director.
 const RESTORE_SPLITS: u64 = 215;
+/// A seed in which the restored image has committed entries that the other node lacks.
+const RESTORE_KEEPS_MORE: u64 = 444;
 
 #[test]
 fn a_pair_with_a_restored_disk_has_one_holder_and_one_history() {
     let ((seeds, trace), mut reported) = (seeds(), 0);
-    for seed in seeds.clone().chain((!trace).then_some(RESTORE_SPLITS)) {
+    for seed in
+        seeds.clone().chain([RESTORE_SPLITS, RESTORE_KEEPS_MORE].into_iter().filter(|_| !trace))
+    {
         let ending = restores::run(Plan { trace, ..plan(seed) }, false);
         let ending = ending.unwrap_or_else(|violation| panic!("LVSMESH_SEED={seed}: {violation}"));
         reported += usize::from(ending == restores::Ending::Reported);

@@ -157,9 +157,13 @@ impl World {
         if self.rng.permille(700) {
             self.reboot(node);
         }
-        let other = MemoryStore::open(&self.machines[1 - node].disk.image());
+        // The other node's log survives, and so does what the image has committed.
+        let [own, other] =
+            [node, 1 - node].map(|it| MemoryStore::open(&self.machines[it].disk.image()));
+        let committed = own.initial_state().unwrap().hard_state.commit;
         let last = other.last_index().unwrap();
-        self.check.forget_after(last, other.term(last).unwrap());
+        let (store, last) = if committed > last { (own, committed) } else { (other, last) };
+        self.check.forget_after(last, store.term(last).unwrap());
     }
 
     /// Hands over and gives up the vote. The stop may be cut short at any point.
