@@ -4,20 +4,40 @@ use std::collections::BTreeMap;
 use std::io::IoSliceMut;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsRawFd as _;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use nix::sys::socket::{
-    AddressFamily, LinkAddr, MsgFlags, SockFlag, SockProtocol, SockType, recvmsg, setsockopt,
-    socket, sockopt,
+    AddressFamily, ControlMessageOwned, LinkAddr, MsgFlags, SockFlag, SockProtocol, SockType,
+    recvmsg, setsockopt, socket, sockopt,
 };
 use nix::sys::time::TimeVal;
+use socket2::{SockFilter, SockRef};
 
 use crate::netns::Namespace;
 use crate::pace;
 use crate::split_brain::Detector;
+
+/// Drops IPv4 other than VRRP, and frames on their way out of the switch: only the way in identifies the sender.
+const FILTER: [SockFilter; 8] = {
+    let (load_word, load_half, load_byte, jump_if_equal, keep) = (0x20, 0x28, 0x30, 0x15, 0x06);
+    let (packet_type, outgoing) = (0xffff_f004, libc::PACKET_OUTGOING as u32);
+    [
+        SockFilter::new(load_word, 0, 0, packet_type),
+        SockFilter::new(jump_if_equal, 5, 0, outgoing),
+        SockFilter::new(load_half, 0, 0, 12),
+        SockFilter::new(jump_if_equal, 0, 2, 0x0800),
+        SockFilter::new(load_byte, 0, 0, 23),
+        SockFilter::new(jump_if_equal, 0, 1, 112),
+        SockFilter::new(keep, 0, 0, u32::MAX),
+        SockFilter::new(keep, 0, 0, 0),
+    ]
+};
+
+/// More frames than the socket's buffer holds.
+const BACKLOG: u32 = 150_000;
 
 /// A frame that a node sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -168,6 +188,7 @@ impl Responders {
 #[derive(Debug)]
 pub struct Capture {
     seen: Arc<Mutex<Vec<Seen>>>,
+    lost: Arc<AtomicU32>,
     detector: Arc<Detector>,
     stop: Arc<AtomicBool>,
     reader: Option<JoinHandle<()>>,
@@ -179,9 +200,6 @@ impl Capture {
         ports: BTreeMap<u32, String>,
         tolerated: &[String],
     ) -> Self {
-        /// More frames than the socket's buffer holds.
-        const BACKLOG: u32 = 50_000;
-
         let seen = Arc::new(Mutex::new(Vec::new()));
         let detector = Arc::new(Detector::new(tolerated));
         let stop = Arc::new(AtomicBool::new(false));
@@ -198,11 +216,16 @@ impl Capture {
         setsockopt(&socket, sockopt::ReceiveTimeout, &TimeVal::new(0, 50_000))
             .expect("a receive timeout can be set");
         // Beyond `net/core/rmem_max`, which root may: a reader that has to wait for the processor must not lose what was seen.
-        setsockopt(&socket, sockopt::RcvBufForce, &(8 << 20)).expect("root may set any buffer");
+        setsockopt(&socket, sockopt::RcvBufForce, &(32 << 20)).expect("root may set any buffer");
+        setsockopt(&socket, sockopt::RxqOvfl, &1).expect("drops can be counted");
+        SockRef::from(&socket).attach_filter(&FILTER).expect("the filter is valid");
+        let lost = Arc::new(AtomicU32::new(0));
+        let dropped = Arc::clone(&lost);
         let (writer, ended, alarm) = (Arc::clone(&seen), Arc::clone(&stop), Arc::clone(&detector));
         let reader = std::thread::spawn(move || {
             pace::hasten();
             let mut buffer = [0_u8; 256];
+            let mut control = nix::cmsg_space!(u32);
             let mut responders = Responders::default();
             let mut backlog = BACKLOG;
             while backlog > 0 {
@@ -211,18 +234,22 @@ impl Capture {
                 backlog -= u32::from(ending);
                 let flags = if ending { MsgFlags::MSG_DONTWAIT } else { MsgFlags::empty() };
                 let mut parts = [IoSliceMut::new(&mut buffer)];
-                let message = match recvmsg::<LinkAddr>(socket.as_raw_fd(), &mut parts, None, flags)
-                {
-                    Ok(message) => message,
-                    Err(_) if ending => break,
-                    Err(_) => continue,
-                };
+                let control = Some(control.as_mut_slice());
+                let message =
+                    match recvmsg::<LinkAddr>(socket.as_raw_fd(), &mut parts, control, flags) {
+                        Ok(message) => message,
+                        Err(_) if ending => break,
+                        Err(_) => continue,
+                    };
                 let at = Instant::now();
-                let (Some(from), length) = (message.address, message.bytes) else { continue };
-                // A frame passes the switch's links more than once; only its way in tells who sent it.
-                if from.pkttype() == libc::PACKET_OUTGOING {
-                    continue;
+                if let Some(ControlMessageOwned::RxqOvfl(total)) =
+                    message.cmsgs().expect("the counter fits").next()
+                    && dropped.swap(total, Ordering::Relaxed) != total
+                {
+                    // A lost request would make its answer look like a second answer to the request before it.
+                    responders = Responders::default();
                 }
+                let (Some(from), length) = (message.address, message.bytes) else { continue };
                 let Some(node) =
                     u32::try_from(from.ifindex()).ok().and_then(|port| ports.get(&port))
                 else {
@@ -230,14 +257,16 @@ impl Capture {
                 };
                 if let Some(frame) = buffer.get(..length).and_then(Frame::parse) {
                     if let Some((address, machines)) = responders.follow(node, frame) {
-                        alarm.double_answer(&format!("one request for {address}"), machines);
+                        let request =
+                            format!("one request for {address}, the second with {frame:?}");
+                        alarm.double_answer(&request, machines);
                     }
                     let mut seen = writer.lock().unwrap_or_else(PoisonError::into_inner);
                     seen.push(Seen { at, from: node.clone(), frame });
                 }
             }
         });
-        Self { seen, detector, stop, reader: Some(reader) }
+        Self { seen, lost, detector, stop, reader: Some(reader) }
     }
 
     /// Everything seen until now, oldest first.
@@ -250,6 +279,12 @@ impl Capture {
     #[must_use]
     pub fn count(&self) -> usize {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).len()
+    }
+
+    /// How many frames the kernel has dropped because the reader fell behind.
+    #[must_use]
+    pub fn lost(&self) -> u32 {
+        self.lost.load(Ordering::Relaxed)
     }
 
     /// What was seen after the first `count` frames.
@@ -311,6 +346,52 @@ impl Drop for Capture {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(feature = "privileged")]
+    #[test]
+    fn an_overflow_is_counted_and_is_not_a_split_brain() {
+        use lvsmesh_core::packet::arp::{BROADCAST, Operation, Packet};
+        use lvsmesh_kernel::raw::{FrameSender, LinkTarget};
+
+        use crate::document::{CLIENT, LVS_1, LVS_2, VIP};
+
+        let lab = crate::Lab::new(&[LVS_1, LVS_2, CLIENT]);
+        let [first, second, client] = [LVS_1, LVS_2, CLIENT].map(|(name, _)| {
+            let (sender, link) = lab.node(name).namespace.inside(|| {
+                let index = nix::net::if_::if_nametoindex("eth0").unwrap();
+                (FrameSender::open().unwrap(), LinkTarget::new(index).unwrap())
+            });
+            move |packet: Packet| sender.send(&link, &packet.encode(BROADCAST)).unwrap()
+        });
+        let request = |n: u8| Packet {
+            operation: Operation::Request,
+            sender_mac: [2, 0, 0, 0, 0, n],
+            sender: CLIENT.1,
+            target_mac: [0; 6],
+            target: VIP,
+        };
+        let reply = Packet {
+            operation: Operation::Reply,
+            sender_mac: [2, 0, 0, 0, 1, 0],
+            sender: VIP,
+            target_mac: request(1).sender_mac,
+            target: CLIENT.1,
+        };
+        let capture = lab.capture();
+
+        // The reader waits for this lock, and loses the last request.
+        let stalled = capture.seen.lock().unwrap();
+        client(request(1));
+        first(reply);
+        (0..BACKLOG).for_each(|_| client(request(2)));
+        client(request(1));
+        drop(stalled);
+        pace::eventually("the capture has both replies", Duration::from_secs(20), || {
+            second(reply);
+            (capture.answering(VIP).len() == 2).then_some(())
+        });
+        assert!(capture.lost() > 0);
+    }
 
     #[test]
     fn only_answers_of_two_machines_to_one_request_are_a_double_answer() {

@@ -170,6 +170,12 @@ impl Watcher {
         (now.question - mark.question, now.datagram - mark.datagram)
     }
 
+    /// How many frames the capture has lost.
+    #[must_use]
+    pub fn lost(&self) -> u32 {
+        self.capture.lost()
+    }
+
     /// The machine that has answered both an ARP request and a datagram of those that were asked after `mark`, each the last time.
     #[must_use]
     pub fn answered_by(&self, mark: Mark) -> Option<String> {

@@ -201,6 +201,7 @@ impl Site {
             split_brain::fail(&format!("{what}: answered after a successor: {strays:?}"));
         }
         let after = recovery.unwrap_or_else(|panic| resume_unwind(panic));
+        assert_eq!(self.watcher.lost(), 0, "{what}: the capture has lost frames");
         // Who hardly asks sees nobody answer twice.
         let least = u64::try_from(asking.elapsed().as_millis() / 2).expect("a round is short");
         assert!(
