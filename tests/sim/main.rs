@@ -181,10 +181,14 @@ fn a_fleet_under_every_fault_has_one_holder_one_log_and_comes_back() {
 
 #[test]
 fn under_lasting_accidents_the_best_director_serves_and_the_vips_come_to_rest() {
+    /// A seed in which the best director has a slow disk, and loses every election to a faulty one.
+    const SLOW_SUCCESSOR: u64 = 982;
+
     let (seeds, trace) = seeds();
     // These runs are three times as long.
     let mut times: Vec<_> = seeds
         .take(1000)
+        .chain((!trace).then_some(SLOW_SUCCESSOR))
         .flat_map(|seed| {
             liveness::run(Plan { trace, ..plan(seed) }).unwrap_or_else(|violation| {
                 panic!("seed {seed}: {violation}\nto see it again: LVSMESH_SEED={seed} cargo test -p lvsmesh-tests --test sim lasting -- --nocapture")

@@ -36,8 +36,8 @@ pub struct Damping {
     better: Option<(NodeId, Criterion, Mono)>,
     /// When this node last tried to move, and the penalty for the next try.
     moved: Option<(Mono, Duration)>,
-    /// The target of the last move, until it is seen to hold.
-    awaited: Option<NodeId>,
+    /// The targets of recent moves that have not been seen to hold since, and when each was last tried.
+    awaited: BTreeMap<NodeId, Mono>,
     /// When each director last recovered from a fault.
     recoveries: BTreeMap<NodeId, Mono>,
 }
@@ -51,7 +51,7 @@ impl Damping {
             holding_since: None,
             better: None,
             moved: None,
-            awaited: None,
+            awaited: BTreeMap::new(),
             recoveries: BTreeMap::new(),
         }
     }
@@ -62,7 +62,12 @@ impl Damping {
 
     /// That director holds the lease.
     pub(crate) fn arrived(&mut self, node: NodeId) {
-        self.awaited.take_if(|awaited| *awaited == node);
+        self.awaited.remove(&node);
+    }
+
+    /// When a handover to that director last failed, if that was recent.
+    pub(crate) fn last_failure(&self, now: Mono, node: NodeId) -> Option<Mono> {
+        self.awaited.get(&node).copied().filter(|at| now.since(*at) < CALM)
     }
 
     /// This node does not hold under a lease.
@@ -79,7 +84,7 @@ impl Damping {
         let since = same.map_or(now, |(.., since)| since);
         let calm = self.moved.map_or(Duration::MAX, |(at, _)| now.since(at));
         let penalty = self.moved.filter(|_| calm < CALM).map_or(Duration::ZERO, |(_, it)| it);
-        let backoff = if self.awaited == Some(node) { penalty } else { Duration::ZERO };
+        let backoff = self.last_failure(now, node).map_or(Duration::ZERO, |_| penalty);
         let proven = self
             .recoveries
             .get(&node)
@@ -93,7 +98,7 @@ impl Damping {
             Criterion::RealServers => held >= SETTLED && calm >= REAL_SERVERS_PAUSE,
         };
         if due {
-            self.awaited = Some(node);
+            self.awaited.insert(node, now);
             self.moved = Some((now, (penalty * 2).clamp(FIRST_PENALTY, LONGEST_PENALTY)));
         } else {
             self.better = Some((node, criterion, since));

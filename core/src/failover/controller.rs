@@ -133,7 +133,13 @@ impl Controller {
         if own.hold == Hold::Leased {
             self.leased = Some(now);
         }
-        let better = if own.hold == Hold::Leased { view.better_than(self.own) } else { None };
+        // The best director may lose every election, for example because its disk is slow. The others get a turn.
+        let last_failure = |planned: &Move| self.damping.last_failure(now, planned.to);
+        let better = if own.hold == Hold::Leased {
+            view.better_than(self.own).min_by_key(last_failure)
+        } else {
+            None
+        };
         let mut posture = Posture { preemptive: view.preemptive, ..Posture::default() };
         if view.preemptive && view.policy == Policy::Vrrp && view.directors.contains(&self.own) {
             self.adjust_penalty(

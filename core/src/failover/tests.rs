@@ -68,6 +68,28 @@ fn a_flawless_holder_hands_over_to_a_standby_with_a_raised_weight() {
 }
 
 #[test]
+fn after_a_failed_handover_the_holder_tries_the_other_directors_in_turn() {
+    let mut view = pair(FAILING, HEALTHY);
+    for id in [NodeId(3), NodeId(4)] {
+        view.nodes.insert(id, NodeView::default());
+        view.voters.insert(id);
+        view.directors.push(id);
+    }
+    let mut controller = Controller::new(HOLDER, Duration::from_secs(1), at(0));
+    let attempts = (0..60_000).step_by(100).filter_map(|ms| {
+        let target = controller.step(at(ms), &view, Local::default()).start?.to;
+        controller.move_ended();
+        Some((ms, target.0))
+    });
+    let attempts: Vec<(u64, u64)> = attempts.take(4).collect();
+    assert_eq!(
+        attempts,
+        [(1700, 2), (3500, 3), (5300, 4), (15_100, 2)],
+        "only a repetition backs off"
+    );
+}
+
+#[test]
 fn a_stopping_director_does_not_preempt_its_successor() {
     let preempts = |fault: Fault| first(&pair(fault, FAILING), |it| it.posture.preempts.is_some());
     assert_eq!(

@@ -205,16 +205,17 @@ impl FleetView {
     pub(crate) fn next_holder(&self) -> Option<NodeId> {
         let keeps = |id: &NodeId| self.can_renew(*id) || self.policy != Policy::Strict;
         match self.holder().map(|(id, _)| id).filter(keeps) {
-            Some(holder) => Some(self.better_than(holder).map_or(holder, |planned| planned.to)),
+            Some(holder) => {
+                Some(self.better_than(holder).next().map_or(holder, |planned| planned.to))
+            }
             None => self.candidates().next().map(|(id, _)| id),
         }
     }
 
-    /// The best director that outranks the holder and to which it can hand over.
-    pub(super) fn better_than(&self, holder: NodeId) -> Option<Move> {
-        let own = self.nodes.get(&holder)?;
-        self.ranked().into_iter().find_map(|(to, other)| {
-            let deficit = self.deficit(own, other)?;
+    /// The directors that outrank the holder and to which it can hand over, the best first.
+    pub(super) fn better_than(&self, holder: NodeId) -> impl Iterator<Item = Move> {
+        self.ranked().into_iter().filter_map(move |(to, other)| {
+            let deficit = self.deficit(self.nodes.get(&holder)?, other)?;
             if self.is_electable(to) {
                 return Some(Move { to, route: self.route(holder, to), deficit });
             }
