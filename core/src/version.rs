@@ -8,12 +8,13 @@
 //! | 2 | 0.1.0, commit cc3fc36 |
 //! | 3 | 0.1.0, commit 501dff6 |
 //! | 4 | 0.2.0, commit eed41bc |
-//! | 5 | 0.3.0 |
+//! | 5 | 0.3.0, commit a2eefaa |
+//! | 6 | 0.4.0 |
 //!
 //! Document keys have their levels in [`crate::document::feature_level`], everything else in [`Feature`].
 
 /// The feature level of this release, and the cluster version of a fleet that it creates.
-pub const LEVEL: u32 = 5;
+pub const LEVEL: u32 = 6;
 
 /// The level of the oldest release. What every release reads has this level.
 pub const OLDEST: u32 = 2;

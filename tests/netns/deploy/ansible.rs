@@ -102,7 +102,7 @@ fn a_pair_is_created_only_by_a_complete_run_and_upgraded_with_planned_failovers(
     assert!(!succeeded && output.contains("because lvs-1 failed"));
     site.machine(B).succeed("pkill -CONT --exact lvs-agent");
     site.machine(A)
-        .eventually(&format!("lvs-agent --version | grep 0.2.0; lvsctl status; {}", converged(2)));
+        .eventually(&format!("lvs-agent --version | grep 0.3.0; lvsctl status; {}", converged(2)));
     traffic.served_by("lvs");
 
     let before = traffic.client.requests().len();

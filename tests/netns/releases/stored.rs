@@ -41,8 +41,13 @@ fn the_disk_and_snapshot_of_501dff6_open_whole() {
 }
 
 #[test]
+fn the_disk_and_snapshot_of_eed41bc_open_whole() {
+    opens_whole("eed41bc", 4);
+}
+
+#[test]
 fn the_disk_and_snapshot_of_the_previous_release_open_whole() {
-    opens_whole(&include_str!("../../upgrade/previous")[..7], 4);
+    opens_whole(&include_str!("../../upgrade/previous")[..7], 5);
 }
 
 fn parse(text: &str) -> Value {

@@ -26,7 +26,7 @@ const ASKER: (&str, Ipv4Addr) = ("asker", Ipv4Addr::new(192, 168, 3, 11));
 /// planned move from that.
 const PLANNED_MOVE: u64 = 1000;
 
-/// The programs of `previous` (feature level 4), `level3` or `oldest` (2).
+/// The programs of `previous` (feature level 5), `level4`, `level3` or `oldest` (2).
 fn release(name: &str) -> PathBuf {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target").join(name);
     assert!(directory.join("lvs-agent").exists(), "run `tests/upgrade/build {name}` first");

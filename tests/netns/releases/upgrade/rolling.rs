@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lvsmesh_core::fleet_id::FleetId;
-use lvsmesh_core::version::LEVEL;
+use lvsmesh_core::version::{Feature, LEVEL};
 use lvsmesh_proto::backup;
 use lvsmesh_tests::cluster::NewClients;
 use lvsmesh_tests::ctl::Lvsctl;
@@ -64,8 +64,8 @@ fn fleet_id(upgrade: &Upgrade, name: &str) -> Option<FleetId> {
 }
 
 #[test]
-fn the_upgraded_survivor_of_a_pair_gets_consent_from_the_previous_release() {
-    let options = Options { two: true, release: Some(release("previous")), ..Options::default() };
+fn the_upgraded_survivor_of_a_pair_gets_consent_from_a_release_without_that_call() {
+    let options = Options { two: true, release: Some(release("level4")), ..Options::default() };
     let mut fleet = Fleet::start_on(machines(), &options);
     fleet.apply(&document("", ""));
     fleet.converged();
@@ -145,13 +145,15 @@ fn upgrade_downgrade_and_finalize(name: &str, level: u32) {
 
     let lost = upgrade.lost_during(|upgrade| {
         // The witness answers calls, but applies nothing until the others have the fleet ID.
-        assert_eq!(fleet_id(upgrade, LVS_1.0), None);
+        let id_before = fleet_id(upgrade, LVS_1.0);
+        assert_eq!(id_before.is_some(), level >= Feature::FleetId.level());
         let frozen = disk::slow(upgrade.fleet.agent(RS_1.0), Duration::from_secs(600));
         let finalized = json(&upgrade.ctl(RS_1.0), &["upgrade", "finalize"]);
         let id = eventually("the fleet has an ID", Duration::from_secs(20), || {
             fleet_id(upgrade, LVS_1.0)
         });
-        assert_eq!(fleet_id(upgrade, RS_1.0), None);
+        assert_eq!(fleet_id(upgrade, RS_1.0), id_before);
+        assert!(id_before.is_none_or(|before| before == id));
         // After a restart it needs new streams, whose headers have the ID.
         upgrade.fleet.agent(RS_1.0).process().signal(Signal::SIGKILL);
         drop(frozen);
