@@ -196,7 +196,7 @@ fn lengths(fixed: &[u8; FIXED]) -> (u32, u32, u64) {
 #[cfg(test)]
 mod tests {
     use lvsmesh_core::command::{Apply, Candidate, Command};
-    use lvsmesh_core::model::{Document, Fleet, Role};
+    use lvsmesh_core::model::{Document, Fleet, Role, Vip};
 
     use super::*;
     use crate::internal::v1::Snapshot;
@@ -257,6 +257,34 @@ mod tests {
             assert!(SnapshotHeader::decode(header).unwrap().state.is_empty());
             assert_eq!(Snapshot::decode(body).unwrap().level, client);
             assert_eq!(convert::decode_snapshot(body).unwrap().history(), state().history());
+        }
+    }
+
+    #[test]
+    fn a_file_for_an_older_client_omits_the_newer_keys_of_every_revision() {
+        let mut state = state();
+        // `probe: false` needs level 5. The second revision leaves it only in the history.
+        for probe in [false, true] {
+            let mut document = Document::clone(state.document());
+            document.vips =
+                vec![Vip { probe, ..Vip::new("web", "eth0", 51, vec![[192, 0, 2, 9].into()]) }];
+            let apply = Apply {
+                document,
+                expected_revision: None,
+                author: String::new(),
+                message: String::new(),
+                unix_ms: 2,
+            };
+            state.apply(state.applied() + 1, Command::Apply(apply));
+            assert_eq!(state.document().vips[0].probe, probe);
+
+            let file = encode_for(4, SnapshotHeader::default(), &state);
+            assert_eq!(decode(&file).unwrap().state, state);
+            let body = convert::encode_snapshot_at(4, &state);
+            assert_eq!(Snapshot::decode(&*body).unwrap().level, 4);
+            let visible = convert::decode_snapshot(&body).unwrap();
+            assert_eq!(visible.revision(), state.revision());
+            assert!(visible.document().vips[0].probe);
         }
     }
 

@@ -169,15 +169,15 @@ pub(super) async fn apply_here(
     }
 }
 
-/// The `lvsctl` of level 3 rolls back by applying what it can read of a revision, and shows no warnings if that changes
-/// nothing. Only its default message tells a rollback from an edit.
+/// An older `lvsctl` rolls back by applying what it can read of a revision, and shows no warnings if that changes
+/// nothing. Only its default message, which level 3 words differently, distinguishes a rollback from an edit.
 fn refuse_partial_rollback(
     document: &Document,
     state: &State,
     message: &str,
     level: u32,
 ) -> Result<(), CallError> {
-    let number = message.strip_prefix("back to revision ").filter(|_| level <= UNDECLARED);
+    let number = message.strip_prefix("roll").unwrap_or(message).strip_prefix("back to revision ");
     let Some(wanted) = number.and_then(|number| state.at(number.parse().ok()?)) else {
         return Ok(());
     };

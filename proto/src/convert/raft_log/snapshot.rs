@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use lvsmesh_core::command::RevisionSummary;
-use lvsmesh_core::document::feature_level::level;
+use lvsmesh_core::document::feature_level::{for_client, level};
 use lvsmesh_core::model::Document;
 use lvsmesh_core::pki::join_tokens::{JoinTokens, Token};
 use lvsmesh_core::pki::operators::Operator;
@@ -26,19 +26,32 @@ pub(super) const HISTORY_BYTES: usize = 32 << 20;
 /// Writes the whole state, but for revisions that do not fit into 32 MiB together with all newer ones. The last one is always there.
 #[must_use]
 pub fn encode_snapshot(state: &State) -> Vec<u8> {
-    encode_snapshot_at(state.cluster_version(), state)
+    encode_parts(state.parts())
 }
 
-/// Writes the state as a fleet of that cluster version would.
-pub(crate) fn encode_snapshot_at(version: u32, state: &State) -> Vec<u8> {
-    let parts =
-        Parts { version, events: state.events().clone().readable_at(version), ..state.parts() };
+/// Encodes as much of the state as a client of that feature level can decode. If any revision has a newer key, the
+/// history is reduced to the current revision, without such keys.
+pub(crate) fn encode_snapshot_at(client: u32, state: &State) -> Vec<u8> {
+    let events = state.events().clone().readable_at(client);
+    let mut parts = Parts { version: client, events, ..state.parts() };
+    let earlier = parts.history.earlier().map(|earlier| &earlier.document.new);
+    if earlier.chain([&**state.document()]).any(|document| level(document) > client) {
+        let document = Arc::new(for_client(state.document(), client));
+        let current = parts.history.revisions().next().map(|it| Revision { document, ..it });
+        parts.history = History::whole(current.into_iter().collect()).unwrap_or_default();
+        // It refers to an earlier revision.
+        parts.trial = None;
+    }
+    encode_parts(parts)
+}
+
+fn encode_parts(parts: Parts) -> Vec<u8> {
     let (history, newest) = if parts.version >= Feature::Deltas.level() {
         remembered(changes(&parts.history), HISTORY_BYTES)
     } else {
         remembered(documents(&parts.history), HISTORY_BYTES)
     };
-    let level = said(version.max(newest));
+    let level = said(parts.version.max(newest));
     internal::Snapshot { level, history, ..without_history(parts) }.encode_to_vec()
 }
 

@@ -47,6 +47,31 @@ fn a_new_key_survives_get_and_apply_by_a_client_of_level_3() {
     assert!(partial.code != 0 && partial.err.contains("too old to roll back"), "{partial:?}");
 }
 
+fn with_level_5_keys() -> Document {
+    let vips =
+        "  - { name: hook, addresses: [], interface: eth0, vrrp: { vrid: 52 } }\n".to_owned();
+    Document { vip: "\n    probe: false".to_owned(), vips, ..document("", "") }
+}
+
+#[test]
+fn released_clients_roll_back_every_key_or_refuse() {
+    let fleet = Fleet::start_on(machines(), &Options::default());
+    fleet.apply(&with_level_5_keys());
+    let first = json(&fleet.ctl, &["get"]);
+    // Without any other change, and with one that those clients can see.
+    for pool in ["", ", slow_start: 30s"] {
+        fleet.apply(&document("", pool));
+        let before = json(&fleet.ctl, &["get"]);
+        for name in ["level3", "level4"] {
+            let run = released(&fleet, name).run(&["rollback", "1"]);
+            assert!(run.code != 0 && run.err.contains("too old to roll back"), "{name}: {run:?}");
+        }
+        assert_eq!(json(&fleet.ctl, &["get"]), before);
+    }
+    let _done = released(&fleet, "previous").run(&["rollback", "1"]).succeeded();
+    assert_eq!(json(&fleet.ctl, &["get"]), first);
+}
+
 #[test]
 fn released_clients_save_snapshots_that_are_restored_whole() {
     let fleet = Fleet::start_on(machines(), &Options::default());
@@ -69,13 +94,15 @@ fn released_clients_save_snapshots_that_are_restored_whole() {
         document("", ""),
         Document { rest: format!("pools: [{}]", pools.join(", ")), ..document("", "") },
         document("", ", check: { kind: https }, slow_start: 30s"),
+        // Keys of level 5, which the next revision leaves only in the history.
+        with_level_5_keys(),
         with_url_file(", check: [{ kind: http }, { kind: tcp }]"),
     ];
     for yaml in documents.iter().map(Document::yaml) {
         let _applied = fleet.ctl.apply(&yaml, &[]).succeeded();
         let _saved = fleet.ctl.run(&["snapshot", "save", &path]).succeeded();
         let whole = saved().state;
-        for name in ["oldest", "level3", "previous"] {
+        for name in ["oldest", "level3", "level4", "previous"] {
             let answer = json(&released(&fleet, name), &["snapshot", "save", &path]);
             assert_eq!(answer["revision"], whole.revision(), "{name}");
             let state = saved().state;
