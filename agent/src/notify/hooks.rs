@@ -204,8 +204,9 @@ impl Caller {
                     let (hooks, name, words) = (self.hooks.clone(), name.clone(), words.clone());
                     let runner = Runner::below(&config.run_dir);
                     script.on.contains(&state).then_some(async move {
-                        let result = runner.notify(&name, &state, 0).await;
-                        record(&hooks, &format!("notify.script.{name}"), &words, result);
+                        if let Some(result) = runner.notify(&name, &state, 0).await {
+                            record(&hooks, &format!("notify.script.{name}"), &words, result);
+                        }
                     })
                 });
                 // A slower script keeps running, and its result still counts.

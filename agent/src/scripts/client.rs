@@ -52,10 +52,31 @@ impl Runner {
     }
 
     /// Runs a notify script. An exit status other than 0 is an error.
-    pub(crate) async fn notify(&self, name: &str, state: &str, priority: u8) -> Result<(), String> {
+    ///
+    /// Returns `None` if the result is unknown: the runner stopped after it had read the request, as it does in an
+    /// upgrade. The script keeps running then.
+    pub(crate) async fn notify(
+        &self,
+        name: &str,
+        state: &str,
+        priority: u8,
+    ) -> Option<Result<(), String>> {
         let request = Request::Notify { name: name.to_owned(), state: state.to_owned(), priority };
-        let ended = self.run(&request).await.map_err(|error| error.to_string())?;
-        if ended.code == Some(0) { Ok(()) } else { Err(ended.report) }
+        match self.run(&request).await {
+            Ok(Ended { code: Some(0), .. }) => Some(Ok(())),
+            Ok(Ended { report, .. }) => Some(Err(report)),
+            Err(ScriptError::Unreachable { error, .. })
+                if error.kind() == io::ErrorKind::UnexpectedEof =>
+            {
+                tracing::warn!(
+                    script = name,
+                    state,
+                    "the script runner stopped; the result of a notify script is unknown"
+                );
+                None
+            }
+            Err(error) => Some(Err(error.to_string())),
+        }
     }
 
     /// Runs a tracked script, without waiting for a runner that is restarting.

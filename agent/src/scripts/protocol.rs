@@ -46,7 +46,7 @@ pub(crate) async fn send(stream: &mut UnixStream, message: &impl Serialize) -> i
 pub(crate) async fn receive<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> {
     let mut line = String::new();
     if BufReader::new(stream.take(LONGEST)).read_line(&mut line).await? == 0 {
-        return Err(io::Error::other("the connection was closed"));
+        return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the connection was closed"));
     }
     Ok(serde_json::from_str(&line)?)
 }

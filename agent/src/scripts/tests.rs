@@ -44,6 +44,22 @@ async fn placeholders_are_filled_and_a_failure_shows_standard_error() {
 }
 
 #[tokio::test]
+async fn a_notify_result_is_unknown_only_if_the_runner_stops_after_reading_the_request() {
+    let (_directory, runner) = runner(SCRIPTS).await;
+    assert!(matches!(runner.notify("up", "MASTER", 90).await, Some(Err(_))));
+
+    let directory = tempfile::tempdir().unwrap();
+    let listener = tokio::net::UnixListener::bind(protocol::socket(directory.path())).unwrap();
+    tokio::spawn(async move {
+        protocol::receive::<Request>(&mut listener.accept().await.unwrap().0).await.unwrap();
+        listener.accept().await.unwrap().0.readable().await.unwrap();
+    });
+    let runner = Runner::below(directory.path());
+    assert_eq!(runner.notify("up", "MASTER", 90).await, None);
+    assert!(matches!(runner.notify("up", "MASTER", 90).await, Some(Err(_))));
+}
+
+#[tokio::test]
 async fn only_listed_scripts_run_and_only_in_their_role() {
     let (directory, runner) = runner(SCRIPTS).await;
     let socket = fs::metadata(directory.path().join("scripts.sock")).unwrap();

@@ -106,6 +106,36 @@ fn the_package_takes_over_from_programs_installed_by_hand_and_an_upgrade_hands_t
 }
 
 #[test]
+fn restarting_the_script_runner_reports_no_failed_notify_script() {
+    let site = Site::of(&[LVS_1]);
+    let machine = site.machine(LVS_1.0);
+    machine.succeed(INSTALL);
+    machine.succeed(
+        r#"cat >>/etc/lvsmesh/agent.toml <<'END'
+[notify.script.role]
+vip = "web"
+on = ["master"]
+user = "root"
+command = ["sh", "-c", "touch /root/started; while [ ! -e /root/go ]; do sleep 0.1; done; touch /root/ended"]
+END
+lvs-agent init --fleet web; systemctl enable --now lvs-agent"#,
+    );
+    apply(machine, &VIP_ALONE.replace(", lvs-2", ""));
+    machine.eventually("rm started");
+    machine.succeed("systemctl restart lvs-scripts; touch go");
+    machine.eventually("rm ended; journalctl --unit lvs-agent | grep 'notify script is unknown'");
+    machine
+        .succeed("curl -s 127.0.0.1:7402/metrics | grep -x 'lvsmesh_notify_scripts_failing 0.0'");
+
+    machine.succeed("apt install --reinstall ./lvsmesh_*.deb");
+    let started = |unit: &str| -> u64 {
+        let show = format!("systemctl show --value -p ExecMainStartTimestampMonotonic {unit}");
+        machine.succeed(&show).trim().parse().expect("a number")
+    };
+    assert!(started("lvs-scripts") < started("lvs-agent"), "the runner is restarted first");
+}
+
+#[test]
 fn a_machine_without_the_package_has_the_kernel_that_it_had_before() {
     let site = Site::boot(Path::new("/"));
     let [first, real_server] = [LVS_1.0, RS_1.0].map(|name| site.machine(name));

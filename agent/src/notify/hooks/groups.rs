@@ -181,13 +181,16 @@ fn triggers(config: &Config) -> BTreeMap<&str, BTreeMap<String, Trigger>> {
 
 async fn call(hooks: Hooks, script: String, part: Part, priority: u8) -> Result<(), String> {
     let config = Arc::clone(&hooks.config.borrow());
-    let limit = config
-        .notify_scripts
-        .get(&script)
-        .and_then(|it| it.ensure)
-        .map_or(Duration::MAX, |it| it.timeout);
+    let ensure = config.notify_scripts.get(&script).and_then(|it| it.ensure);
+    let limit = ensure.map_or(Duration::MAX, |it| it.timeout);
     let (runner, priority) = (Runner::below(&config.run_dir), hooks.priority().unwrap_or(priority));
-    let result = timeout(limit, runner.notify(&script, part.name(), priority)).await;
-    let result = result.unwrap_or_else(|_| Err(format!("timed out after {limit:?}")));
+    let result = match timeout(limit, runner.notify(&script, part.name(), priority)).await {
+        Ok(Some(result)) => result,
+        // The script is repeated until it succeeds, which clears this.
+        Ok(None) if ensure.is_some() => Err("the script runner stopped before it ended".to_owned()),
+        // Nothing would clear a failure before the next state change.
+        Ok(None) => return Ok(()),
+        Err(_) => Err(format!("timed out after {limit:?}")),
+    };
     hooks.account(&format!("notify.script.{script}"), part.name(), result)
 }
