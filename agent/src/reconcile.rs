@@ -17,6 +17,10 @@ mod teardown;
 #[cfg(test)]
 mod tests;
 
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
 pub use interface_monitor::{Links, monitor};
 pub use iteration::PutBack;
 use iteration::Rounds;
@@ -29,7 +33,7 @@ pub use report::{NodeReport, RoutedRound};
 use table_cache::ReadDepth;
 pub use teardown::{TeardownError, teardown};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
@@ -45,6 +49,9 @@ pub use crate::released_paths::seen;
 
 /// Depth of the channel of [`Reconciler::news`].
 pub const NEWS: usize = 256;
+
+/// How long a round may delay a new state before the node is reported as not converged.
+const MAX_CONVERGENCE_DELAY: Duration = Duration::from_secs(2);
 
 /// What the loop works with.
 #[derive(Debug)]
@@ -162,6 +169,7 @@ pub async fn run<K: Kernel>(
         }
 
         // A round that sees a new state joins its trace, whatever has started the round.
+        let is_new = !Arc::ptr_eq(&state.state, &previous.state);
         let cause = state.cause_since(&std::mem::replace(&mut previous, state.clone()));
         let span = if cause.is_empty() {
             tracing::Span::none()
@@ -169,7 +177,11 @@ pub async fn run<K: Kernel>(
             tracing::info_span!("reconcile.round", revision = state.state.revision())
         };
         set_parent(&span, cause);
-        let observed = rounds.run(&state, tenure, &seen, look).instrument(span).await;
+        let observed = tokio::select! {
+            biased;
+            observed = rounds.run(&state, tenure, &seen, look).instrument(span) => observed,
+            never = report_overdue_round(is_new, applied.clone(), &report) => match never {},
+        };
         if let (Tenure::Preparing { epoch }, true) = (tenure, observed) {
             // Even if some operations failed: the other services work.
             lease.inputs.send(Input::TableReady { epoch });
@@ -206,6 +218,22 @@ pub async fn run<K: Kernel>(
             next = Instant::now() + rounds.pause();
         }
     }
+}
+
+/// Clears `converged` once a round has taken [`MAX_CONVERGENCE_DELAY`] while there is a state that no round has completed.
+///
+/// A health check changes the table without a new revision, so the last report would otherwise stay valid for as long as
+/// the kernel does not respond.
+async fn report_overdue_round(
+    state_is_new: bool,
+    mut applied: watch::Receiver<Applied>,
+    report: &watch::Sender<NodeReport>,
+) -> Infallible {
+    sleep(MAX_CONVERGENCE_DELAY).await;
+    if state_is_new || applied.changed().await.is_ok() {
+        report.send_if_modified(|report| std::mem::take(&mut report.converged));
+    }
+    std::future::pending().await
 }
 
 /// Whether an event of the kernel needs a round, and how much of the table that round has to read.

@@ -52,6 +52,8 @@ pub struct FakeState {
     pub lose_answers: usize,
     /// Operations to come before the process dies: from then on nothing is performed and nothing answered. `None`: it lives.
     pub dies_after: Option<usize>,
+    /// While this is set, operations block without a response.
+    pub stalled: bool,
     /// What was read of the table, for tests of how little that is.
     pub reads: Reads,
     /// How many times everything else was read.
@@ -91,6 +93,7 @@ impl FakeKernel {
             fail_observation: None,
             lose_answers: 0,
             dies_after: None,
+            stalled: false,
             reads: Reads::default(),
             host_reads: 0,
         };
@@ -167,6 +170,9 @@ impl Kernel for FakeKernel {
     }
 
     async fn perform(&mut self, action: &Action) -> Result<(), KernelError> {
+        while self.state().stalled {
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
         let mut state = self.state();
         match &mut state.dies_after {
             Some(0) => return Err(silence(action)),

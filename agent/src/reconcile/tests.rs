@@ -519,7 +519,7 @@ impl Loop {
                 match self.orders.try_recv() {
                     Ok(order) if wanted(&order) => return,
                     Ok(_) => {}
-                    Err(_) => tokio::time::sleep(Duration::from_millis(5)).await,
+                    Err(_) => sleep(Duration::from_millis(5)).await,
                 }
             }
         };
@@ -548,6 +548,28 @@ async fn the_loop_follows_the_state_and_the_tenure_and_clears_up_at_the_end() {
     fixture.shutdown.cancel();
     fixture.task.await.unwrap().unwrap();
     assert_eq!(fixture.kernel.state().table.as_ref().unwrap().len(), 0);
+}
+
+#[tokio::test]
+async fn a_node_is_not_converged_while_its_kernel_does_not_respond() {
+    let mut fixture = Loop::start(LVS_1);
+    fixture.until("the first round", |report| report.converged).await;
+    fixture.kernel.state().stalled = true;
+    let (mut fleet, mut changed) = (TestFleet::new(), document());
+    changed.services[0].scheduler = Scheduler::Rr;
+    fleet.apply(changed);
+    fixture.applied.send_replace(fleet.applied());
+    fixture.until("the round is overdue", |report| !report.converged).await;
+
+    fixture.kernel.state().stalled = false;
+    fixture.until("the round ends", |report| report.converged && report.revision == 2).await;
+}
+
+#[tokio::test]
+async fn a_node_is_not_converged_after_a_timeout() {
+    let mut director = Machine::new(LVS_1);
+    director.kernel.state().dies_after = Some(2);
+    assert!(!director.round(Tenure::None).await.converged);
 }
 
 #[tokio::test]
