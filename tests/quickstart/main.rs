@@ -1,9 +1,11 @@
 //! `deploy/quickstart`: the reference deployment at work, shown by real requests.
 
+mod failover;
 mod print;
 mod routed;
 mod shell;
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -12,41 +14,35 @@ use lvsmesh_tests::pages::{Client, Request};
 use lvsmesh_tests::probe::Prober;
 use lvsmesh_tests::reference::{Reference, Window, lost_outside};
 use lvsmesh_tests::{eventually, pace};
-use print::{heading, say, typed};
-
-fn milliseconds(span: Duration) -> String {
-    format!("{:.0} ms", span.as_secs_f64() * 1000.0)
-}
+use print::{duration, heading, say, typed};
 
 fn main() -> ExitCode {
     let demonstration: fn() = match std::env::args().skip(1).collect::<Vec<_>>().as_slice() {
         [] => || show(false),
         [argument] if argument == "--shell" => || show(true),
         [argument] if argument == "--routed" => routed::show,
+        [argument] if argument == "--failover" => failover::show,
         other => {
-            say(&format!("usage: quickstart [--shell|--routed], not {other:?}"));
+            say(&format!("usage: quickstart [--shell|--routed|--failover], not {other:?}"));
             return ExitCode::from(2);
         }
     };
     pace::be_patient();
-    // A fault panics with what was expected. Who only looks on has no use for the place in this program.
-    std::panic::set_hook(Box::new(|fault| {
-        say(&format!("\nquickstart: {}", sentence(fault.payload_as_str().unwrap_or_default())));
-    }));
-    let outcome = std::panic::catch_unwind(demonstration);
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(_) => {
-            say("The machine may have been too busy; try again when it is less loaded.");
-            ExitCode::FAILURE
+    std::panic::set_hook(Box::new(|panic| {
+        let message = panic.payload_as_str().unwrap_or_default();
+        say(&format!("\nerror: {}", summary(message)));
+        if let Some(directory) = std::env::var_os("LVSMESH_LOGS") {
+            // The summary is printed, whether or not the details can be saved.
+            drop(std::fs::write(Path::new(&directory).join("failure.log"), panic.to_string()));
         }
-    }
+    }));
+    std::panic::catch_unwind(demonstration).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
-/// What an assertion says, without the values that it compares.
-fn sentence(fault: &str) -> &str {
-    let said = fault.split_once(" failed: ").map_or(fault, |(_, said)| said);
-    said.lines().next().unwrap_or_default()
+/// The first line of a panic message, without the values that an assertion compares.
+fn summary(message: &str) -> &str {
+    let line = message.lines().next().unwrap_or_default();
+    line.split_once("` failed: ").map_or(line, |(_, reason)| reason)
 }
 
 fn show(shell: bool) {
@@ -67,7 +63,8 @@ fn show(shell: bool) {
 }
 
 fn bring_up() -> Reference {
-    heading("Two directors, two servers, a client, each in a network namespace");
+    heading("Load balancing with IPVS: two directors, two real servers and a client");
+    print::explain_timing();
     let running = Reference::start();
     for (name, address, what) in [
         (LVS_1.0, LVS_1.1, "director"),
@@ -77,14 +74,24 @@ fn bring_up() -> Reference {
     ] {
         say(&format!("  {name:<7} {address:<15} {what}"));
     }
-    if pace::slow() > 2 {
-        say("This kernel is emulated and slow, so leases are ten times as long as usual: 1.8 s.");
-    }
     running.serve("0s");
+    move_vip_to_first(&running);
     running.fleet.held_by(LVS_1.0);
+    // A director lists a real server only after its reconciler has added it.
+    eventually("both real servers get requests", Duration::from_secs(60), || {
+        (running.page().ok()? != running.page().ok()?).then_some(())
+    });
     typed("lvsctl status");
     say(running.fleet.ctl.run(&["status"]).out.trim_end());
     running
+}
+
+/// Returns the output of `lvsctl failover`, which is refused until the director is ready.
+fn move_vip_to_first(running: &Reference) -> String {
+    eventually("the move is accepted", Duration::from_secs(30), || {
+        let run = running.fleet.ctl.run(&["failover", "--to", LVS_1.0]);
+        (run.code == 0).then_some(run.out)
+    })
 }
 
 fn alternate(running: &Reference) {
@@ -111,13 +118,11 @@ fn listing(running: &Reference) {
 
 /// What a failover cost.
 fn report(running: &Reference, window: &Window, requests: &[Request], to: &str) {
-    let touched: Vec<_> =
-        requests.iter().filter(|request| request.overlaps(window.from, window.to)).collect();
-    let lost = touched.iter().filter(|request| request.answer.is_err()).count();
+    let lost = requests.iter().filter(|request| request.answer.is_err()).count();
     say(&format!(
-        "{to} now holds {VIP}. The outage lasted {}; {lost} of {} requests in that time were lost.",
-        milliseconds(window.silence.length),
-        touched.len(),
+        "{to} now holds {VIP}. The outage lasted {}; {lost} of {} page requests were lost.",
+        duration(window.silence.length),
+        requests.len(),
     ));
     assert_eq!(running.fleet.holder(), to, "who answers has the VIP, and nobody else");
 }
@@ -153,11 +158,7 @@ fn come_back(running: &mut Reference, prober: &Prober) -> Window {
     settle(&client);
     typed(&format!("lvsctl failover --to {}", LVS_1.0));
     let from = Instant::now();
-    let moved = eventually("the move is accepted", Duration::from_secs(30), || {
-        let run = running.fleet.ctl.run(&["failover", "--to", LVS_1.0]);
-        (run.code == 0).then_some(run)
-    });
-    say(moved.out.trim_end());
+    say(move_vip_to_first(running).trim_end());
     let window = running.window(prober, from, LVS_1.0);
     settle(&client);
     report(running, &window, &client.requests(), LVS_1.0);

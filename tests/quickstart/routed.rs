@@ -2,12 +2,13 @@
 
 use lvsmesh_tests::routed::{Daemon, Network, ROUTER, RoutedFleet, VIP, document};
 
-use super::print::{heading, say, typed};
+use super::print::{explain_timing, heading, say, typed};
 
 const CONNECTIONS: usize = 100;
 
 pub(crate) fn show() {
     heading("A BGP router, three directors with BIRD, four real servers and a client");
+    explain_timing();
     let mut fleet = RoutedFleet::start(Network::start(&[Daemon::Bird; 3], 4), "");
     let document = document("", "", "", (1..=4).map(|number| (number, 1)));
     typed("lvsctl apply -f routed.yaml");

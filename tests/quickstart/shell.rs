@@ -1,6 +1,7 @@
 //! A shell on any machine of the running fleet.
 
-use std::io::{BufRead as _, Write as _};
+use std::fs::File;
+use std::io::{BufRead as _, IsTerminal as _, Write as _};
 use std::path::Path;
 use std::process::Command;
 
@@ -15,6 +16,7 @@ use crate::print::say;
 pub(crate) fn offer(running: &Reference) {
     let lab = &running.fleet.lab;
     let names: Vec<_> = lab.nodes().iter().map(|node| node.name.as_str()).collect();
+    // deploy/quickstart stops its progress lines when it reads the first words.
     say(
         "\nThe fleet stays up. `lvsctl status` works on every machine; `exit` leaves a shell; an empty line or Ctrl-D here ends the fleet.",
     );
@@ -55,6 +57,13 @@ fn shell(running: &Reference, name: &str) -> Command {
         .env("PATH", format!("{}:{path}:/usr/sbin:/sbin", programs.display()))
         .env("HOME", &home)
         .current_dir(home);
+    // deploy/quickstart reads this program's output through a pipe, but editors and `lvsctl top` need a terminal.
+    let terminal = || File::options().write(true).open("/dev/tty");
+    if let (true, Ok(out), Ok(err)) = (std::io::stdin().is_terminal(), terminal(), terminal()) {
+        command.stdout(out).stderr(err);
+    } else {
+        command.stderr(std::io::stdout());
+    }
     command
 }
 

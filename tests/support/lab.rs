@@ -344,7 +344,10 @@ impl Lab {
 impl Drop for Lab {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            print_logs(self.root());
+            match std::env::var_os("LVSMESH_LOGS") {
+                Some(directory) => save_logs(self.root(), Path::new(&directory)),
+                None => print_logs(self.root()),
+            }
         }
         for node in &self.nodes {
             node.namespace.clear();
@@ -396,21 +399,33 @@ fn shell(namespace: &Namespace, script: &str) {
     assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
 }
 
+/// The log files of all machines.
+fn log_files(root: &Path) -> impl Iterator<Item = PathBuf> {
+    let entries = |directory: &Path| {
+        std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
+    };
+    let files = entries(root).flat_map(move |machine| entries(&machine));
+    files.filter(|file| file.extension().is_some_and(|extension| extension == "log"))
+}
+
 fn print_logs(root: &Path) {
-    let Ok(nodes) = std::fs::read_dir(root) else { return };
-    for node in nodes.filter_map(Result::ok) {
-        let Ok(files) = std::fs::read_dir(node.path()) else { continue };
-        for file in files
-            .filter_map(Result::ok)
-            .filter(|file| file.path().extension().is_some_and(|extension| extension == "log"))
-        {
-            let text = std::fs::read_to_string(file.path()).unwrap_or_default();
-            let lines: Vec<&str> = text.lines().collect();
-            let shown = if pace::slow() > 1 { 40 } else { 60 };
-            note(&format!("--- the last lines of {}", file.path().display()));
-            for line in lines.iter().skip(lines.len().saturating_sub(shown)) {
-                note(line);
-            }
+    for file in log_files(root) {
+        let text = std::fs::read_to_string(&file).unwrap_or_default();
+        let lines: Vec<&str> = text.lines().collect();
+        let shown = if pace::slow() > 1 { 40 } else { 60 };
+        note(&format!("--- the last lines of {}", file.display()));
+        for line in lines.iter().skip(lines.len().saturating_sub(shown)) {
+            note(line);
+        }
+    }
+}
+
+/// Copies each log to `MACHINE-FILE` in `directory`.
+fn save_logs(root: &Path, directory: &Path) {
+    for file in log_files(root) {
+        let name = file.strip_prefix(root).unwrap_or(&file).to_string_lossy().replace('/', "-");
+        if let Err(error) = std::fs::copy(&file, directory.join(&name)) {
+            note(&format!("cannot save {name} in {}: {error}", directory.display()));
         }
     }
 }

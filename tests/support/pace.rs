@@ -48,6 +48,12 @@ pub fn scaled(span: Duration) -> Duration {
     span.saturating_mul(slow())
 }
 
+/// The timeout of a client's request: [`scaled`], and longer after [`be_patient`].
+#[must_use]
+pub fn request_timeout(span: Duration) -> Duration {
+    span.saturating_mul(slow().max(PATIENCE.load(Ordering::Relaxed)))
+}
+
 /// The timing profile for the agents' leases: an emulated machine cannot renew a lease of 170 ms, nor
 /// reliably one of 530 ms beside other work. On a real one `LVSMESH_BEAT` may name a profile.
 #[must_use]

@@ -9,7 +9,7 @@ use crate::document::{Document, LVS_2, RS_1, VIP};
 use crate::lab::Lab;
 use crate::pages::{Client, Pages, Request, fetch};
 use crate::probe::{Echo, Prober, Silence};
-use crate::{Fleet, eventually, scaled};
+use crate::{Fleet, eventually, pace, scaled};
 
 /// Where clients find the pages.
 pub const PAGE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(VIP), 80);
@@ -17,7 +17,7 @@ pub const PAGE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(VIP), 80);
 /// How long a client waits for a page.
 #[must_use]
 pub fn patience() -> Duration {
-    scaled(Duration::from_millis(500))
+    pace::request_timeout(Duration::from_millis(500))
 }
 
 /// A fleet that serves pages.
