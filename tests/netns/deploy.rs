@@ -16,6 +16,7 @@ use lvsmesh_tests::{eventually, pace};
 
 use crate::releases::readme::markdown::blocks;
 
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const A: &str = LVS_1.0;
 const B: &str = LVS_2.0;
 const FIVE: [(&str, Ipv4Addr); 5] = [
@@ -27,10 +28,7 @@ const FIVE: [(&str, Ipv4Addr); 5] = [
 ];
 
 fn block(guide: &str, language: &str, index: usize) -> String {
-    let text = std::fs::read_to_string(format!(
-        "{}/../docs/guides/{guide}.md",
-        env!("CARGO_MANIFEST_DIR")
-    ));
+    let text = std::fs::read_to_string(format!("{ROOT}/docs/guides/{guide}.md"));
     blocks(&text.expect("the guide exists"), Some(language)).remove(index)
 }
 
@@ -58,11 +56,14 @@ struct Traffic {
 impl Traffic {
     fn start(site: &Site) -> Self {
         let pages = site.lab.nodes().iter().map(|node| Pages::serve(node, 81)).collect();
+        Self { _pages: pages, ..Self::to_port(site, 81) }
+    }
+
+    /// For a port on which the machines have a server of their own.
+    fn to_port(site: &Site, port: u16) -> Self {
         let (interval, timeout) = (Duration::from_millis(20), Duration::from_secs(3));
-        Self {
-            client: Client::start(site.lab.node(CLIENT.0), (VIP, 81).into(), interval, timeout),
-            _pages: pages,
-        }
+        let client = Client::start(site.lab.node(CLIENT.0), (VIP, port).into(), interval, timeout);
+        Self { client, _pages: Vec::new() }
     }
 
     /// Waits for a new answer from a machine whose name begins with that.

@@ -38,6 +38,8 @@ mkdir -p etc/systemd/system
 echo "$name" >etc/hostname
 fi
 export SYSTEMD_NSPAWN_API_VFS_WRITABLE=network
+# As Debian boots, also on a host with both kinds of hierarchy. runc needs it.
+! grep -q ' cgroup2 ' /proc/self/mounts || export SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1
 exec systemd-nspawn --quiet --register=no --keep-unit --link-journal=no --resolv-conf=off --timezone=off --machine="$name" --directory="$own/root" \
   --network-namespace-path=/proc/self/ns/net --capability=all --system-call-filter='bpf @resources' --boot
 "#;

@@ -1,8 +1,11 @@
 //! What this process may do.
 
+use std::fs::File;
+use std::io::ErrorKind;
+
 use lvsmesh_core::doctor::process_privileges::Process;
 use nix::sys::resource::{Resource, getrlimit};
-use nix::sys::statvfs::{FsFlags, statvfs};
+use nix::unistd::geteuid;
 
 /// Capabilities(7).
 const CAP_SYS_NICE: u64 = 1 << 23;
@@ -20,9 +23,17 @@ pub(super) fn read() -> Process {
         files: hard(Resource::RLIMIT_NOFILE),
         may_come_first: favoured.zip(limit).map(|(favoured, limit)| favoured || limit),
         ungated: None,
-        read_only_sysctls: statvfs("/proc/sys/net")
-            .is_ok_and(|it| it.flags().contains(FsFlags::ST_RDONLY)),
+        read_only_sysctls: sysctls_are_read_only(),
     }
+}
+
+/// Opens a sysctl without writing to it. Unlike the mount's flags, that also shows a denial by AppArmor.
+fn sysctls_are_read_only() -> bool {
+    let opened = File::options().write(true).open("/proc/sys/net/ipv4/conf/all/arp_ignore");
+    opened.is_err_and(|error| {
+        error.kind() == ErrorKind::ReadOnlyFilesystem
+            || (error.kind() == ErrorKind::PermissionDenied && geteuid().is_root())
+    })
 }
 
 /// `CapEff: 000001ffffffffff` (proc_pid_status(5)).

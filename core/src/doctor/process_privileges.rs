@@ -27,7 +27,7 @@ pub struct Process {
     pub may_come_first: Option<bool>,
     /// Why the gate is not in force, if it should be.
     pub ungated: Option<String>,
-    /// `/proc/sys/net` is read-only, as in a container.
+    /// `/proc/sys/net` is read-only, or AppArmor denies writing to it, as in a container.
     pub read_only_sysctls: bool,
 }
 
@@ -47,7 +47,8 @@ impl Process {
             findings.push(Finding::warning(
                 Check::Capabilities,
                 what,
-                "mount it with `-v /proc/sys/net:/proc/sys/net`",
+                "start the container with `--security-opt apparmor=unconfined`, and with \
+                 `--security-opt unmask=/proc/sys` (podman) or `--security-opt systempaths=unconfined` (Docker)",
             ));
         }
         if let Some(reason) = &self.ungated {

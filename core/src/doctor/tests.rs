@@ -137,7 +137,7 @@ fn each_fault_is_found_by_itself_and_says_what_to_do() {
         (|_, p| { p.plan.as_mut().unwrap().real_server.paths.ports.insert(GuePort { ipv6: false, port: 6080 }); }, "mtu", "warning", "grow to 1512"),
         (|m, _| m.process.capabilities = Some(!(1 << 12)),                           "capabilities", "fault",   "lacks CAP_NET_ADMIN;"),
         (|m, _| m.process.ungated = Some("EPERM".into()),                            "gate",         "warning", "SystemCallFilter=bpf"),
-        (|m, _| m.process.read_only_sysctls = true, "capabilities", "warning", "-v /proc/sys/net"),
+        (|m, _| m.process.read_only_sysctls = true, "capabilities", "warning", "unmask=/proc/sys"),
         (|_, p| p.probed = 2000,                                                     "open-files",   "warning", "LimitNOFILE=5024"),
         (|m, _| m.process.may_come_first = Some(false),                              "priority",     "warning", "LimitNICE=-20"),
         (|m, _| m.disk.free = Some(300 << 20),                                       "space",        "warning", "300 MiB are free"),

@@ -1,20 +1,103 @@
-//! The image under podman, with the options of its guide.
+//! The image under podman and Docker, with the commands of its guide.
+
+use std::process::Command;
 
 use lvsmesh_tests::machine::package;
 use lvsmesh_tests::site::Site;
 
-use super::{A, B, FIVE, Traffic, block, first_token, timing};
+use super::{A, B, FIVE, ROOT, Traffic, block, first_token, timing};
 
-/// What podman needs because the machines are containers themselves.
-const NESTED: &str = r#"
-mkdir -p /var/lib/containers; mount -t tmpfs t /var/lib/containers
-printf '%s\n' [containers] 'cgroups="disabled"' keyring=false 'log_driver="k8s-file"' \
-  'default_ulimits=["nofile=4096:4096","nproc=4096:4096"]' \
-  [engine] 'cgroup_manager="cgroupfs"' 'events_logger="none"' 'runtime="crun"' >/etc/containers/containers.conf
-printf '#!/bin/sh\nexec podman exec -i lvsmesh lvsctl "$@"\n' >/usr/local/bin/lvsctl; chmod +x /usr/local/bin/lvsctl
-mount -t cgroup2 none /sys/fs/cgroup || true
-mkdir /etc/lvsmesh
-"#;
+/// Starts the guide's pair, with HAProxy on the hosts but without a VIP. `engine` is `podman` or `docker`, and `setup`
+/// calls a function of the file `nested`.
+fn start_pair(engine: &str, setup: &str) -> Site {
+    let site = Site::of(&FIVE[..2]);
+    let start = block("containers", "sh", usize::from(engine == "docker"));
+    for name in [A, B] {
+        let machine = site.machine(name);
+        std::fs::copy(package().with_extension("oci.tar"), machine.file("/root/lvsmesh_0.oci.tar"))
+            .expect("the image was built");
+        let config = block("containers", "toml", 0) + &timing();
+        machine.succeed(&format!(
+            r#". {ROOT}/tests/netns/deploy/nested; {setup}
+            printf '#!/bin/sh\nexec {engine} exec -i lvsmesh lvsctl "$@"\n' | install /dev/stdin /usr/local/bin/lvsctl
+            printf 'listen web\n mode http\n bind :80\n http-request return content-type a/b string {name}\n' \
+              >/etc/haproxy/haproxy.cfg
+            systemctl enable --now haproxy
+            mkdir /etc/lvsmesh; echo '{config}' >/etc/lvsmesh/agent.toml
+            {start}"#
+        ));
+    }
+    let tokens = site.machine(A).succeed(&block("containers", "sh", 2).replace("podman", engine));
+    site.machine(B).succeed(&format!("echo {} >/etc/lvsmesh/join-token", first_token(&tokens)));
+    for name in [A, B] {
+        site.machine(name).eventually("curl -f 127.0.0.1:7402/readyz");
+    }
+    site
+}
+
+fn tracks_haproxy_and_survives_a_reboot(engine: &str, setup: &str, runtime: &str) {
+    let mut site = start_pair(engine, setup);
+    let a = site.machine(A);
+    let field = if engine == "docker" { "HostConfig.Runtime" } else { "OCIRuntime" };
+    a.succeed(&format!("{engine} inspect -f '{{{{.{field}}}}}' lvsmesh | grep -x {runtime}"));
+    a.succeed(&block("containers", "sh", 3).replace("podman", engine));
+    // It fails the test if two machines answer one request.
+    let _capture = site.lab.capture();
+    let traffic = Traffic::to_port(&site, 80);
+    let move_back = |site: &Site| {
+        site.machine(B).eventually("lvsctl failover --to lvs-1; lvsctl node can-stop lvs-1");
+        traffic.served_by(A);
+    };
+    move_back(&site);
+    a.eventually(NO_FINDINGS);
+    a.succeed("systemctl stop haproxy");
+    traffic.served_by(B);
+    a.succeed("systemctl start haproxy");
+    move_back(&site);
+
+    let before = traffic.client.requests().len();
+    site.reboot(A, |_| traffic.served_by(B));
+    let errors: Vec<String> =
+        traffic.client.requests().drain(before..).filter_map(|it| it.answer.err()).collect();
+    // The one request that is under way cannot follow the VIP.
+    assert!(errors.len() <= 1 && !errors.concat().contains("refused"), "{errors:?}");
+    move_back(&site);
+    site.machine(A).succeed("journalctl -b -1 -u lvsmesh-handover | grep Stopped");
+}
+
+#[test]
+fn the_guide_works_with_podman_and_crun() {
+    tracks_haproxy_and_survives_a_reboot("podman", "use_podman crun", "crun");
+}
+
+#[test]
+fn the_guide_works_with_podman_and_runc() {
+    tracks_haproxy_and_survives_a_reboot("podman", "use_podman runc", "runc");
+}
+
+#[test]
+fn the_guide_works_with_docker() {
+    let setup = format!("use_docker {ROOT}/target/peers/docker");
+    tracks_haproxy_and_survives_a_reboot("docker", &setup, "runc");
+}
+
+#[test]
+fn apparmor_lets_the_units_container_write_sysctls() {
+    let mut boot = Command::new(format!("{ROOT}/tests/vm/boot"));
+    let output = boot
+        .args(["--virtual-time", "tests/netns/deploy/apparmor"])
+        .current_dir(ROOT)
+        .output()
+        .unwrap();
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
+    );
+}
+
+const NO_FINDINGS: &str =
+    "lvsctl doctor --all -o json >found; cat found; ! grep '\"name\"' found | grep -v fsync";
 
 /// The script hangs, with a child process, while that file exists.
 const KEEPALIVED: &str = r#"
@@ -40,29 +123,15 @@ vrrp_instance www {
 
 #[test]
 fn a_pair_fails_over_when_a_container_is_stopped_killed_or_hung() {
-    let site = Site::of(&FIVE[..2]);
+    let site = start_pair("podman", "use_podman runc");
     let (a, b) = (site.machine(A), site.machine(B));
     for machine in [a, b] {
-        std::fs::copy(package().with_extension("oci.tar"), machine.file("/root/lvsmesh_0.oci.tar"))
-            .unwrap();
-        let config = block("automation", "toml", 0) + &timing();
-        machine.succeed(&format!(
-            "{NESTED}echo '{config}' >/etc/lvsmesh/agent.toml\n{}",
-            block("containers", "sh", 0)
-        ));
-    }
-    b.succeed(&format!(
-        "echo {} >/etc/lvsmesh/join-token",
-        first_token(&a.succeed(&block("containers", "sh", 1)))
-    ));
-    for machine in [a, b] {
-        machine.eventually("podman exec lvsmesh curl -f 127.0.0.1:7402/readyz");
         std::fs::write(machine.file("/etc/lvsmesh/keepalived.conf"), KEEPALIVED).unwrap();
         machine.succeed(
             "lvsctl import keepalived --node $(hostname)=/etc/lvsmesh/keepalived.conf --fleet web \
                --out /var/lib/lvsmesh/i
              sed -n '/^\\[/,$p' /var/lib/lvsmesh/i/*/agent.toml >>/etc/lvsmesh/agent.toml
-             podman kill -s HUP lvsmesh",
+             systemctl reload lvsmesh",
         );
     }
     a.succeed("lvsctl apply -f /var/lib/lvsmesh/i/*.yaml; lvsctl fleet set no_quorum=auto");
@@ -75,14 +144,16 @@ fn a_pair_fails_over_when_a_container_is_stopped_killed_or_hung() {
         a.eventually("ip route | grep 203.0.113");
     };
     restore();
-    a.eventually(
-        "lvsctl doctor --all -o json >found; cat found; ! grep '\"name\"' found | grep -v fsync",
-    );
+    a.eventually(NO_FINDINGS);
     for (fault, repair) in [
         ("touch /etc/lvsmesh/hang", "rm -f /etc/lvsmesh/hang; ! pgrep --runstates Z sleep"),
-        ("podman stop lvsmesh", "[ $(podman wait lvsmesh) = 0 ]; podman start lvsmesh"),
-        ("podman kill lvsmesh", "podman start lvsmesh"),
-        // The guard kills it, and podman starts it again.
+        (
+            "systemctl stop lvsmesh",
+            "! systemctl is-failed lvsmesh || exit 1; systemctl start lvsmesh",
+        ),
+        // systemd starts it again.
+        ("podman kill lvsmesh", "curl -f 127.0.0.1:7402/healthz"),
+        // The guard kills it first.
         ("pkill -STOP -f '^lvs-agent run'", "! ip route | grep 203.0.113"),
     ] {
         a.succeed(fault);
