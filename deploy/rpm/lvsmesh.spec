@@ -49,6 +49,7 @@ fi
 /usr/lib/firewalld/services/*
 /usr/lib/systemd/system/*
 /usr/share/lvsmesh
+/usr/share/ansible/collections/ansible_collections/lvsmesh
 /usr/share/bash-completion/completions/*
 /usr/share/fish/vendor_completions.d/*
 /usr/share/zsh/site-functions/*

@@ -1,4 +1,4 @@
-//! The role of `deploy/ansible`, with real Ansible and systemd.
+//! The collection in `deploy/ansible`, with real Ansible and systemd.
 
 use std::fs;
 use std::path::Path;
@@ -8,9 +8,9 @@ use lvsmesh_tests::machine::package;
 use lvsmesh_tests::site::Site;
 use serde_json::json;
 
-use super::{A, B, FIVE, Traffic, block, converged, timing};
+use super::{A, B, FIVE, ROOT, Traffic, block, converged, timing};
 
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+const FIRST: &str = "lvs-1.example.org";
 const REFUSED: &str = "no reachable director is a member";
 
 /// Writes the files of the guide. `more` continues its inventory.
@@ -25,8 +25,18 @@ fn prepare(site: &Site, package: &Path, more: &str) {
     }
 }
 
-/// Runs the play while the machine `down` is unreachable. Returns whether it succeeded, and its output.
+/// Runs the playbook by its path while the machine `down` is unreachable. Returns whether it succeeded, and its output.
 fn play(site: &Site, down: &str, arguments: &[&str]) -> (bool, String) {
+    let path = format!("{ROOT}/deploy/ansible/site.yml");
+    control_node(site, down, &format!("ansible-playbook -i inventory.yml {path}"), arguments)
+}
+
+/// Runs a command line on the control node, which resolves `NAME.example.org`. The play's options are appended to it.
+fn control_node(site: &Site, down: &str, command: &str, arguments: &[&str]) -> (bool, String) {
+    let hosts =
+        site.lab.nodes().iter().map(|it| format!("{} {}.example.org\n", it.address, it.name));
+    fs::write(site.lab.directory("ansible").join("hosts"), hosts.collect::<String>())
+        .expect("the directory is writable");
     let machines = tempfile::tempdir().expect("/tmp is writable");
     for node in site.lab.nodes().iter().filter(|it| !["client", down].contains(&it.name.as_str())) {
         let init = site.machine(&node.name).init().to_string();
@@ -35,20 +45,17 @@ fn play(site: &Site, down: &str, arguments: &[&str]) -> (bool, String) {
     let variables = json!({
         "lvsmesh_config": timing(), "ansible_become": false, "ansible_python_interpreter": "/usr/bin/python3",
     });
-    let output = Command::new("ansible-playbook")
+    let output = Command::new("unshare")
         .current_dir(site.lab.directory("ansible"))
-        .args([
-            "-vv",
-            "-c",
-            "machine",
-            "-i",
-            "inventory.yml",
-            &format!("{ROOT}/deploy/ansible/site.yml"),
-        ])
+        .args(["--mount", "sh", "-ec", &format!("mount --bind hosts /etc/hosts; {command} \"$@\"")])
+        .args(["sh", "-vv", "-c", "machine"])
         .args(["-e", &variables.to_string()])
         .args(arguments)
         .envs([
             ("ANSIBLE_PIPELINING", "1"),
+            ("ANSIBLE_COLLECTIONS_PATH", "collections"),
+            // The playbook must override it.
+            ("ANSIBLE_STRATEGY", "free"),
             ("LC_ALL", "C.UTF-8"),
             ("PYTHONDONTWRITEBYTECODE", "1"),
         ])
@@ -63,6 +70,7 @@ fn play(site: &Site, down: &str, arguments: &[&str]) -> (bool, String) {
         words.all(|word| lvsmesh_agent::pki::join_token::JoinToken::read(word).is_err()),
         "a token is logged"
     );
+    assert!(!text.contains("DEPRECATION WARNING"));
     (output.status.success(), text)
 }
 
@@ -87,7 +95,7 @@ fn a_pair_is_created_only_by_a_complete_run_and_upgraded_with_planned_failovers(
     prepare(&site, format!("{ROOT}/target/previous/lvsmesh.deb").as_ref(), "");
     assert_eq!(unchanged(&site, &["--check"]), 0);
     site.machine(A).succeed("! command -v lvs-agent");
-    assert!(matches!(play(&site, "", &["--limit", A]), (false, it) if it.contains(REFUSED)));
+    assert!(matches!(play(&site, "", &["--limit", FIRST]), (false, it) if it.contains(REFUSED)));
     assert!(matches!(play(&site, B, &[]), (false, it) if it.contains(REFUSED)));
     site.machine(A).succeed("! lvs-agent in-fleet");
     assert_eq!(unchanged(&site, &[]), 0);
@@ -99,7 +107,7 @@ fn a_pair_is_created_only_by_a_complete_run_and_upgraded_with_planned_failovers(
     // The watchdog would restart the agent after 30 s, which a play can take on a busy machine.
     site.machine(B).succeed("systemctl service-watchdogs no; pkill -STOP --exact lvs-agent");
     let (succeeded, output) = play(&site, "", &["-e", "lvsmesh_can_stop_retries=1"]);
-    assert!(!succeeded && output.contains("because lvs-1 failed"));
+    assert!(!succeeded && output.contains(&format!("because {FIRST} failed")));
     site.machine(B).succeed("pkill -CONT --exact lvs-agent");
     site.machine(A)
         .eventually(&format!("lvs-agent --version | grep 0.3.0; lvsctl status; {}", converged(2)));
@@ -128,7 +136,102 @@ fn five_nodes_are_built_from_nothing_and_a_reimaged_first_director_rejoins() {
     assert_eq!([unchanged(&site, &[]), unchanged(&site, &[])], [0, 5]);
     site.machine(A).eventually(&converged(5));
     site.reimage(A);
-    assert_eq!(unchanged(&site, &["--limit", A]), 0);
+    assert_eq!(unchanged(&site, &["--limit", FIRST]), 0);
     site.machine(A).eventually(&converged(5));
     Traffic::start(&site).served_by("lvs");
+}
+
+/// Installs the collection with the guide's command, from a git repository with this tree's copy.
+fn install_collection(site: &Site) -> String {
+    let commands = block("automation", "sh", 0);
+    let (install, playbook) = commands.trim().split_once('\n').expect("two commands");
+    let script = format!(
+        "mkdir -p repository/deploy; cp -r {ROOT}/deploy/ansible repository/deploy
+         (cd repository; git init -q; git add .; git -c user.name=a -c user.email=a@example.org commit -qm a
+          git tag v{}); {}; true",
+        env!("CARGO_PKG_VERSION"),
+        install.replace("URL", &format!("file://{}/repository", site.lab.directory("ansible").display())),
+    );
+    assert!(control_node(site, "", &script, &[]).0);
+    playbook.to_owned()
+}
+
+#[test]
+fn the_installed_collection_builds_a_pair_from_names_and_fails_on_a_broken_fleet() {
+    let site = Site::of(&FIVE[..2]);
+    for name in [A, B] {
+        // As Debian's installer writes it.
+        site.machine(name).succeed(&format!("echo 127.0.1.1 {name}.example.org >>/etc/hosts"));
+    }
+    prepare(&site, &package(), "");
+    let playbook = install_collection(&site);
+    let expect = |succeeds: bool, arguments: &[&str], parts: &[&str]| {
+        let (succeeded, output) = control_node(&site, "", &playbook, arguments);
+        assert_eq!(succeeded, succeeds);
+        for part in parts {
+            assert!(output.contains(part), "{part} is not in the output");
+        }
+    };
+    expect(false, &["-e", "lvsmesh_address=client.example.org"], &["invalid lvsmesh_address"]);
+    expect(true, &[], &[]);
+    site.machine(B).succeed("grep 'addresses = .\"192.168.3.102\"' /etc/lvsmesh/agent.toml");
+    let traffic = Traffic::start(&site);
+    traffic.served_by("lvs");
+
+    let document = |from: &str, to: &str| {
+        let text = block("automation", "yaml", 1).replace(from, to);
+        fs::write(site.lab.directory("ansible").join("web.yaml"), text).unwrap();
+    };
+    document("eth0", "ens192");
+    expect(true, &["--check"], &["\"vips/www: interface eth0 -> ens192\"", "Show the changes"]);
+    expect(false, &[], &["was rolled back", "VIP group www is down"]);
+    traffic.served_by("lvs");
+    // A new group has nothing to break, so the fleet does not roll it back early.
+    document(
+        "vips:",
+        "vips:\n  - { name: b, addresses: [192.168.3.99], interface: ens192, vrrp: { vrid: 9 } }",
+    );
+    expect(false, &["-e", "lvsmesh_verify_retries=5"], &["VIP group b is not served"]);
+    document("vrid: 51", "vrid: 52");
+    expect(true, &[], &[]);
+    site.machine(A).succeed("lvsctl get | grep 'vrid: 52'; ! lvsctl status | grep confirm");
+
+    site.machine(A).eventually("lvsctl failover --to lvs-1; lvsctl node remove lvs-2 --yes");
+    expect(false, &[], &["lvs-2 is not a member"]);
+    site.machine(B).succeed("systemctl stop lvs-agent && lvs-agent leave");
+    expect(true, &[], &[]);
+    site.machine(A).eventually(&converged(2));
+}
+
+#[test]
+fn a_primary_with_mandatory_tracking_is_restarted_only_with_consent() {
+    let site = Site::of(&FIVE[..2]);
+    prepare(&site, &package(), "");
+    site.machine(A).succeed("touch /etc/primary");
+    let run = |comment: &str, consent: bool| {
+        let item =
+            "[track.script.primary]\ncommand = ['test', '-e', '/etc/primary']\nmandatory = true";
+        let variables = json!({
+            "lvsmesh_config": format!("{}{item}\n# {comment}", timing()),
+            "lvsmesh_allow_primary_restart": consent, "lvsmesh_can_stop_retries": 5,
+        });
+        play(&site, "", &["-e", &variables.to_string()])
+    };
+    assert!(run("first", false).0);
+    assert!(
+        matches!(run("second", false), (false, it) if it.contains("set lvsmesh_allow_primary_restart"))
+    );
+
+    // The other checks still apply.
+    site.machine(B).succeed("systemctl service-watchdogs no; pkill -STOP --exact lvs-agent");
+    assert!(!run("second", true).0);
+    site.machine(B).succeed("pkill -CONT --exact lvs-agent");
+    site.machine(A).succeed("grep first /etc/lvsmesh/agent.toml");
+    site.machine(A).eventually("lvsctl status");
+
+    assert!(run("second", true).0);
+    for name in [A, B] {
+        site.machine(name).succeed("grep second /etc/lvsmesh/agent.toml");
+    }
+    Traffic::start(&site).served_by(A);
 }

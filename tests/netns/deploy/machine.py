@@ -1,7 +1,8 @@
-"""An Ansible connection to a test machine. `$MACHINES/HOST` has the ID of its first process."""
+"""An Ansible connection to a test machine. `$MACHINES/ADDRESS` has the ID of its first process."""
 
 import os
 import shutil
+import socket
 import subprocess
 from pathlib import Path
 
@@ -14,8 +15,8 @@ short_description: Runs tasks with nsenter
 extends_documentation_fragment: [connection_pipelining]
 options:
   host:
-    description: The machine's address.
-    vars: [{name: ansible_host}]
+    description: The machine's address or name.
+    vars: [{name: inventory_hostname}, {name: ansible_host}]
 """
 
 
@@ -25,7 +26,7 @@ class Connection(ConnectionBase):
 
     def _pid(self) -> str:
         try:
-            return Path(os.environ["MACHINES"], self.get_option("host")).read_text()
+            return Path(os.environ["MACHINES"], socket.gethostbyname(self.get_option("host"))).read_text()
         except OSError as error:
             raise AnsibleConnectionFailure("the machine is down") from error
 

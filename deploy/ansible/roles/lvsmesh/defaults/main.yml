@@ -7,7 +7,7 @@ lvsmesh_document: ""
 lvsmesh_config: ""
 
 lvsmesh_name: "{{ inventory_hostname_short | lower }}"
-# The IP address at which other nodes reach this one.
+# Where other nodes reach this one: an IP address, or a DNS name of one of its addresses.
 lvsmesh_address: "{{ ansible_host }}"
 # All directors and real servers of the fleet, whether or not the play includes them.
 lvsmesh_directors: "{{ groups['lvsmesh_directors'] }}"
@@ -15,5 +15,15 @@ lvsmesh_realservers: "{{ groups['lvsmesh_realservers'] | default([]) }}"
 
 # How often to ask `lvsctl node can-stop`, 2 s apart, before a rolling restart fails.
 lvsmesh_can_stop_retries: 60
-# Restart without asking, as a fleet with one director must.
+# Restart a holder although mandatory tracking excludes every other director, as with a database primary. The VIPs are
+# down for a few seconds. The fleet must have a quorum, and every node must be reachable.
+lvsmesh_allow_primary_restart: false
+# Restart without any check, as a fleet with one director must.
 lvsmesh_allow_outage: false
+
+# Fail unless the VIPs and services are served after the play, and roll a changed document back in that case.
+lvsmesh_verify: true
+# How often to check that, 2 s apart.
+lvsmesh_verify_retries: 30
+# When the fleet rolls back a changed document that the play has not confirmed. It must outlast those checks.
+lvsmesh_confirm_within: 5m

@@ -1,4 +1,8 @@
 ---
+- name: Resolve the address
+  ansible.builtin.include_tasks: address.yml
+  when: lvsmesh_address_is_name
+
 - name: Stage the package
   ansible.builtin.copy:
     src: "{{ lvsmesh_package }}"
@@ -35,6 +39,7 @@
 - name: Remember the hosts, to stop after the first that fails
   ansible.builtin.set_fact:
     lvsmesh_rollout: "{{ ansible_play_batch }}"
+    lvsmesh_node_name: "{{ lvsmesh_name }}"
 
 - name: Upgrade running agents one at a time
   ansible.builtin.include_tasks: upgrade.yml
@@ -49,18 +54,19 @@
     - ansible_check_mode
     - lvsmesh_outdated or lvsmesh_in_fleet.rc != 0
 
-- name: Apply the document
-  ansible.builtin.command:
-    cmd: "lvsctl apply -f - -o json {{ '--dry-run' if ansible_check_mode else '--yes' }}"
-    stdin: "{{ lookup('ansible.builtin.template', lvsmesh_document, convert_data=false) }}"
+- name: Read the fleet's revision
+  ansible.builtin.command: lvsctl status -o json
   delegate_to: "{{ lvsmesh_seed }}"
-  register: lvsmesh_apply
-  changed_when: >-
-    (lvsmesh_apply.rc == 3 if ansible_check_mode
-    else lvsmesh_apply.rc == 0 and not (lvsmesh_apply.stdout | from_json).unchanged)
-  failed_when: lvsmesh_apply.rc not in ([0, 3] if ansible_check_mode else [0])
+  register: lvsmesh_status
+  changed_when: false
+  failed_when: false
   check_mode: false
-  when:
-    - inventory_hostname == ansible_play_batch[0] and lvsmesh_rollout == ansible_play_batch
-    - lvsmesh_document | length > 0
-    - lvsmesh_members | length > 0 or not ansible_check_mode
+  when: lvsmesh_acts_for_fleet and lvsmesh_document | length > 0
+
+- name: Apply the document
+  ansible.builtin.include_tasks: document.yml
+  when: lvsmesh_acts_for_fleet and lvsmesh_document | length > 0
+
+- name: Verify the result
+  ansible.builtin.include_tasks: verify.yml
+  when: lvsmesh_acts_for_fleet and lvsmesh_verify | bool and not ansible_check_mode

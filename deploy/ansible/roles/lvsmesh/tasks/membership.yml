@@ -56,3 +56,25 @@
 - name: Join the other machines
   ansible.builtin.include_tasks: join.yml
   when: lvsmesh_in_fleet.rc != 0 and lvsmesh_init is skipped and not ansible_check_mode
+
+# A node that was removed keeps its identity, so `lvs-agent in-fleet` succeeds on it. An agent that does not answer is
+# reported later.
+- name: Ask the fleet for its members
+  ansible.builtin.command: lvsctl status -o json
+  delegate_to: "{{ lvsmesh_seed }}"
+  register: lvsmesh_status
+  changed_when: false
+  failed_when: false
+  check_mode: false
+  when: lvsmesh_in_fleet.rc == 0
+
+- name: Refuse a node that was removed
+  ansible.builtin.assert:
+    that: >-
+      lvsmesh_fleet_status.nodes | selectattr('name', 'eq', lvsmesh_name)
+      | selectattr('raft', 'in', ['voter', 'witness', 'learner']) | length > 0
+    fail_msg: >-
+      {{ lvsmesh_name }} is not a member, according to {{ lvsmesh_seed }}. Take it out of the inventory, or let it join
+      again: run `systemctl stop lvs-agent && lvs-agent leave` on it, and repeat the play
+    quiet: true
+  when: lvsmesh_fleet_status.nodes | length > 0

@@ -1,0 +1,3 @@
+---
+- name: Deploy lvsmesh
+  ansible.builtin.import_playbook: ../site.yml
