@@ -46,6 +46,11 @@
 //! | [`scripts`] | runs scripts |
 //! | [`telemetry`] | logs and traces |
 //! | [`config`] | `agent.toml` |
+//!
+//! # Stability
+//!
+//! This crate is internal to lvsmesh; the supported API is gRPC (`docs/reference/grpc.md`). Released paths, signatures,
+//! fields and variants stay, but structs and enums may gain members. New items in an `internal` module may change.
 
 pub mod api;
 pub mod app;

@@ -10,6 +10,11 @@
 //!
 //! State machines that take `(now, input)` and return effects: [`lease`], [`vrrp`], [`health`], [`health_probes`], [`discovery`], [`failback`], [`director_ranking`],
 //! [`auto_rollback`], [`events`], [`notify`], [`service_registration`] and [`pki`]. [`packet`] has ARP and NDP, and [`version`] the feature levels.
+//!
+//! # Stability
+//!
+//! This crate is internal to lvsmesh; the supported API is gRPC (`docs/reference/grpc.md`). Released paths, signatures,
+//! fields and variants stay, but structs and enums may gain members. New items in an `internal` module may change.
 #![warn(missing_docs)]
 
 pub mod auto_rollback;

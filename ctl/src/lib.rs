@@ -8,6 +8,11 @@
 //!
 //! Data goes to standard output, everything else to standard error. What a table looks like may change; `-o json` is a promise: its names
 //! are those of the `.proto` files.
+//!
+//! # Stability
+//!
+//! This crate is internal to lvsmesh; the supported API is gRPC (`docs/reference/grpc.md`). Released paths, signatures,
+//! fields and variants stay, but structs and enums may gain members. New items in an `internal` module may change.
 
 mod args;
 mod client;

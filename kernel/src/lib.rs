@@ -8,6 +8,11 @@
 //! - the lease thread, through [`vip_netlink_socket`], [`egress_filter`] and [`raw`]: blocking, pre-encoded, without allocation on the way out.
 //!
 //! Network namespaces: every socket, and `/proc/sys/net`, belongs to the namespace of the *thread* that opened it.
+//!
+//! # Stability
+//!
+//! This crate is internal to lvsmesh; the supported API is gRPC (`docs/reference/grpc.md`). Released paths, signatures,
+//! fields and variants stay, but structs and enums may gain members. New items in an `internal` module may change.
 #![warn(missing_docs)]
 
 pub mod address;

@@ -1,6 +1,8 @@
 //! Rules of the repository that no compiler checks.
 
 mod manual;
+mod quickstart;
+mod release;
 mod rooms;
 mod runner;
 
@@ -235,6 +237,7 @@ fn scripts_can_be_run_and_stop_at_their_first_fault() {
         "tests/verdict",
         "tests/vm/boot",
         "deploy/quickstart",
+        "deploy/release",
     ] {
         let file = root().join(script);
         let text =

@@ -9,7 +9,7 @@ const TESTS: &str =
     ". /unit-1a default_port\n. /netns-2b vrrp::fast\n. /netns-2b vrrp::ipvs_slow\n";
 
 /// Runs a script in a directory with these files, and `$0` as the repository. Returns its exit code and output.
-fn run(files: &[(&str, &str)], script: &str) -> (Option<i32>, String) {
+pub(super) fn run(files: &[(&str, &str)], script: &str) -> (Option<i32>, String) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     for (name, text) in files {
         std::fs::write(directory.path().join(name), text).expect("it is writable");

@@ -1,0 +1,59 @@
+# Keep all logic in deploy/release, which also runs by hand.
+name: release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  audit:
+    runs-on: ubuntu-24.04
+    container: rust:1.95-bookworm
+    steps:
+      - uses: actions/checkout@v4
+      - run: deploy/release audit
+
+  build:
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    container:
+      image: rust:1.95-bookworm
+      # mmdebstrap and podman mount file systems.
+      options: --privileged
+    steps:
+      - uses: actions/checkout@v4
+      # The checkout belongs to another user, and the programs embed its commit.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: deploy/release build "$GITHUB_REF_NAME"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.runner }}
+          path: target/dist
+          if-no-files-found: error
+
+  publish:
+    needs: [audit, build]
+    runs-on: ubuntu-24.04
+    container:
+      image: debian:12
+      options: --privileged
+    permissions:
+      contents: write
+      packages: write
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with:
+          path: target/dist
+          merge-multiple: true
+      - run: deploy/release publish "$GITHUB_REF_NAME" "ghcr.io/$GITHUB_REPOSITORY"
+        env:
+          GH_REPO: ${{ github.repository }}
+          GH_TOKEN: ${{ github.token }}
+          REGISTRY_USER: ${{ github.actor }}
+          REGISTRY_PASSWORD: ${{ github.token }}

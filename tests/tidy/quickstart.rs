@@ -1,0 +1,28 @@
+//! What `deploy/quickstart` prints while it waits, and when it fails.
+
+use super::runner::run;
+
+#[test]
+fn silence_is_filled_with_progress_lines_until_the_shell_starts() {
+    let script = r#". "$0/tests/steps"
+        say() { echo "$*"; touch ticked; }
+        { printf 'one '; until [ -e ticked ]; do sleep 0.05; done; printf 'line\nshell\n'; sleep 0.5; printf '? '; } |
+          keep_alive 0.1 shell"#;
+    let (code, output) = run(&[], script);
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.starts_with("  still working\n"), "{output}");
+    assert!(output.contains("\none line\n") && output.ends_with("shell\n? "), "{output}");
+}
+
+#[test]
+fn a_failure_prints_a_few_lines_and_the_path_of_the_logs() {
+    let script = r#"mkdir deploy tests bin; cp "$0/deploy/quickstart" deploy; cp "$0/tests/steps" tests
+        install failing tests/install; install root bin/id; install root bin/cargo
+        PATH=$PWD/bin:$PATH deploy/quickstart || echo "exit $?"; wc -l <target/quickstart/install.log"#;
+    let (_, output) = run(&[("failing", "seq 70 >&2; exit 100"), ("root", "echo 0")], script);
+    assert!(
+        output.starts_with("65\n") && output.contains("70\nquickstart: cannot install"),
+        "{output}"
+    );
+    assert!(output.ends_with("/target/quickstart\nexit 1\n70\n"), "{output}");
+}

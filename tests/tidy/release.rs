@@ -1,0 +1,31 @@
+//! What `deploy/release` refuses, and what must agree on the version.
+
+use super::runner::run;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+#[test]
+fn the_ansible_collection_has_the_version_of_the_programs() {
+    let galaxy = include_str!("../../deploy/ansible/galaxy.yml");
+    assert!(galaxy.contains(&format!("\nversion: {VERSION}\n")), "{galaxy}");
+}
+
+#[test]
+fn a_tag_of_another_version_is_refused() {
+    for command in ["build v0.0.1", "publish v0.0.1 example.org/lvsmesh"] {
+        let (code, output) = run(&[], &format!(r#""$0/deploy/release" {command}"#));
+        assert_eq!(code, Some(1), "{output}");
+        assert!(output.contains(&format!("invalid tag v0.0.1: expected v{VERSION}")), "{output}");
+    }
+}
+
+#[test]
+fn each_crate_states_that_it_is_internal() {
+    for name in ["agent", "common", "core", "ctl", "interop", "kernel", "proto"] {
+        let text = std::fs::read_to_string(super::root().join(name).join("src/lib.rs")).unwrap();
+        assert!(
+            text.contains("This crate is internal to lvsmesh; the supported API is gRPC"),
+            "{name}"
+        );
+    }
+}
