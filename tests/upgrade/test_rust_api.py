@@ -1,0 +1,59 @@
+"""Shows on a small crate which changes the comparison of public items reports."""
+
+import json
+import os
+import subprocess
+import tempfile
+import unittest
+from functools import cache
+from pathlib import Path
+
+from rust_api import Api
+
+RELEASED = """
+pub struct Vip { pub name: String, pub probe: bool }
+impl Vip { pub fn kind(&self, _strict: bool) -> Option<Kind> { None } }
+pub enum Kind { Plain, Routed { weight: u8 }, Marked(u32) }
+pub trait Kernel { fn read(&mut self) -> Vip; }
+pub fn parse(_text: &str) -> Vec<Vip> { vec![] }
+"""
+
+
+@cache
+def api(source: str) -> Api:
+    with tempfile.TemporaryDirectory() as directory:
+        command = ["rustdoc", "-", "--crate-name=lvsmesh_x", "--edition=2024", "-Zunstable-options", "-o", directory]
+        command += ["--output-format=json", "--document-hidden-items"]
+        subprocess.run(command, input=source.encode(), env=os.environ | {"RUSTC_BOOTSTRAP": "1"}, check=True)
+        return Api({"lvsmesh_x": json.loads(Path(directory, "lvsmesh_x.json").read_text())})
+
+
+def faults(source: str) -> str:
+    released = api(RELEASED)
+    return "\n".join(api(source).faults(released.stable_paths(), released.members(set())))
+
+
+class Comparison(unittest.TestCase):
+    def test_removed_and_changed_members_are_reported(self) -> None:
+        for old, new, expected in [
+            ("pub probe", "probe", "field .probe: bool"),
+            ("name: String", "name: Box<str>", "field .name: String"),
+            ("Plain, ", "", "variant ::Plain"),
+            ("weight: u8", "weight: u16", "field ::Routed.weight: u8"),
+            ("Marked(u32)", "Marked(u64)", "field ::Marked.0: u32"),
+            ("pub fn kind", "fn kind", "fn ::kind(&Self, bool) -> Option<lvsmesh_x::Kind>"),
+            ("read(&mut self)", "read(&self)", "fn ::read(&mut Self)"),
+            ("_text: &str", "_text: &[u8]", "fn (&str) -> Vec<lvsmesh_x::Vip>"),
+            ("pub fn parse", "pub struct New; pub fn parse", "lvsmesh_x::New: a new item must be pub(crate)"),
+        ]:
+            with self.subTest(old):
+                self.assertIn(expected, faults(RELEASED.replace(old, new)))
+
+    def test_new_members_internal_items_and_renames_with_an_alias_are_accepted(self) -> None:
+        for source in [
+            RELEASED.replace("pub probe", "pub set: u8, pub probe").replace("Plain,", "Plain, Other,"),
+            RELEASED + "pub mod internal { pub struct New; }",
+            RELEASED.replace("Kind", "Way") + "#[doc(hidden)] pub use Way as Kind;",
+            RELEASED.replace("Kind", "Way") + "pub type Kind = Way;",
+        ]:
+            self.assertEqual(faults(source), "")
