@@ -252,6 +252,15 @@ fn the_readme_fits_on_two_screens() {
     assert!(text.lines().count() <= 100, "{} lines", text.lines().count());
 }
 
+/// A table row cannot continue on the next line.
+#[test]
+fn no_table_row_is_wrapped() {
+    for (page, text) in pages() {
+        let wrapped = text.lines().find(|line| line.starts_with('|') && line.ends_with(", |"));
+        assert_eq!(wrapped, None, "{}", shown(&page));
+    }
+}
+
 /// They run for minutes, so each is asked for its usage, which has to name every argument. `tests/netns/releases/readme.rs` runs the other commands.
 #[test]
 fn scripts_in_the_readme_take_the_arguments_that_it_gives_them() {
