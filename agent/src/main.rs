@@ -22,6 +22,7 @@ use lvsmesh_agent::{app, crash_guard, scripts};
 use lvsmesh_core::model::Role;
 use lvsmesh_kernel::chain;
 use lvsmesh_proto::v1::ExamineResponse;
+use tokio::signal::unix::{SignalKind, signal};
 use tracing_appender::non_blocking::WorkerGuard;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
@@ -82,7 +83,15 @@ fn block_on<T>(task: impl Future<Output = T>) -> Result<T, Failure> {
 
 fn run_scripts(config: &Path) -> Result<(), Failure> {
     let _flushes = plain_log();
-    block_on(scripts::serve(config))?.map_err(failure(|_| None))
+    // SIGTERM must drop the tasks: that kills checks, and keeps the pipes of notify scripts open.
+    block_on(async {
+        let mut terminate =
+            signal(SignalKind::terminate()).map_err(failure(|_: &io::Error| None))?;
+        tokio::select! {
+            served = scripts::serve(config) => served.map_err(failure(|_| None)),
+            _ = terminate.recv() => Ok(()),
+        }
+    })?
 }
 
 fn ask_agent(path: &Path, request: UnitRequest) -> Result<(), Failure> {

@@ -220,10 +220,10 @@ pub async fn run<K: Kernel>(
     }
 }
 
-/// Clears `converged` once a round has taken [`MAX_CONVERGENCE_DELAY`] while there is a state that no round has completed.
+/// Clears `converged` once a round has taken [`MAX_CONVERGENCE_DELAY`] while a new state waits for it.
 ///
-/// A health check changes the table without a new revision, so the last report would otherwise stay valid for as long as
-/// the kernel does not respond.
+/// A health check changes the table without a new revision, so the last report would otherwise stay valid for as long
+/// as the kernel does not respond.
 async fn report_overdue_round(
     state_is_new: bool,
     mut applied: watch::Receiver<Applied>,

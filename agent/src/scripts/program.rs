@@ -9,7 +9,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
-use tokio::process::{Child, Command};
+use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::time::timeout;
 
 /// Of a program's output, a line is shown up to this length.
@@ -59,24 +59,57 @@ pub struct Ended {
     pub report: String,
 }
 
+/// The output of a program that is still open.
+struct Pipes {
+    stdout: Option<ChildStdout>,
+    stderr: Option<ChildStderr>,
+    discard_on_drop: bool,
+}
+
+impl Pipes {
+    fn take_from(child: &mut Child, discard_on_drop: bool) -> Self {
+        Self { stdout: child.stdout.take(), stderr: child.stderr.take(), discard_on_drop }
+    }
+}
+
+impl Drop for Pipes {
+    fn drop(&mut self) {
+        if self.discard_on_drop {
+            discard(self.stdout.take());
+            discard(self.stderr.take());
+        }
+    }
+}
+
 /// Runs a program to its end. If the future is dropped before, the program is killed.
 pub(crate) async fn finish(mut command: Command) -> io::Result<Ended> {
     let mut running = Running::start(command.stdout(Stdio::piped()).stderr(Stdio::piped()))?;
-    let (mut stdout, mut stderr) = (running.0.stdout.take(), running.0.stderr.take());
+    let pipes = Pipes::take_from(&mut running.0, false);
+    wait_for(&mut running.0, pipes).await
+}
+
+/// Runs a program to its end. If the future is dropped before, the program keeps running and can still write.
+pub(super) async fn finish_detached(mut command: Command) -> io::Result<Ended> {
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let pipes = Pipes::take_from(&mut child, true);
+    wait_for(&mut child, pipes).await
+}
+
+async fn wait_for(child: &mut Child, mut pipes: Pipes) -> io::Result<Ended> {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let status = {
+        let Pipes { stdout, stderr, .. } = &mut pipes;
         let mut reading =
-            pin!(async { tokio::join!(read(&mut stdout, &mut out), read(&mut stderr, &mut err)) });
+            pin!(async { tokio::join!(read(stdout, &mut out), read(stderr, &mut err)) });
         tokio::select! {
-            status = running.0.wait() => {
+            status = child.wait() => {
                 let _read = timeout(REST, reading).await;
                 status
             }
-            _ = &mut reading => running.0.wait().await,
+            _ = &mut reading => child.wait().await,
         }
     }?;
-    discard(stdout);
-    discard(stderr);
+    pipes.discard_on_drop = true;
     let lines = [status.to_string(), first_line(&out), first_line(&err)];
     let lines: Vec<String> = lines.into_iter().filter(|line| !line.is_empty()).collect();
     Ok(Ended { code: status.code(), report: lines.join(": ") })

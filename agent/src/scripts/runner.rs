@@ -126,12 +126,13 @@ async fn respond(stream: &mut UnixStream, loaded: &Mutex<Loaded>) -> Response {
         |name: &String| config.notify_scripts.get(name).is_some_and(|it| it.ensure.is_none());
     let outlives_caller = matches!(&request, Request::Notify { name, .. } if is_plain(name));
     tokio::select! {
-        response = run(&config, &request) => response,
+        response = run(&config, &request, outlives_caller) => response,
         _ = stream.read_u8(), if !outlives_caller => Ok(None),
     }
 }
 
-async fn run(config: &Config, request: &Request) -> Response {
+/// `detached`: the script also outlives this process.
+async fn run(config: &Config, request: &Request, detached: bool) -> Response {
     let (section, name, script, values) = match request {
         Request::Reload | Request::Started => return Ok(None),
         Request::Verify => return faults(config).next().map_or(Ok(None), Err),
@@ -167,7 +168,12 @@ async fn run(config: &Config, request: &Request) -> Response {
     let key = format!("{section}.script.{}", name.escape_debug());
     let script = script.ok_or_else(|| format!("agent.toml has no {key}"))?;
     let command = command(script, &values).map_err(|why| format!("{key}: {why}"))?;
-    program::finish(command).await.map(Some).map_err(|error| format!("{key}: {error}"))
+    let ended = if detached {
+        program::finish_detached(command).await
+    } else {
+        program::finish(command).await
+    };
+    ended.map(Some).map_err(|error| format!("{key}: {error}"))
 }
 
 /// The script with its placeholders filled in, if it may be run.

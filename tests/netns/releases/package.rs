@@ -116,7 +116,7 @@ fn restarting_the_script_runner_reports_no_failed_notify_script() {
 vip = "web"
 on = ["master"]
 user = "root"
-command = ["sh", "-c", "touch /root/started; while [ ! -e /root/go ]; do sleep 0.1; done; touch /root/ended"]
+command = ["sh", "-c", "cd /root; touch started; until [ -e go ]; do sleep 0.1; done; echo a; echo b >&2; touch ended"]
 END
 lvs-agent init --fleet web; systemctl enable --now lvs-agent"#,
     );
