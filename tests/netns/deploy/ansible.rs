@@ -183,7 +183,11 @@ fn the_installed_collection_builds_a_pair_from_names_and_fails_on_a_broken_fleet
         fs::write(site.lab.directory("ansible").join("web.yaml"), text).unwrap();
     };
     document("eth0", "ens192");
-    expect(true, &["--check"], &["\"vips/www: interface eth0 -> ens192\"", "Show the changes"]);
+    expect(
+        true,
+        &["--check"],
+        &["\"vips/www: interface eth0 -> ens192\"", "have no interface `ens192`"],
+    );
     expect(false, &[], &["was rolled back", "VIP group www is down"]);
     traffic.served_by("lvs");
     // A new group has nothing to break, so the fleet does not roll it back early.
@@ -196,9 +200,10 @@ fn the_installed_collection_builds_a_pair_from_names_and_fails_on_a_broken_fleet
     expect(true, &[], &[]);
     site.machine(A).succeed("lvsctl get | grep 'vrid: 52'; ! lvsctl status | grep confirm");
 
-    site.machine(A).eventually("lvsctl failover --to lvs-1; lvsctl node remove lvs-2 --yes");
-    expect(false, &[], &["lvs-2 is not a member"]);
-    site.machine(B).succeed("systemctl stop lvs-agent && lvs-agent leave");
+    // The first director, through which the others would otherwise join.
+    site.machine(B).eventually("lvsctl failover --to lvs-2; lvsctl node remove lvs-1 --yes");
+    expect(false, &[], &["lvs-1 is not a member, according to lvs-2"]);
+    site.machine(A).succeed("systemctl stop lvs-agent && lvs-agent leave");
     expect(true, &[], &[]);
     site.machine(A).eventually(&converged(2));
 }
@@ -234,4 +239,45 @@ fn a_primary_with_mandatory_tracking_is_restarted_only_with_consent() {
         site.machine(name).succeed("grep second /etc/lvsmesh/agent.toml");
     }
     Traffic::start(&site).served_by(A);
+}
+
+/// The rules of the role's last check, for states that need IPVS or a router.
+#[test]
+fn the_check_accepts_intended_states_and_refuses_failing_services() {
+    let service = |name: &str, verdict: &str, kind: &str, intended: bool| {
+        json!({ "name": name, "total": 1, "verdict": verdict, "real_servers": [{ "intended": intended }],
+            "reasons": [{ "kind": kind, "message": kind }] })
+    };
+    let yielded = json!({ "name": "yielded", "holder": "a", "verdict": "unknown", "silent": true,
+        "external_priority": 100, "reasons": [{ "kind": "vip-silent", "message": "" }] });
+    let status = json!({
+        "quorum": true, "revision": 2, "vips": [yielded, { "name": "unannounced", "holder": "" }],
+        "nodes": [{ "name": "a", "reachable": true, "converged": true, "revision": 2 }],
+        "services": [
+            service("drained", "down", "no-real-server", true),
+            service("yielded", "unknown", "vip-silent", true),
+            service("degraded", "degraded", "real-servers-down", false),
+            service("dead", "down", "no-real-server", false),
+            service("stuck", "unknown", "clients-fail", true),
+        ],
+    });
+    let variables = json!({ "lvsmesh_fleet_status": status, "lvsmesh_node_name": "a" });
+    let directory = tempfile::tempdir().unwrap();
+    let template = format!("{ROOT}/deploy/ansible/roles/lvsmesh/templates/problems.yml.j2");
+    let task =
+        json!({ "template": { "src": template, "dest": directory.path().join("problems") } });
+    let play = json!([{ "hosts": "localhost", "gather_facts": false, "tasks": [task] }]);
+    fs::write(directory.path().join("play.yml"), play.to_string()).unwrap();
+    let mut ansible = Command::new("ansible-playbook");
+    ansible.args(["play.yml", "-e", &variables.to_string()]).env("LC_ALL", "C.UTF-8");
+    let output = ansible.current_dir(directory.path()).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let text = fs::read_to_string(directory.path().join("problems")).unwrap();
+    let problems: Vec<String> = serde_json::from_str(text.trim_start_matches("---")).unwrap();
+    let expected = [
+        "VIP group unannounced is not served: it has no holder",
+        "service dead is not served: no-real-server",
+        "service stuck is not served: clients-fail",
+    ];
+    assert_eq!(problems, expected);
 }

@@ -3,14 +3,15 @@
 - name: Find this machine's address among those of its name
   vars:
     lvsmesh_resolver: "import socket, sys; print(*{it[4][0] for it in socket.getaddrinfo(sys.argv[1], 0)})"
-    lvsmesh_resolve: "{{ [ansible_playbook_python, '-c', lvsmesh_resolver, lvsmesh_address] | map('quote') | join(' ') }}"
+    lvsmesh_resolve: >-
+      {{ ansible_playbook_python | quote }} -c {{ lvsmesh_resolver | quote }} {{ lvsmesh_address | quote }}
   ansible.builtin.shell: |
     set -o pipefail
     candidates={{ lookup('ansible.builtin.pipe', lvsmesh_resolve ~ ' 2>/dev/null || true') | quote }}
     candidates+=" $(getent ahosts {{ lvsmesh_address | quote }} | cut -d ' ' -f 1)"
     for family in -4 -6; do
       for address in $(printf '%s\n' $candidates | sort -u); do
-        if [ -n "$(ip $family -o address show scope global to "$address" 2>/dev/null)" ]; then echo "$address"; exit; fi
+        [ -z "$(ip $family -o address show scope global to "$address" 2>/dev/null)" ] || { echo "$address"; exit; }
       done
     done
     echo $(printf '%s\n' $candidates | sort -u)

@@ -6,8 +6,15 @@
   failed_when: false
   check_mode: false
 
+# Exits with 0 for a working member, and with 10 for one that has no quorum, does not run, or was removed.
 - name: Ask every director, also outside the play
-  ansible.builtin.command: lvs-agent in-fleet
+  ansible.builtin.shell: |
+    lvs-agent in-fleet || exit 1
+    case $(lvsctl status -o json) in
+      *'"raft": "removed"'* | *'"raft": "copy"'* | *'"raft": "superseded"'*) exit 10 ;;
+      *'"quorum": true'*) exit 0 ;;
+    esac
+    exit 10
   delegate_to: "{{ item }}"
   loop: "{{ lvsmesh_directors }}"
   when: inventory_hostname == ansible_play_batch[0]
@@ -20,7 +27,7 @@
 - name: Choose the director through which the others join
   vars:
     answers: "{{ hostvars[ansible_play_batch[0]].lvsmesh_survey.results }}"
-    members: "{{ answers | selectattr('rc', 'defined') | selectattr('rc', 'eq', 0) }}"
+    members: "{{ answers | selectattr('rc', 'defined') | selectattr('rc', 'in', [0, 10]) | sort(attribute='rc') }}"
   ansible.builtin.set_fact:
     lvsmesh_members: "{{ members }}"
     lvsmesh_unreachable: "{{ answers | rejectattr('rc', 'defined') }}"

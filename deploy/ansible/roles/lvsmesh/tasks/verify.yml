@@ -37,7 +37,7 @@
   when: lvsmesh_problems | length > 0
 
 - name: Confirm the change
-  ansible.builtin.command: lvsctl confirm
+  ansible.builtin.command: "lvsctl confirm {{ lvsmesh_applied.revision }}"
   delegate_to: "{{ lvsmesh_seed }}"
   changed_when: true
   when: lvsmesh_applied.trial is defined

@@ -18,12 +18,14 @@ lvsmesh_fleet_status: >-
   {{ {'quorum': false, 'revision': 0, 'nodes': [], 'vips': [], 'services': [], 'warnings': []}
      | combine(lvsmesh_status.stdout | default('{}', true) | from_json) }}
 lvsmesh_applied: "{{ lvsmesh_apply.stdout | default('{}', true) | from_json }}"
-lvsmesh_superseded: "{{ lvsmesh_applied.trial is defined and lvsmesh_fleet_status.revision > lvsmesh_applied.revision }}"
+lvsmesh_superseded: >-
+  {{ lvsmesh_applied.trial is defined and lvsmesh_fleet_status.revision > lvsmesh_applied.revision }}
 lvsmesh_problems: "{{ lookup('ansible.builtin.template', role_path ~ '/templates/problems.yml.j2') | from_yaml }}"
 
 # This node is the holder, and all that keeps it from stopping is that a mandatory item excludes every other director.
 lvsmesh_other_directors: >-
-  {{ lvsmesh_fleet_status.nodes | selectattr('roles', 'contains', 'director') | rejectattr('name', 'eq', lvsmesh_name) }}
+  {{ lvsmesh_fleet_status.nodes | selectattr('roles', 'contains', 'director')
+     | rejectattr('name', 'eq', lvsmesh_name) }}
 lvsmesh_is_sole_primary: >-
   {{ lvsmesh_fleet_status.quorum
      and lvsmesh_fleet_status.nodes | rejectattr('reachable') | length == 0
