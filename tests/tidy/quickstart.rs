@@ -19,10 +19,10 @@ fn a_failure_prints_a_few_lines_and_the_path_of_the_logs() {
     let script = r#"mkdir deploy tests bin; cp "$0/deploy/quickstart" deploy; cp "$0/tests/steps" tests
         install failing tests/install; install root bin/id; install root bin/cargo
         PATH=$PWD/bin:$PATH deploy/quickstart || echo "exit $?"; wc -l <target/quickstart/install.log"#;
-    let (_, output) = run(&[("failing", "seq 70 >&2; exit 100"), ("root", "echo 0")], script);
-    assert!(
-        output.starts_with("65\n") && output.contains("70\nquickstart: cannot install"),
-        "{output}"
-    );
-    assert!(output.ends_with("/target/quickstart\nexit 1\n70\n"), "{output}");
+    for (logged, printed) in [(70, "65\n66\n67\n68\n69\n70\n"), (0, "")] {
+        let failing = format!("seq {logged} >&2; exit 100");
+        let (_, output) = run(&[("failing", &failing), ("root", "echo 0")], script);
+        assert!(output.starts_with(&format!("{printed}quickstart: cannot install")), "{output}");
+        assert!(output.ends_with(&format!("/target/quickstart\nexit 1\n{logged}\n")), "{output}");
+    }
 }
