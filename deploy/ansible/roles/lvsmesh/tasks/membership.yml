@@ -11,7 +11,9 @@
   ansible.builtin.shell: |
     lvs-agent in-fleet || exit 1
     case $(lvsctl status -o json) in
-      *'"raft": "removed"'* | *'"raft": "copy"'* | *'"raft": "superseded"'*) exit 10 ;;
+      *'"raft": "removed"'*) exit 10 ;;
+      *'"raft": "copy"'*) exit 10 ;;
+      *'"raft": "superseded"'*) exit 10 ;;
       *'"quorum": true'*) exit 0 ;;
     esac
     exit 10
