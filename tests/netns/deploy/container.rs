@@ -16,9 +16,14 @@ fn start_pair(engine: &str, setup: &str) -> Site {
         let machine = site.machine(name);
         std::fs::copy(package().with_extension("oci.tar"), machine.file("/root/lvsmesh_0.oci.tar"))
             .expect("the image was built");
+        // A machine does not see this tree if that is below /tmp.
+        let mut copy = Command::new("cp");
+        copy.arg("-a").arg(format!("{ROOT}/tests/netns/deploy/nested"));
+        copy.args((engine == "docker").then(|| format!("{ROOT}/target/peers/docker")));
+        assert!(copy.arg(machine.file("/root")).status().expect("cp starts").success());
         let config = block("containers", "toml", 0) + &timing();
         machine.succeed(&format!(
-            r#". {ROOT}/tests/netns/deploy/nested; {setup}
+            r#". ./nested; {setup}
             printf '#!/bin/sh\nexec {engine} exec -i lvsmesh lvsctl "$@"\n' | install /dev/stdin /usr/local/bin/lvsctl
             printf 'listen web\n mode http\n bind :80\n http-request return content-type a/b string {name}\n' \
               >/etc/haproxy/haproxy.cfg
@@ -77,8 +82,7 @@ fn the_guide_works_with_podman_and_runc() {
 
 #[test]
 fn the_guide_works_with_docker() {
-    let setup = format!("use_docker {ROOT}/target/peers/docker");
-    tracks_haproxy_and_survives_a_reboot("docker", &setup, "runc");
+    tracks_haproxy_and_survives_a_reboot("docker", "use_docker docker", "runc");
 }
 
 #[test]
