@@ -1,15 +1,18 @@
-//! The lease: until when the leader may answer for the fleet's VIPs.
+//! The lease protocol, which decides until when the Raft leader may answer for the fleet's VIPs.
 //!
-//! *In*: datagrams of the lease plane, what Raft says, requests to vote, the clock. *Out*: datagrams, permission to vote, claims and
-//! releases. Raft decides who leads; this machine decides until when, and lets nobody vote a leader in while another's lease may run.
+//! *Inputs*: lease datagrams, Raft's state, vote requests and the clock. *Outputs*: datagrams, permission to vote, and
+//! VIP claims and releases. Raft elects the leader. This state machine limits how long the leader may *emit* (answer
+//! ARP, send adverts, keep a VIP), and prevents an election while another node's lease may be valid.
 //!
-//! The rules and why they hold: `docs/adr/0002-lease-decides-until-when.md`. In short:
+//! `docs/adr/0002-lease-decides-until-when.md` has the numbered rules and the safety argument. In short:
 //!
-//! - A *voter* that acknowledges a HOLD promises that, for the span it names, it helps nobody else to be elected (`gate`).
-//! - A *holder* may rely on a majority's promises for a shorter span, counted from before it asked (`tenure`).
-//! - When a promise ends, somebody campaigns; who and when is a matter of pace, never of safety (`pace`).
+//! - A *voter* that acknowledges a HOLD promises not to elect another node for the duration P (`vote_withholding`).
+//! - A *holder* relies on a majority's promises for the shorter duration L, counted from before it sent the HOLD
+//!   (`holder`).
+//! - When a promise expires, voters campaign. Their order and timing affect only speed, never safety
+//!   (`campaign_timing`).
 //!
-//! One value of [`Lease`] plays all three parts, because a node that promised must know it when it votes: one thread decides both.
+//! One [`Lease`] plays all three roles, so that one thread decides both promises and votes and they cannot race.
 
 mod adaptive_timing;
 mod campaign_timing;
@@ -40,73 +43,72 @@ pub use wire::Message;
 #[doc(hidden)]
 pub use crate::lease::timing as profile;
 
-/// The largest configuration under which anybody holds: five voters, and room for changes under way.
+/// Maximum number of voters: five, plus room for membership changes in progress. With more, no node gets a lease.
 pub const VOTERS_MAX: usize = 9;
 
-/// Something that happened outside the machine.
+/// An input to the lease state machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// The moment named by [`Lease::deadline`] has come (or any other moment: spurious ones are harmless).
+    /// The time returned by [`Lease::deadline`] was reached. Spurious timer inputs are harmless.
     Timer,
-    /// An authenticated datagram of a fleet member arrived.
+    /// An authenticated datagram from a fleet member arrived.
     Datagram {
-        /// Its sender, from the authenticated header.
+        /// The sender, from the authenticated header.
         from: NodeId,
-        /// Its content.
         message: Message,
     },
-    /// Raft's view changed.
+    /// Raft's term, leader or commit state changed.
     Raft(RaftView),
-    /// Raft heard from the leader of its term (an append or heartbeat). Liveness only: never part of a promise.
+    /// Raft received an append or heartbeat from the current leader. Affects only campaign timing, never a promise.
     LeaderHeard,
-    /// The *applied* Raft configuration: every voter. One change at a time, or majorities of successive ones might not meet. A node that is
-    /// not in it neither holds nor campaigns; it promises all the same, because its own view may be the one that lags.
+    /// The voters of the *applied* Raft configuration. Change one voter at a time, so that consecutive majorities
+    /// intersect. A node that is not listed neither holds nor campaigns. It still makes promises, because its own view
+    /// may be stale.
     Voters(BTreeSet<NodeId>),
-    /// The index that this node's state machine has reached; acknowledgements carry it, so that a holder can name a good successor.
+    /// This node's applied log index. ACKs carry it so that the holder can choose an up-to-date successor.
     Applied(u64),
-    /// How early this node campaigns after a promise ends (0 = most preferred director), and whether it may hold at all.
+    /// This node's eligibility to hold the VIPs, or its election rank, changed.
     Standing(Standing),
-    /// Raft wants to take a step that could elect a leader; it waits for [`Effect::Pass`].
+    /// Raft requests permission for a step that could elect a leader, and waits for [`Effect::Pass`].
     Gate(GateRequest),
-    /// The forwarding table for this epoch is in place: the claim may proceed.
+    /// The IPVS table for this epoch is programmed, so the VIPs may be claimed.
     TableReady {
-        /// The epoch of the [`Effect::Prepare`] that asked for it.
+        /// The epoch of the corresponding [`Effect::Prepare`].
         epoch: u64,
     },
-    /// Give the lease up now: planned move, clean stop, carrier lost.
+    /// Release the lease now, for a planned move, a clean shutdown or a lost carrier.
     Abdicate {
-        /// Whom Raft's leadership goes to; the others wait a little longer. An order to campaign, not a right to hold.
+        /// The target of the leadership transfer; other nodes delay their campaigns. It must still win its own lease.
         successor: Option<NodeId>,
     },
-    /// Ask for that span from the next HOLD on. With [`Timing::adaptive`] the machine comes to it by itself; this is for whoever checks that it may.
+    /// Request these durations from the next HOLD on. For tests; [`Timing::adaptive`] changes them automatically.
     Ask(Span),
-    /// Begin the release of a lease that is not renewed so long before its end, instead of [`Timing::release_margin`]. It bears on nothing but how long a
-    /// holder may wait for a late renewal: whoever has nothing to take off an interface, because every emission asks, says zero, and may wait to the end and, silent, for as
-    /// long as the promises behind the lease run.
+    /// Overrides [`Timing::release_margin`], the time before expiry at which an unrenewed lease is released. This only
+    /// affects how long a holder waits for a late renewal. Use zero if no address must be removed from an interface,
+    /// because each emission checks the lease. The holder then waits until expiry, and after that, without emitting,
+    /// for as long as the promises can last.
     ReleaseMargin(Duration),
-    /// The machine was suspended, or its clock went back: whatever it held is void.
+    /// The machine was suspended or its clock went backwards, which invalidates its lease.
     Suspended,
 }
 
-/// What Raft says about itself.
+/// The part of Raft's state that the lease depends on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RaftView {
-    /// Current term.
     pub term: u64,
-    /// Leader of that term, if known.
     pub leader: Option<NodeId>,
-    /// Whether this node leads *and* has committed an entry of its own term.
+    /// Whether this node is the leader *and* has committed an entry of its own term.
     pub settled: bool,
 }
 
-/// Whether and how eagerly a node may become holder.
+/// A node's eligibility to hold the VIPs, and its election rank.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Standing {
-    /// A director whose interfaces have carrier, whose plan is computed and whose kernel can do what the plan needs.
+    /// Whether the node is a director with carrier, a computed plan, and a kernel that supports the plan.
     pub eligible: bool,
-    /// Position among those who campaign: directors by preference from 0; witnesses after every director.
+    /// Position in the campaign order. 0 is the most preferred director; witnesses come after all directors.
     pub rank: u8,
-    /// Only a realserver that votes: campaigns late, never holds.
+    /// Whether the node is a voting real server, which campaigns late and never holds the VIPs.
     pub witness: bool,
 }
 
@@ -126,78 +128,69 @@ impl std::fmt::Display for Standing {
     }
 }
 
-/// A Raft step that could elect a leader.
+/// A request to the vote gate for a Raft step that could elect a leader (ADR 0002 rule 2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GateRequest {
-    /// Chosen by the caller; comes back in [`Effect::Pass`] or [`Effect::Drop`].
+    /// Request ID chosen by the caller, and returned in [`Effect::Pass`] or [`Effect::Drop`].
     pub ticket: u64,
-    /// Who would lead.
+    /// The node that the step could elect.
     pub candidate: NodeId,
-    /// The term in which it would lead.
+    /// The term in which the candidate would lead.
     pub term: u64,
-    /// Whether this step casts a vote (a real vote, or turning a won pre-vote into a candidacy), rather than only asking around.
+    /// Whether the step casts a vote, including the self-vote after a won pre-vote. False for a pre-vote.
     pub binding: bool,
 }
 
-/// Something that the caller must now do, in the order given: a [`Effect::Release`] must have reached the kernel before the
-/// [`Effect::Send`] of a relinquishment that follows it, and before a [`Effect::Pass`].
+/// An action that the caller must perform. Order matters: an [`Effect::Release`] must reach the kernel before a later
+/// [`Effect::Send`] of a RELINQUISH, and before a later [`Effect::Pass`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Effect {
-    /// Send a datagram.
     Send {
-        /// To this node.
         to: NodeId,
-        /// This message.
         message: Message,
     },
-    /// Let Raft take the step of that ticket.
+    /// Let Raft take the step with this ticket.
     Pass(u64),
-    /// Never take the step of that ticket: a newer request replaced it, or it is void.
+    /// Discard the step with this ticket, because it was superseded or is obsolete.
     Drop(u64),
-    /// Let Raft campaign. (The self-vote of a won pre-vote still goes through the gate.)
+    /// Start a Raft campaign. The self-vote after a won pre-vote must still pass the vote gate.
     Campaign,
-    /// Make Raft step down from this term.
+    /// Make Raft step down as leader of `term`.
     StepDown {
-        /// The term that is over for this node.
         term: u64,
     },
-    /// Make Raft hand its leadership of this term to that voter, and step down in any case: when the voter has taken it, or has not in time.
+    /// Make Raft transfer the leadership of `term` to `to`, and step down when that completes or times out.
     HandOver {
-        /// The term that is over for this node.
         term: u64,
-        /// Who is to campaign now.
         to: NodeId,
     },
-    /// A lease was won: program what must stand before the VIP is claimed, then answer [`Input::TableReady`].
+    /// A lease was won: program the IPVS table, then send [`Input::TableReady`].
     Prepare {
-        /// This tenure's number: the Raft term.
+        /// The tenure's number, which is its Raft term.
         epoch: u64,
     },
-    /// Hold: VIP, advert, gratuitous ARP, in that order, each only while [`Lease::may_emit`].
+    /// Claim the VIPs: address, advert, then gratuitous ARP, each only while [`Lease::may_emit`] is true.
     Claim {
-        /// This tenure's number.
+        /// The tenure's number, which is its Raft term.
         epoch: u64,
-        /// End of the lease as known now; [`Effect::Extend`] moves it.
+        /// Current expiry time of the lease. [`Effect::Extend`] updates it.
         until: Mono,
     },
-    /// The lease runs longer.
+    /// The lease was renewed, and now expires at `until`.
     Extend {
-        /// New end.
         until: Mono,
     },
-    /// The lease has run out, and another is asked for: nothing is emitted until [`Effect::Resume`] or [`Effect::Release`].
+    /// The lease expired and a renewal is pending. Emit nothing until [`Effect::Resume`] or [`Effect::Release`].
     Lapse,
-    /// The lease had run out and is renewed; nobody else can have had one in between. What was withheld meanwhile is to be made up for.
+    /// The expired lease was renewed, and no other node can have held meanwhile. Make up for withheld emissions.
     Resume {
-        /// New end.
         until: Mono,
     },
-    /// Let go at once: nothing may be emitted any more. An unrenewed lease is released [`Timing::release_margin`] before it ends, or as [`Input::ReleaseMargin`] says;
-    /// after a [`Effect::Lapse`], when no other could be had.
+    /// Release the VIPs and stop emitting immediately. An unrenewed lease is released [`Timing::release_margin`] (or
+    /// [`Input::ReleaseMargin`]) before it expires, or after an [`Effect::Lapse`] if the renewal fails.
     Release {
-        /// The tenure that is over.
+        /// The number of the tenure that ended.
         epoch: u64,
-        /// Why.
         why: Loss,
     },
 }
@@ -205,15 +198,15 @@ pub enum Effect {
 /// Why a tenure ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Loss {
-    /// No majority acknowledged in time.
+    /// No majority acknowledged a HOLD in time.
     Expired,
     /// Raft has another leader or a higher term.
     Deposed,
-    /// Asked to.
+    /// The lease was released on request ([`Input::Abdicate`]).
     Abdicated,
-    /// Suspended, or the clock went back.
+    /// The machine was suspended, or its clock went backwards.
     Suspended,
-    /// No longer eligible.
+    /// The node is no longer eligible, or no longer a voter.
     Ineligible,
 }
 
@@ -233,14 +226,14 @@ impl std::fmt::Display for Loss {
 mod tests {
     use super::*;
 
-    /// They are in the log, where nobody knows the names of this module.
+    /// These texts are logged for operators, who do not know this module's identifiers.
     #[test]
-    fn standings_are_told_in_words() {
-        let standing = |eligible, rank, witness| Standing { eligible, rank, witness }.to_string();
-        assert_eq!(standing(true, 0, false), "is first in line for the VIPs");
-        assert_eq!(standing(true, 1, false), "is a standby behind 1 other director");
-        assert_eq!(standing(true, 2, false), "is a standby behind 2 other directors");
-        assert_eq!(standing(false, 0, false), "is not eligible to hold the VIPs at the moment");
-        assert_eq!(standing(false, 3, true), "is a witness: it votes but never holds the VIPs");
+    fn standing_is_displayed_as_plain_text() {
+        let display = |eligible, rank, witness| Standing { eligible, rank, witness }.to_string();
+        assert_eq!(display(true, 0, false), "is first in line for the VIPs");
+        assert_eq!(display(true, 1, false), "is a standby behind 1 other director");
+        assert_eq!(display(true, 2, false), "is a standby behind 2 other directors");
+        assert_eq!(display(false, 0, false), "is not eligible to hold the VIPs at the moment");
+        assert_eq!(display(false, 3, true), "is a witness: it votes but never holds the VIPs");
     }
 }

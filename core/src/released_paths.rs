@@ -1,4 +1,6 @@
-//! Paths of earlier releases. Nothing in this repository uses them.
+//! Names and paths of earlier releases. Nothing in this repository uses them.
+
+mod methods;
 
 pub const UNPROBED: &str = "no check has passed yet";
 pub const ITS_AGENT: &str = "its agent";

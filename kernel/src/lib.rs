@@ -13,7 +13,6 @@
 //!
 //! This crate is internal to lvsmesh; the supported API is gRPC (`docs/reference/grpc.md`). Released paths, signatures,
 //! fields and variants stay, but structs and enums may gain members. New items in an `internal` module may change.
-#![warn(missing_docs)]
 
 pub mod address;
 pub mod clock;

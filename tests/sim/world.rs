@@ -467,7 +467,7 @@ impl World {
     fn ask(&mut self) {
         let node = self.rng.index(NODES);
         let promise = Duration::from_millis(self.rng.of(60..600));
-        self.lease_input(node, Input::Ask(Span::of(promise)));
+        self.lease_input(node, Input::Ask(Span::from_promise(promise)));
         let next = self.now + self.rng.of(10 * MS..200 * MS);
         self.schedule(next, Event::Ask);
     }

@@ -47,7 +47,7 @@ pub(super) fn read(mut section: Section<'_>) -> Option<Beat> {
             chosen.then(|| Timing { adaptive, ..Profile::Default.timing() })
         }
         Choice::Named(profile) => {
-            let base = promise.map_or(profile.span(), Span::of);
+            let base = promise.map_or(profile.span(), Span::from_promise);
             let span = Span {
                 promise: base.promise,
                 lease: lease.unwrap_or(base.lease),
@@ -61,7 +61,7 @@ pub(super) fn read(mut section: Section<'_>) -> Option<Beat> {
                 };
                 section.fault(key, rule.to_string());
             };
-            span.checked().map_err(broken).ok().map(Timing::of)
+            span.checked().map_err(broken).ok().map(Timing::from_span)
         }
     });
     section.finish();

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use lvsmesh_core::lease::Message;
-use lvsmesh_core::lease::wire::{MAX_LEN, Speaker};
+use lvsmesh_core::lease::wire::{MAX_LEN, RelinquishSender};
 use lvsmesh_core::plan::{Action, ServiceKey, TableAction};
 use lvsmesh_core::time::{Mono, nanos};
 use lvsmesh_kernel::clock::raw_now;
@@ -475,7 +475,7 @@ fn relinquish(held: &Held, page: &SharedMemory) {
         term,
         last_seq,
         successor: None,
-        by: Speaker::Guard,
+        by: RelinquishSender::Guard,
     };
     let mut buffer = [0; MAX_LEN];
     let Some(length) = seal.write(&message, &mut buffer) else { return };

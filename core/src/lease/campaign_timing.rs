@@ -1,4 +1,5 @@
-//! When to campaign. Nothing here bears on safety: a campaign at the wrong moment is stopped by the voters' gates, this node's included.
+//! Decides when this node campaigns. This cannot affect safety, because the vote gates, including this node's own,
+//! defer a campaign that comes too early.
 
 use std::time::Duration;
 
@@ -6,24 +7,24 @@ use super::{Effect, Effects, Lease};
 use crate::model::NodeId;
 use crate::time::Mono;
 
-/// Whether whoever comes to something now that was due then was kept from the processor in between, where promises are that long.
-pub(super) fn was_away(due: Mono, now: Mono, promise: Duration) -> bool {
+/// Whether the thread was stalled: it woke more than P/20 after `due`.
+pub(super) fn was_stalled(due: Mono, now: Mono, promise: Duration) -> bool {
     now.since(due) > promise / 20
 }
 
 impl Lease {
-    /// How long promises are: this node's own, or the last holder's, if those are longer. Where messages take so long, elections do too.
-    fn promises(&self) -> Duration {
-        self.span().promise.max(self.pace.heard)
+    /// The P that scales election timers: this node's, or the last holder's if longer. Slow links slow elections.
+    fn effective_promise_duration(&self) -> Duration {
+        self.span().promise.max(self.campaign_timers.holder_promise_duration)
     }
 
-    /// How long this node lets others go first.
-    fn stagger(&self) -> Duration {
+    /// Extra delay before this node campaigns, so that more preferred nodes go first.
+    fn campaign_stagger(&self) -> Duration {
         let timing = &self.config.timing;
         let mut stagger = timing.stagger_first;
-        if self.pace.hint != Some(self.config.id) {
-            let behind_the_hinted = u32::from(self.pace.hint.is_some());
-            stagger += timing.stagger_step * (u32::from(self.standing.rank) + behind_the_hinted);
+        if self.campaign_timers.successor_hint != Some(self.config.id) {
+            let successor_offset = u32::from(self.campaign_timers.successor_hint.is_some());
+            stagger += timing.stagger_step * (u32::from(self.standing.rank) + successor_offset);
         }
         if !self.standing.eligible {
             stagger += timing.stagger_witness;
@@ -31,102 +32,128 @@ impl Lease {
         stagger
     }
 
-    /// The next moment at which this node campaigns, if it may at all.
-    pub(super) fn campaign_at(&self) -> Option<Mono> {
+    /// Returns the time of this node's next campaign, or `None` if it is the leader or not a voter.
+    pub(super) fn next_campaign_at(&self) -> Option<Mono> {
         let me = self.config.id;
         if !self.voters.contains(me) || self.raft.leader == Some(me) || self.tenure.is_some() {
             return None;
         }
-        let promised = self.promise.map_or(Mono(0), |promise| promise.until);
-        let mut at = self.pace.not_before.max(promised).max(self.silent_until);
+        let promised_until = self.promise.map_or(Mono(0), |promise| promise.until);
+        let mut at = self
+            .campaign_timers
+            .earliest_campaign_at
+            .max(promised_until)
+            .max(self.restart_wait_until);
         if !self.standing.eligible {
-            // It could not hold: it campaigns only where there is no leader, so that a fleet without an eligible director keeps a quiet one.
-            let leaderless = self.pace.leader_heard.after(self.promises());
-            at = at.max(leaderless.after(self.stagger()));
+            // Campaign only if there is no leader, so that a fleet with no eligible director keeps a stable one.
+            let leader_timeout_at =
+                self.campaign_timers.leader_contact_at.after(self.effective_promise_duration());
+            at = at.max(leader_timeout_at.after(self.campaign_stagger()));
         }
         Some(at)
     }
 
-    pub(super) fn campaign(&mut self, now: Mono, out: &mut Effects) {
-        let Some(at) = self.campaign_at().filter(|at| *at <= now) else { return };
-        if was_away(at, now, self.promises()) && !std::mem::replace(&mut self.pace.listened, true) {
-            // Perhaps together with the holder, if a host has stopped this machine or both: that no HOLD has come says nothing then. A holder that wakes now asks at once.
-            self.pace.not_before = now.after(self.promises() / 5);
+    pub(super) fn campaign_if_due(&mut self, now: Mono, out: &mut Effects) {
+        let Some(at) = self.next_campaign_at().filter(|at| *at <= now) else { return };
+        if was_stalled(at, now, self.effective_promise_duration())
+            && !std::mem::replace(&mut self.campaign_timers.stall_wait_used, true)
+        {
+            // The hypervisor may have paused the holder too, so missing HOLDs prove nothing. Wait once more: a holder
+            // that resumes now sends a HOLD immediately.
+            self.campaign_timers.earliest_campaign_at =
+                now.after(self.effective_promise_duration() / 5);
             return;
         }
-        if self.voters.is_only(self.config.id) {
-            // Raft elects a single voter in one step, with no vote that could pass the gate: the campaign is the vote.
+        if self.voters.is_sole_voter(self.config.id) {
+            // Raft elects a sole voter in one step that never reaches the vote gate, so record the campaign as a vote.
             self.voted_term = self.voted_term.max(self.raft.term.saturating_add(1));
         }
-        self.pace.hint = None;
-        self.wait(now, self.retry());
+        self.campaign_timers.successor_hint = None;
+        self.delay_campaign(now, self.campaign_backoff());
         out.push(Effect::Campaign);
     }
 
-    /// Votes are asked for, after asking around or because this node was told to: those who give theirs wait for as long as a promise lasts, and a
-    /// disk may take a good part of that.
-    pub(super) fn wait_for_votes(&mut self, now: Mono) {
-        self.wait(now, self.retry().max(self.promises() / 2));
+    /// Delays the next campaign while this node collects votes, after a pre-vote or a leadership transfer. Its voters
+    /// wait for P, and writing their votes to disk may take much of that.
+    pub(super) fn delay_campaign_while_candidate(&mut self, now: Mono) {
+        self.delay_campaign(
+            now,
+            self.campaign_backoff().max(self.effective_promise_duration() / 2),
+        );
     }
 
-    /// How long after a campaign the next one comes. A campaign voids the candidacy before it, so voters that take longer than the first wait to
-    /// store and send their votes would never elect anybody: the wait doubles, up to sixteenfold, with each term since the last holder's or this start.
-    fn retry(&self) -> Duration {
-        let holders = self.promise.map_or(0, |promise| promise.term).max(self.config.term);
-        let fruitless = self.raft.term.saturating_sub(holders).min(4);
-        self.config.timing.retry.max(self.promises() / 5) * (1 << fruitless)
+    /// Minimum time between two campaigns. A campaign cancels the previous candidacy, so with a fixed interval, voters
+    /// that are slow to persist and send their votes would never elect a leader. The interval therefore doubles, up to
+    /// 16-fold, with each term since the last holder's term or this node's start.
+    fn campaign_backoff(&self) -> Duration {
+        let last_held_term = self.promise.map_or(0, |promise| promise.term).max(self.config.term);
+        let failed_terms = self.raft.term.saturating_sub(last_held_term).min(4);
+        self.config.timing.retry.max(self.effective_promise_duration() / 5) * (1 << failed_terms)
     }
 
-    /// A promise was made: nothing to do before it ends.
-    pub(super) fn follow(&mut self, until: Mono, promise: Duration, hint: Option<NodeId>) {
-        self.pace.heard = promise;
-        self.pace.listened = false;
-        self.pace.hint = hint;
-        self.pace.not_before = until.after(self.stagger());
+    /// Schedules the next campaign for after a new promise expires at `until`.
+    pub(super) fn schedule_campaign_after_promise(
+        &mut self,
+        until: Mono,
+        promise: Duration,
+        successor_hint: Option<NodeId>,
+    ) {
+        self.campaign_timers.holder_promise_duration = promise;
+        self.campaign_timers.stall_wait_used = false;
+        self.campaign_timers.successor_hint = successor_hint;
+        self.campaign_timers.earliest_campaign_at = until.after(self.campaign_stagger());
     }
 
-    /// The holder let go: somebody should follow it soon.
+    /// Schedules an early campaign because the holder has relinquished its lease.
     ///
-    /// Whoever was named is being told by Raft to campaign, once it has the leader's whole log: unasked it would lose to the others' priorities or
-    /// logs. So it stands by itself only if the order does not come, and the others after it.
-    pub(super) fn succeed(&mut self, now: Mono, successor: Option<NodeId>) {
-        self.pace.hint = successor.or(self.pace.hint);
-        // It has said that it stopped: there is nothing to listen for.
-        self.pace.listened = true;
-        let wait = match successor {
-            Some(_) => self.promises() / 2 + self.stagger(),
-            None => self.stagger() / 5,
+    /// Raft orders a named `successor` to campaign once it has the leader's whole log. Without that transfer it would
+    /// lose to higher priorities or newer logs. So it campaigns on its own only if the transfer does not arrive, and
+    /// the other nodes after it.
+    pub(super) fn schedule_campaign_after_relinquish(
+        &mut self,
+        now: Mono,
+        successor: Option<NodeId>,
+    ) {
+        self.campaign_timers.successor_hint = successor.or(self.campaign_timers.successor_hint);
+        // The holder has stopped, so waiting for its HOLD after a stall is pointless.
+        self.campaign_timers.stall_wait_used = true;
+        let delay = match successor {
+            Some(_) => self.effective_promise_duration() / 2 + self.campaign_stagger(),
+            None => self.campaign_stagger() / 5,
         };
-        self.pace.not_before = now.after(wait);
+        self.campaign_timers.earliest_campaign_at = now.after(delay);
     }
 
-    /// A vote was given: its winner gets the time to ask for promises.
-    pub(super) fn wait_after_vote(&mut self, now: Mono) {
-        self.wait(now, self.promises());
+    /// Delays the next campaign after a vote, so that the winner has time to send its first HOLD.
+    pub(super) fn delay_campaign_after_vote(&mut self, now: Mono) {
+        self.delay_campaign(now, self.effective_promise_duration());
     }
 
-    /// A lease was lost or given up: others go first.
-    pub(super) fn back_off(&mut self, now: Mono) {
-        self.wait(now, self.promises() * 2);
+    /// Delays the next campaign after a lost or released lease, so that other nodes go first.
+    pub(super) fn delay_campaign_after_tenure(&mut self, now: Mono) {
+        self.delay_campaign(now, self.effective_promise_duration() * 2);
     }
 
-    /// A voter holds this node's request back.
-    pub(super) fn wait_for_busy(&mut self, now: Mono, remaining: Duration) {
-        self.wait(now, remaining.min(self.config.timing.promise_max));
+    /// Delays the next campaign because a voter has deferred this node's vote request.
+    pub(super) fn delay_campaign_after_busy(&mut self, now: Mono, remaining: Duration) {
+        self.delay_campaign(now, remaining.min(self.config.timing.promise_max));
     }
 
-    /// This node became a voter, or able to hold: a holder that there is makes itself heard within two beats.
-    pub(super) fn listen_first(&mut self, now: Mono) {
+    /// Delays the campaign of a new voter or newly eligible node by two heartbeats, to detect a live holder.
+    pub(super) fn delay_first_campaign(&mut self, now: Mono) {
         if self.standing.eligible {
-            self.wait(now, self.config.timing.span.beat * 2);
+            self.delay_campaign(now, self.config.timing.span.beat * 2);
         }
     }
 
-    fn wait(&mut self, now: Mono, span: Duration) {
-        self.pace.not_before = self.pace.not_before.max(now.after(span).after(self.stagger()));
+    fn delay_campaign(&mut self, now: Mono, delay: Duration) {
+        self.campaign_timers.earliest_campaign_at = self
+            .campaign_timers
+            .earliest_campaign_at
+            .max(now.after(delay).after(self.campaign_stagger()));
     }
 
-    pub(super) fn leader_heard(&mut self, now: Mono) {
-        self.pace.leader_heard = now;
+    pub(super) fn record_leader_contact(&mut self, now: Mono) {
+        self.campaign_timers.leader_contact_at = now;
     }
 }

@@ -1,20 +1,17 @@
-//! What a lease machine is told once.
+//! Configuration of the lease state machine.
 
 use std::time::Duration;
 
 use super::{Span, Timing};
 use crate::model::NodeId;
 
-/// What a machine is told once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LeaseConfig {
-    /// This node.
     pub id: NodeId,
-    /// VIP group that the lease is for; messages of other groups are ignored.
+    /// The VIP group that the lease covers. Messages for other groups are ignored.
     pub group: u32,
-    /// Spans.
     pub timing: Timing,
-    /// Raft's *durable* term at start. It stands for the votes of earlier runs: no HOLD of an older term is acknowledged.
+    /// Raft's *persisted* term at startup. It covers earlier runs' votes: older HOLDs are refused (ADR 0002 rule 7).
     pub term: u64,
     /// Only for tests.
     #[doc(hidden)]
@@ -22,21 +19,21 @@ pub struct LeaseConfig {
 }
 
 impl LeaseConfig {
-    /// The configuration of the one VIP group that there is.
+    /// Creates the configuration for group 0, the only group in use.
     #[must_use]
     pub fn new(id: NodeId, timing: Timing, term: u64) -> Self {
         Self { id, group: 0, timing, term, faults: Faults::default() }
     }
 
-    /// How long a promise for a HOLD that asked for that span is relied on.
-    pub(super) fn lease_span(&self, span: Span) -> Duration {
+    /// Returns how long the holder relies on a promise that it requested with `span`.
+    pub(super) fn lease_duration(&self, span: Span) -> Duration {
         if self.faults.lease_outlives_promise { span.promise * 2 } else { span.lease }
     }
 }
 
-/// Rules that are left out on purpose, one each, so that tests can show that they would notice.
+/// Fault injection for tests: each flag disables one safety rule, to show that the tests detect its absence.
 ///
-/// No configuration leads here: [`LeaseConfig::new`], the agent's only way to a configuration, sets none of them.
+/// The agent cannot enable them: it uses only [`LeaseConfig::new`], which sets none.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(
@@ -44,28 +41,28 @@ impl LeaseConfig {
     reason = "each is one rule left out, and they are independent"
 )]
 pub struct Faults {
-    /// The holder relies on a promise for longer than it was made for.
+    /// The holder relies on a promise for longer than the promise lasts.
     pub lease_outlives_promise: bool,
-    /// The holder dates a promise by when it heard of it.
+    /// The holder counts the lease from the arrival of the ACK instead of the HOLD's stamp.
     pub lease_from_arrival: bool,
-    /// A restarted voter votes at once.
+    /// A restarted voter votes without waiting for its earlier promises to expire.
     pub silence_ignored: bool,
-    /// A voter stands for election itself while its promise to another runs.
+    /// A voter votes for itself while its promise to another node is valid.
     pub campaign_under_promise: bool,
-    /// The holder frees its voters and holds on.
+    /// The holder sends RELINQUISH but keeps holding.
     pub kept_after_relinquishing: bool,
-    /// A relinquishment voids promises for HOLDs sent after it.
+    /// A RELINQUISH also cancels promises for HOLDs that were sent after it.
     pub relinquish_unfenced: bool,
     /// A node may hold again in a term that it gave up.
     pub term_reused: bool,
-    /// The gate passes everything.
+    /// The vote gate passes every request.
     pub gate_open: bool,
-    /// A holder does not look at its lease before it emits.
+    /// The holder emits without checking whether its lease has expired.
     pub emission_unchecked: bool,
-    /// An acknowledgement is worth what is asked for by now, and not what its HOLD asked for.
+    /// An ACK counts with the currently requested lease duration instead of that of its HOLD.
     pub worth_of_present_span: bool,
-    /// Older promises are relied on as before when a shorter one is asked for.
+    /// Older promises are not capped when the holder requests a shorter one.
     pub shorter_uncapped: bool,
-    /// A leader without a lease that votes for another goes on asking for one.
+    /// A leader without a lease keeps sending HOLDs after it has voted for another node.
     pub outvoted_unnoticed: bool,
 }

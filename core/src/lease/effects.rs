@@ -1,12 +1,13 @@
-//! What a step asks for, without allocating.
+//! A fixed-capacity list of effects, so that a step does not allocate.
 
 use super::Effect;
 
 /// The effects of one step, in the order in which they must be performed.
 ///
-/// The capacity is a bound that no step can pass: it sends one HOLD round and two relinquishment rounds (8 + 16 datagrams with
-/// [`super::VOTERS_MAX`] voters) and one answer, decides every parked request and the one that came (10), ends two tenures (4), leaves a term
-/// (1), and moves a tenure on (4). A full list is a fault in this module and stops the thread, whose lease then runs out.
+/// No step can exceed the capacity. At most, a step sends one HOLD round and two RELINQUISH rounds (8 + 16 datagrams
+/// with [`super::VOTERS_MAX`] voters) and one reply, decides all deferred vote requests and a new one (10), ends two
+/// tenures (4), steps down from a term (1), and advances a tenure (4). An overflow is a bug in this module: the thread
+/// panics, and its lease expires.
 #[derive(Clone, Debug)]
 pub struct Effects {
     list: [Effect; Self::CAPACITY],
@@ -14,27 +15,23 @@ pub struct Effects {
 }
 
 impl Effects {
-    /// How many effects one step can have.
+    /// Maximum number of effects of one step.
     pub const CAPACITY: usize = 48;
 
-    /// An empty list.
     #[must_use]
     pub const fn new() -> Self {
         Self { list: [Effect::Campaign; Self::CAPACITY], len: 0 }
     }
 
-    /// The effects, in order.
     #[must_use]
     pub fn as_slice(&self) -> &[Effect] {
         &self.list[..self.len]
     }
 
-    /// Walks through the effects, in order.
     pub fn iter(&self) -> std::slice::Iter<'_, Effect> {
         self.as_slice().iter()
     }
 
-    /// Whether there is nothing to do.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.len == 0

@@ -1,206 +1,218 @@
-//! The leader's side: asking for promises, counting them, holding, letting go.
+//! The leader's side of the lease protocol: it requests and counts promises, and claims and releases the VIPs.
 
 use std::time::Duration;
 
-use super::adaptive_timing::TOO_LATE_PERCENT;
-use super::campaign_timing::was_away;
+use super::adaptive_timing::LATE_ACK_PERCENT;
+use super::campaign_timing::was_stalled;
 use super::requested_lease_durations::RequestedDurations;
 use super::state::{PendingRelinquish, Tenure};
-use super::wire::{Message, Speaker};
+use super::wire::{Message, RelinquishSender};
 use super::{Effect, Effects, Lease, Loss, Phase, Span};
 use crate::model::NodeId;
 use crate::time::Mono;
 
-/// So often a holder whose lease has run out is given more time because it was kept from asking again. One that can send but not receive, on a machine that always
-/// wakes it late, would go on for ever.
-const DELAYS: u8 = 3;
+/// Maximum number of times that a stalled holder's grace period restarts after its lease expired (ADR 0002 rule 5).
+/// Without a limit, a holder that can send but not receive, and always wakes late, would retry forever.
+const MAX_STALL_EXTENSIONS: u8 = 3;
 
-/// A leader that gave up waiting for slow disks to commit its first entry waits twice as long the next time, up to so many times.
-const MOST_DOUBLINGS: u8 = 6;
+/// Maximum number of doublings of the claim timeout. It doubles whenever a leader gives up because slow disks did not
+/// commit its first entry in time.
+const MAX_CLAIM_TIMEOUT_DOUBLINGS: u8 = 6;
 
 impl Lease {
     /// Starts a tenure if Raft has made this node the leader of a term in which it may hold.
-    pub(super) fn begin_tenure(&mut self, now: Mono) {
-        if !self.could_lead_and_hold() || self.raft.term < self.term_floor() {
+    pub(super) fn begin_tenure_if_leader(&mut self, now: Mono) {
+        if !self.is_leader_awaiting_tenure() || self.raft.term < self.highest_known_term() {
             return;
         }
         self.voters.forget_promises();
-        self.farewell = None;
-        self.adapting.begin();
+        self.pending_relinquish = None;
+        self.renewal_history.begin_tenure();
         self.tenure = Some(Tenure {
             term: self.raft.term,
             phase: Phase::Asking,
-            until: None,
-            carried: Mono(0),
-            reconfigured: now,
-            beat_at: now,
-            give_up_at: now.after(self.wanted.promise * 2),
-            delays: 0,
-            asked: RequestedDurations::new(now, self.wanted),
+            lease_until: None,
+            carried_over_until: Mono(0),
+            reconfigured_at: now,
+            next_hold_at: now,
+            give_up_at: now.after(self.desired_span.promise * 2),
+            stall_extensions: 0,
+            requested: RequestedDurations::new(now, self.desired_span),
         });
     }
 
-    /// Steps down from a term in which this node leads, could hold, and never will, because it has let a step into a higher term go. If Raft took
-    /// that step, this changes nothing. If it did not, nobody would hold as long as this node leads: it campaigns again when its time comes, and
-    /// Raft's next term is high enough.
-    pub(super) fn leave_a_lost_term(&mut self, out: &mut Effects) {
-        if self.could_lead_and_hold() && self.raft.term < self.term_floor() {
-            self.abdicated_term = self.raft.term;
+    /// Steps down if this eligible leader can never hold in its term, because its vote gate has passed a vote for a
+    /// higher term (ADR 0002 rule 11). If Raft cast that vote, stepping down changes nothing. Otherwise no node could
+    /// hold while this one leads. It campaigns again later, and Raft's next term is high enough.
+    pub(super) fn step_down_if_term_superseded(&mut self, out: &mut Effects) {
+        if self.is_leader_awaiting_tenure() && self.raft.term < self.highest_known_term() {
+            self.last_spent_term = self.raft.term;
             out.push(Effect::StepDown { term: self.raft.term });
         }
     }
 
-    /// Whether this node leads a term that it has not held or given up in, and is one that may hold.
-    fn could_lead_and_hold(&self) -> bool {
-        let spent = self.abdicated_term >= self.raft.term && !self.config.faults.term_reused;
-        let leads = self.raft.leader == Some(self.config.id);
+    /// Whether this node is an eligible voter, and leads a term in which it has not yet had a tenure.
+    fn is_leader_awaiting_tenure(&self) -> bool {
+        let is_term_spent =
+            self.last_spent_term >= self.raft.term && !self.config.faults.term_reused;
+        let is_leader = self.raft.leader == Some(self.config.id);
         let may_hold = self.standing.eligible && self.voters.contains(self.config.id);
-        self.tenure.is_none() && leads && may_hold && !spent
+        self.tenure.is_none() && is_leader && may_hold && !is_term_spent
     }
 
-    /// Ends the tenure, if there is one: stop emitting, then free the voters, then hand over or step down. The term is spent: a relinquishment that is
-    /// still under way must never meet a later promise of the same term.
+    /// Ends the current tenure, if any: stops emitting, sends RELINQUISH, then hands over or steps down (ADR 0002 rule
+    /// 6). The node never holds in this term again, so that a delayed RELINQUISH cannot cancel a later promise of the
+    /// same term.
     pub(super) fn end_tenure(
         &mut self,
         now: Mono,
-        why: Loss,
+        reason: Loss,
         successor: Option<NodeId>,
         out: &mut Effects,
     ) {
         let Some(tenure) = self.tenure.take() else { return };
         if tenure.phase != Phase::Asking {
-            out.push(Effect::Release { epoch: tenure.term, why });
+            out.push(Effect::Release { epoch: tenure.term, why: reason });
         }
-        if self.config.faults.kept_after_relinquishing && why == Loss::Abdicated {
+        if self.config.faults.kept_after_relinquishing && reason == Loss::Abdicated {
             self.tenure = Some(tenure);
         } else {
-            self.abdicated_term = tenure.term;
+            self.last_spent_term = tenure.term;
         }
         let successor = successor.filter(|node| *node != self.config.id);
-        if tenure.asked.anything() {
-            let left = self.config.timing.relinquish_times;
-            let farewell = PendingRelinquish {
+        if tenure.requested.has_sent_hold() {
+            let sends_left = self.config.timing.relinquish_times;
+            let relinquish = PendingRelinquish {
                 term: tenure.term,
-                last_seq: self.seq,
+                last_seq: self.last_hold_seq,
                 successor,
-                left,
-                at: now,
+                sends_left,
+                next_send_at: now,
             };
-            self.farewell = Some(farewell);
-            self.say_farewell(now, out);
+            self.pending_relinquish = Some(relinquish);
+            self.send_relinquish_if_due(now, out);
         }
-        self.back_off(now);
+        self.delay_campaign_after_tenure(now);
         if self.tenure.is_none() {
-            out.push(farewell_to_raft(tenure.term, successor));
+            out.push(hand_over_or_step_down(tenure.term, successor));
         }
     }
 
-    /// Gives the leadership up on request, held or not.
+    /// Gives up the leadership on request, with or without a tenure.
     pub(super) fn abdicate(&mut self, now: Mono, successor: Option<NodeId>, out: &mut Effects) {
         if self.tenure.is_some() {
-            let fresh = now.before(self.span().promise);
-            let successor = successor.or_else(|| self.voters.successor(self.config.id, fresh));
+            let acked_since = now.before(self.span().promise);
+            let successor =
+                successor.or_else(|| self.voters.choose_successor(self.config.id, acked_since));
             self.end_tenure(now, Loss::Abdicated, successor, out);
         } else if self.raft.leader == Some(self.config.id) {
-            self.abdicated_term = self.abdicated_term.max(self.raft.term);
-            self.back_off(now);
+            self.last_spent_term = self.last_spent_term.max(self.raft.term);
+            self.delay_campaign_after_tenure(now);
             let successor = successor.filter(|node| *node != self.config.id);
-            out.push(farewell_to_raft(self.raft.term, successor));
+            out.push(hand_over_or_step_down(self.raft.term, successor));
         }
     }
 
-    /// A voter promised. Its echo dates the promise by this node's own clock, before the request was sent.
-    pub(super) fn acked(&mut self, now: Mono, from: NodeId, ack: Ack) {
-        if ack.echo > now {
+    /// Records a voter's promise. It counts from the echoed stamp, taken before the HOLD was sent (ADR 0002 rule 3).
+    pub(super) fn handle_ack(&mut self, now: Mono, from: NodeId, ack: Ack) {
+        if ack.echoed_stamp > now {
             return;
         }
         if self.tenure.as_ref().is_none_or(|tenure| tenure.has_lapsed()) {
-            self.acked_too_late(now, ack);
+            self.handle_ack_after_expiry(now, ack);
         }
         let Some(tenure) = self.tenure.as_ref().filter(|tenure| tenure.term == ack.term) else {
             return;
         };
-        let stamp = if self.config.faults.lease_from_arrival { now } else { ack.echo };
-        let Some(until) = tenure.asked.worth(stamp, &self.config) else { return };
+        let stamp = if self.config.faults.lease_from_arrival { now } else { ack.echoed_stamp };
+        let Some(until) = tenure.requested.ack_valid_until(stamp, &self.config) else { return };
         if let Some(voter) = self.voters.get_mut(from) {
-            voter.acked = voter.acked.max(Some(stamp));
-            voter.until = voter.until.max(until);
-            voter.applied = ack.applied;
+            voter.acked_stamp = voter.acked_stamp.max(Some(stamp));
+            voter.valid_until = voter.valid_until.max(until);
+            voter.applied_index = ack.applied_index;
             voter.eligible = ack.eligible;
         }
     }
 
-    /// Counts promises, and moves the tenure on or ends it.
+    /// Recomputes the lease, then moves the tenure to its next phase or ends it.
     pub(super) fn advance_tenure(&mut self, now: Mono, out: &mut Effects) {
-        let Some(before) = self.tenure.as_ref().map(|tenure| tenure.until) else { return };
-        self.count_promises(now);
+        let Some(previous_until) = self.tenure.as_ref().map(|tenure| tenure.lease_until) else {
+            return;
+        };
+        self.update_lease_expiry(now);
         let Some(tenure) = self.tenure.as_mut() else { return };
         let epoch = tenure.term;
-        if tenure.is_hopeless(now) {
-            self.adapting.expired(epoch);
-            if tenure.phase == Phase::Asking && tenure.until.is_some() {
-                self.pace.unsettled = (self.pace.unsettled + 1).min(MOST_DOUBLINGS);
+        if tenure.should_give_up(now) {
+            self.renewal_history.record_expiry(epoch);
+            if tenure.phase == Phase::Asking && tenure.lease_until.is_some() {
+                self.campaign_timers.uncommitted_tenures =
+                    (self.campaign_timers.uncommitted_tenures + 1).min(MAX_CLAIM_TIMEOUT_DOUBLINGS);
             }
-            // A leader that is not promised anything must also stop asking: one that can send but not receive would otherwise keep renewing
-            // promises for ever while it holds nothing.
+            // A leader without a lease must also stop sending HOLDs. If it can send but not receive, it would otherwise
+            // renew the voters' promises forever while it holds nothing.
             self.end_tenure(now, Loss::Expired, None, out);
             return;
         }
-        if tenure.has_lapsed() && before.is_some() {
+        if tenure.has_lapsed() && previous_until.is_some() {
             out.push(Effect::Lapse);
         }
-        let Some(until) = tenure.until else { return };
+        let Some(until) = tenure.lease_until else { return };
         if tenure.phase == Phase::Asking && self.raft.settled {
             tenure.phase = Phase::Preparing { ready: false };
-            self.pace.unsettled = 0;
+            self.campaign_timers.uncommitted_tenures = 0;
             out.push(Effect::Prepare { epoch });
         } else if tenure.phase == (Phase::Preparing { ready: true })
-            && until.remaining(now) > tenure.asked.span.claim_slack()
+            && until.remaining(now) > tenure.requested.span.claim_slack()
         {
             tenure.phase = Phase::Holding;
             out.push(Effect::Claim { epoch, until });
-        } else if tenure.phase == Phase::Holding && before.is_none() {
+        } else if tenure.phase == Phase::Holding && previous_until.is_none() {
             out.push(Effect::Resume { until });
-            self.adapting.go_on();
-        } else if tenure.phase == Phase::Holding && Some(until) > before {
+            self.renewal_history.record_resume();
+        } else if tenure.phase == Phase::Holding && Some(until) > previous_until {
             out.push(Effect::Extend { until });
         }
     }
 
-    /// Moves the lease's end to where the promises have it, and with it the moment of giving up.
-    fn count_promises(&mut self, now: Mono) {
+    /// Recomputes the lease's expiry from the promises, and updates the deadline for giving up.
+    fn update_lease_expiry(&mut self, now: Mono) {
         let Some(tenure) = self.tenure.as_mut() else { return };
-        let (timing, span) = (&self.config.timing, tenure.asked.span);
-        // A way there and back that takes most of a lease would otherwise make a holder of somebody who is silent every other moment.
-        let least = if tenure.has_lapsed() { span.claim_slack() } else { self.release_margin };
-        let end = tenure.count(&self.voters, &self.config, now);
-        let enough = end.filter(|until| *until > now.after(least));
-        let before = std::mem::replace(&mut tenure.until, enough);
-        if before.is_none() && enough.is_some() {
-            tenure.give_up_at = now.after(timing.patience * (1 << self.pace.unsettled));
+        let (timing, span) = (&self.config.timing, tenure.requested.span);
+        // After a lapse, require the claim slack. Otherwise a round trip that takes most of a lease would make the
+        // holder alternate between emitting and lapsing.
+        let min_remaining =
+            if tenure.has_lapsed() { span.claim_slack() } else { self.release_margin };
+        let promised_until = tenure.compute_lease_expiry(&self.voters, &self.config, now);
+        let usable_until = promised_until.filter(|until| *until > now.after(min_remaining));
+        let previous_until = std::mem::replace(&mut tenure.lease_until, usable_until);
+        if previous_until.is_none() && usable_until.is_some() {
+            tenure.give_up_at =
+                now.after(timing.patience * (1 << self.campaign_timers.uncommitted_tenures));
         }
-        let ran_out = before.is_some() && enough.is_none();
-        let lateness = now.since(tenure.beat_at);
-        let delayed = was_away(tenure.beat_at, now, span.promise) && tenure.delays < DELAYS;
-        if ran_out || tenure.has_lapsed() && delayed {
-            tenure.delays = if ran_out { 0 } else { tenure.delays + 1 };
-            // Where every emission asks the lease, nothing has to be done before it ends. The promises behind it last longer, and whoever was kept from asking for
-            // others asks now.
-            let waits = tenure.has_lapsed() && self.release_margin.is_zero();
+        let just_expired = previous_until.is_some() && usable_until.is_none();
+        let lateness = now.since(tenure.next_hold_at);
+        let extend_for_stall = was_stalled(tenure.next_hold_at, now, span.promise)
+            && tenure.stall_extensions < MAX_STALL_EXTENSIONS;
+        if just_expired || tenure.has_lapsed() && extend_for_stall {
+            tenure.stall_extensions = if just_expired { 0 } else { tenure.stall_extensions + 1 };
+            // With a zero release margin, each emission checks the lease, so nothing must be done before expiry. The
+            // promises outlast the lease, so allow that long for a renewal. Count it from now, because a stalled holder
+            // could not send earlier (ADR 0002 rule 5).
+            let has_grace_period = tenure.has_lapsed() && self.release_margin.is_zero();
             let grace = span.promise.saturating_sub(span.lease) + timing.grace;
-            tenure.give_up_at = if waits { now.after(grace) } else { now };
+            tenure.give_up_at = if has_grace_period { now.after(grace) } else { now };
         }
         let term = tenure.term;
-        if ran_out {
-            self.adapting.expired(term);
+        if just_expired {
+            self.renewal_history.record_expiry(term);
         }
-        if ran_out && lateness > span.lease / 2 {
-            self.lost_for_lateness(term);
+        if just_expired && lateness > span.lease / 2 {
+            self.lengthen_promise_after_expiry(term);
         }
     }
 
-    /// Lets go in time from now on, where a lease could run out before. One that has is over.
-    pub(super) fn leave_time_to_release(&mut self, now: Mono, margin: Duration) {
+    /// Sets how long before expiry the VIPs are released. A nonzero margin ends a lapsed tenure immediately.
+    pub(super) fn set_release_margin(&mut self, now: Mono, margin: Duration) {
         self.release_margin = margin;
         if let Some(tenure) = self.tenure.as_mut().filter(|tenure| tenure.has_lapsed())
             && !margin.is_zero()
@@ -209,56 +221,55 @@ impl Lease {
         }
     }
 
-    /// Asks every other voter for a promise when it is time.
-    pub(super) fn beat(&mut self, now: Mono, out: &mut Effects) {
-        if self.tenure.as_ref().is_none_or(|tenure| tenure.beat_at > now) {
+    pub(super) fn send_hold_if_due(&mut self, now: Mono, out: &mut Effects) {
+        if self.tenure.as_ref().is_none_or(|tenure| tenure.next_hold_at > now) {
             return;
         }
-        self.adapt(now);
+        self.adapt_promise_duration(now);
         let Some(tenure) = self.tenure.as_mut() else { return };
-        if let Some(most) = tenure.asked.ask(now, self.wanted, &self.config) {
-            tenure.rely_until(most, &mut self.voters);
+        if let Some(cap) = tenure.requested.record_hold(now, self.desired_span, &self.config) {
+            tenure.cap_promises(cap, &mut self.voters);
         }
-        let span = tenure.asked.span;
-        tenure.beat_at = now.after(span.beat);
-        self.seq += 1;
+        let span = tenure.requested.span;
+        tenure.next_hold_at = now.after(span.beat);
+        self.last_hold_seq += 1;
         let message = Message::Hold {
             group: self.config.group,
             epoch: tenure.term,
             term: tenure.term,
-            seq: self.seq,
+            seq: self.last_hold_seq,
             stamp: now,
             promise: span.promise,
-            hint: self.voters.successor(self.config.id, now.before(span.promise)),
+            hint: self.voters.choose_successor(self.config.id, now.before(span.promise)),
         };
         for voter in self.voters.iter().filter(|voter| voter.id != self.config.id) {
             out.push(Effect::Send { to: voter.id, message });
         }
     }
 
-    /// Repeats a relinquishment when it is time.
-    pub(super) fn say_farewell(&mut self, now: Mono, out: &mut Effects) {
-        let Some(mut farewell) = self.farewell.filter(|farewell| farewell.at <= now) else {
+    pub(super) fn send_relinquish_if_due(&mut self, now: Mono, out: &mut Effects) {
+        let Some(mut relinquish) =
+            self.pending_relinquish.filter(|relinquish| relinquish.next_send_at <= now)
+        else {
             return;
         };
         let message = Message::Relinquish {
             group: self.config.group,
-            epoch: farewell.term,
-            term: farewell.term,
-            last_seq: farewell.last_seq,
-            successor: farewell.successor,
-            by: Speaker::Agent,
+            epoch: relinquish.term,
+            term: relinquish.term,
+            last_seq: relinquish.last_seq,
+            successor: relinquish.successor,
+            by: RelinquishSender::Agent,
         };
         for voter in self.voters.iter().filter(|voter| voter.id != self.config.id) {
             out.push(Effect::Send { to: voter.id, message });
         }
-        farewell.left = farewell.left.saturating_sub(1);
-        farewell.at = now.after(self.config.timing.relinquish_every);
-        self.farewell = Some(farewell).filter(|farewell| farewell.left > 0);
+        relinquish.sends_left = relinquish.sends_left.saturating_sub(1);
+        relinquish.next_send_at = now.after(self.config.timing.relinquish_every);
+        self.pending_relinquish = Some(relinquish).filter(|relinquish| relinquish.sends_left > 0);
     }
 
-    /// The table stands.
-    pub(super) fn table_ready(&mut self, epoch: u64) {
+    pub(super) fn handle_table_ready(&mut self, epoch: u64) {
         if let Some(tenure) = self.tenure.as_mut()
             && tenure.term == epoch
             && matches!(tenure.phase, Phase::Preparing { .. })
@@ -267,59 +278,64 @@ impl Lease {
         }
     }
 
-    /// Before a HOLD is sent: what should it ask for?
-    pub(super) fn adapt(&mut self, now: Mono) {
+    /// Chooses the durations that the next HOLD requests, if the profile is adaptive.
+    pub(super) fn adapt_promise_duration(&mut self, now: Mono) {
         let (Some(limits), Some(tenure)) = (self.config.timing.adaptive, self.tenure.as_ref())
         else {
             return;
         };
-        // A single voter has its own promise, which is never late.
-        if self.voters.is_only(self.config.id) {
+        // A sole voter needs only its own promise, which is never late.
+        if self.voters.is_sole_voter(self.config.id) {
             return;
         }
-        let given = self.voters.promised_since(self.config.id, now);
-        let (Some(given), Some(until)) = (given, tenure.until) else { return };
-        if given < tenure.asked.since() {
+        let granted_at = self.voters.majority_acked_stamp(self.config.id, now);
+        let (Some(granted_at), Some(until)) = (granted_at, tenure.lease_until) else { return };
+        if granted_at < tenure.requested.span_since() {
             return;
         }
-        let next = self.adapting.beat(now, (given, until), tenure.asked.span, limits);
-        self.wanted = next.unwrap_or(self.wanted);
+        let next = self.renewal_history.record_heartbeat(
+            now,
+            (granted_at, until),
+            tenure.requested.span,
+            limits,
+        );
+        self.desired_span = next.unwrap_or(self.desired_span);
     }
 
-    /// The lease ran out because this node came late to renew it.
-    pub(super) fn lost_for_lateness(&mut self, term: u64) {
+    /// Lengthens the promise because a delay made the lease of `term` expire. Only with the adaptive profile.
+    pub(super) fn lengthen_promise_after_expiry(&mut self, term: u64) {
         if let Some(limits) = self.config.timing.adaptive {
-            let next = self.adapting.lost(term, self.wanted, limits);
-            self.wanted = next.unwrap_or(self.wanted);
+            let next = self.renewal_history.record_late_expiry(term, self.desired_span, limits);
+            self.desired_span = next.unwrap_or(self.desired_span);
         }
     }
 
-    /// An acknowledgement in a tenure whose lease ran out, or was never won. If most of a lease would have run out meanwhile, then the way there and back takes
-    /// too long for leases of that length. One that is older than any lease tells of a voter that was away.
-    pub(super) fn acked_too_late(&mut self, now: Mono, ack: Ack) {
+    /// Handles an ACK for a tenure whose lease expired or was never won. If its round trip took most of a lease, the
+    /// lease is too short for this network. An ACK older than the longest possible lease is ignored, because it comes
+    /// from a voter that was stalled.
+    pub(super) fn handle_ack_after_expiry(&mut self, now: Mono, ack: Ack) {
         let Some(limits) = self.config.timing.adaptive else { return };
-        let age = now.since(ack.echo);
-        let too_late = age >= self.wanted.lease * TOO_LATE_PERCENT / 100;
-        let expired = ack.term == self.adapting.expired;
-        if expired && too_late && age <= Span::of(limits.ceiling).lease {
-            self.lost_for_lateness(ack.term);
+        let age = now.since(ack.echoed_stamp);
+        let too_late = age >= self.desired_span.lease * LATE_ACK_PERCENT / 100;
+        let expired = ack.term == self.renewal_history.expired_term;
+        if expired && too_late && age <= Span::from_promise(limits.ceiling).lease {
+            self.lengthen_promise_after_expiry(ack.term);
         }
     }
 }
 
-/// The end of a leadership: in favour of somebody, or of nobody in particular.
-fn farewell_to_raft(term: u64, successor: Option<NodeId>) -> Effect {
+fn hand_over_or_step_down(term: u64, successor: Option<NodeId>) -> Effect {
     match successor {
         Some(to) => Effect::HandOver { term, to },
         None => Effect::StepDown { term },
     }
 }
 
-/// The fields of [`Message::Ack`] that a holder looks at.
+/// The fields of [`Message::Ack`] that the holder uses.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ack {
     pub(super) term: u64,
-    pub(super) echo: Mono,
-    pub(super) applied: u64,
+    pub(super) echoed_stamp: Mono,
+    pub(super) applied_index: u64,
     pub(super) eligible: bool,
 }

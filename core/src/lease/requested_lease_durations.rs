@@ -1,102 +1,111 @@
-//! What a tenure asks for, over time: a promise is worth what its HOLD asked for, whatever is asked for by now.
+//! Tracks the durations that HOLDs requested, because each ACK counts with those of its own HOLD (ADR 0002 rule 10).
 
-use super::voters::Electorate;
+use super::voters::VoterSet;
 use super::{LeaseConfig, Span};
 use crate::time::Mono;
 
-/// What is asked for now, and what was before. Older requests than those two are worth nothing.
+/// The current and the previous requested durations. ACKs for HOLDs with earlier durations are ignored.
 ///
-/// A voter that reads a HOLD with a shorter P promises less than before, and nobody knows when it reads it. So from the first of those on, promises
-/// for older HOLDs are relied on no longer than ones for that would be. A HOLD with a longer P lengthens nothing before it is acknowledged.
+/// A HOLD with a shorter P shortens a voter's promise at a time that the holder cannot know. So from the first such
+/// HOLD on, older promises count no longer than a promise for that HOLD would. A longer P has no effect until it is
+/// acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct RequestedDurations {
-    /// What the newest HOLD asked for, or the first will.
+    /// The durations of the newest HOLD, or of the first HOLD if none was sent yet.
     pub(super) span: Span,
-    /// The stamp of the first HOLD that asked for it.
-    since: Mono,
-    /// What was asked for until then, and since when.
-    before: Option<(Span, Mono)>,
-    /// The stamp of the newest HOLD.
-    last: Option<Mono>,
+    /// Stamp of the first HOLD that requested `span`.
+    span_since: Mono,
+    /// The durations before the last change, and the stamp of the first HOLD that requested them.
+    previous: Option<(Span, Mono)>,
+    last_hold_at: Option<Mono>,
 }
 
 impl RequestedDurations {
     pub(super) fn new(now: Mono, span: Span) -> Self {
-        Self { span, since: now, before: None, last: None }
+        Self { span, span_since: now, previous: None, last_hold_at: None }
     }
 
-    /// The stamp of the first HOLD that asked for what is asked for now.
-    pub(super) fn since(&self) -> Mono {
-        self.since
+    /// Returns the stamp of the first HOLD that requested the current durations.
+    pub(super) fn span_since(&self) -> Mono {
+        self.span_since
     }
 
-    /// Whether a HOLD was sent.
-    pub(super) fn anything(&self) -> bool {
-        self.last.is_some()
+    pub(super) fn has_sent_hold(&self) -> bool {
+        self.last_hold_at.is_some()
     }
 
-    /// A HOLD with the stamp `now` is about to be sent, and should ask for `wanted`. Returns until when older promises may be relied on from now
-    /// on, if that changes.
-    pub(super) fn ask(&mut self, now: Mono, wanted: Span, config: &LeaseConfig) -> Option<Mono> {
-        // Two HOLDs of one stamp could not be told apart by their acknowledgements.
-        let told_apart = self.last.is_none_or(|last| last < now);
-        let shorter = wanted.promise < self.span.promise || wanted.lease < self.span.lease;
-        let mut most = None;
-        if wanted != self.span && told_apart {
-            self.before = Some((self.span, self.since)).filter(|_| self.last.is_some());
-            (self.span, self.since) = (wanted, now);
-            let capped = shorter && !config.faults.shorter_uncapped;
-            most = capped.then(|| now.after(config.lease_span(wanted)));
+    /// Records a HOLD that is about to be sent with the stamp `now`, and switches to the `desired` durations if
+    /// possible. If they are shorter, returns the time at which all older promises must be capped.
+    pub(super) fn record_hold(
+        &mut self,
+        now: Mono,
+        desired: Span,
+        config: &LeaseConfig,
+    ) -> Option<Mono> {
+        // HOLDs with the same stamp must have the same durations, because their ACKs are indistinguishable.
+        let is_new_stamp = self.last_hold_at.is_none_or(|last| last < now);
+        let is_shorter = desired.promise < self.span.promise || desired.lease < self.span.lease;
+        let mut cap = None;
+        if desired != self.span && is_new_stamp {
+            self.previous =
+                Some((self.span, self.span_since)).filter(|_| self.last_hold_at.is_some());
+            (self.span, self.span_since) = (desired, now);
+            let needs_cap = is_shorter && !config.faults.shorter_uncapped;
+            cap = needs_cap.then(|| now.after(config.lease_duration(desired)));
         }
-        self.last = Some(now);
-        most
+        self.last_hold_at = Some(now);
+        cap
     }
 
-    /// Until when an acknowledgement of the HOLD with that stamp may be relied on. `None`: that HOLD is too old to tell.
-    pub(super) fn worth(&self, stamp: Mono, config: &LeaseConfig) -> Option<Mono> {
-        let present = config.lease_span(self.span);
-        if stamp >= self.since || config.faults.worth_of_present_span {
-            return Some(stamp.after(present));
+    /// Returns until when an ACK for the HOLD with this stamp counts, or `None` if that HOLD is too old.
+    pub(super) fn ack_valid_until(&self, stamp: Mono, config: &LeaseConfig) -> Option<Mono> {
+        let current_lease = config.lease_duration(self.span);
+        if stamp >= self.span_since || config.faults.worth_of_present_span {
+            return Some(stamp.after(current_lease));
         }
-        let (span, since) = self.before?;
-        let then = stamp.after(config.lease_span(span));
+        let (span, since) = self.previous?;
+        let uncapped_until = stamp.after(config.lease_duration(span));
         let uncapped = config.faults.shorter_uncapped;
-        let most = if uncapped { then } else { self.since.after(present) };
-        (stamp >= since).then_some(then.min(most))
+        let cap = if uncapped { uncapped_until } else { self.span_since.after(current_lease) };
+        (stamp >= since).then_some(uncapped_until.min(cap))
     }
 
-    /// Of the spans by which the lease that runs now may be counted, the shortest.
-    pub(super) fn in_force(&self, now: Mono) -> Span {
-        let counts = |(span, _): &(Span, Mono)| now < self.since.after(span.lease);
-        let before = self.before.filter(counts).map_or(self.span, |(span, _)| span);
-        if before.lease < self.span.lease { before } else { self.span }
+    /// Returns the shortest durations that the current lease may be based on.
+    pub(super) fn shortest_in_force(&self, now: Mono) -> Span {
+        let may_still_count = |(span, _): &(Span, Mono)| now < self.span_since.after(span.lease);
+        let previous = self.previous.filter(may_still_count).map_or(self.span, |(span, _)| span);
+        if previous.lease < self.span.lease { previous } else { self.span }
     }
 
-    /// Brings what behaves alike into one form, see [`Lease::normalize`](super::Lease::normalize): stamps of which nothing hangs any more become zero, the
-    /// others are walked through.
+    /// Canonicalizes the state for [`Lease::normalize`](super::Lease::normalize): zeroes the stamps that no longer
+    /// matter, and calls `f` on the others.
     pub(super) fn normalize(&mut self, now: Mono, f: &mut impl FnMut(&mut Mono)) {
-        let since = self.since;
-        let present = self.span.lease;
-        // No acknowledgement of an older HOLD would be worth anything, counted by either span.
-        self.before = self.before.filter(|(span, _)| now < since.after(present.max(span.lease)));
-        if self.before.is_none() {
-            self.since = Mono(0);
+        let since = self.span_since;
+        let current_lease = self.span.lease;
+        // Forget the previous durations once no ACK of an older HOLD could be valid under either.
+        self.previous =
+            self.previous.filter(|(span, _)| now < since.after(current_lease.max(span.lease)));
+        if self.previous.is_none() {
+            self.span_since = Mono(0);
         }
-        self.last = self.last.map(|last| if last < now { Mono(0) } else { last });
-        let before = self.before.iter_mut().map(|(_, since)| since);
-        let stamps = [&mut self.since].into_iter().chain(before).chain(self.last.as_mut());
+        self.last_hold_at = self.last_hold_at.map(|last| if last < now { Mono(0) } else { last });
+        let previous_since = self.previous.iter_mut().map(|(_, since)| since);
+        let stamps = [&mut self.span_since]
+            .into_iter()
+            .chain(previous_since)
+            .chain(self.last_hold_at.as_mut());
         stamps.filter(|stamp| stamp.0 > 0).for_each(f);
     }
 }
 
-/// The end of the lease that the voters' promises and this node's own give.
-pub(super) fn given(
-    asked: &RequestedDurations,
-    voters: &Electorate,
+/// Returns the lease expiry that a majority allows, counting this node as having promised `now` (ADR 0002 rule 3).
+pub(super) fn majority_lease_expiry(
+    requested: &RequestedDurations,
+    voters: &VoterSet,
     config: &LeaseConfig,
     now: Mono,
 ) -> Option<Mono> {
-    voters.promised_until(config.id, now.after(config.lease_span(asked.span)))
+    voters.majority_valid_until(config.id, now.after(config.lease_duration(requested.span)))
 }
 
 #[cfg(test)]
@@ -119,57 +128,61 @@ mod tests {
     const FAST: Span = Profile::Fast.span();
     const RELAXED: Span = Profile::Relaxed.span();
 
-    /// Asked for the first span since 1,000 ms, and for the second since 1,100 ms; what the switch made the most.
-    fn asked(first: Span, second: Span) -> (RequestedDurations, Option<Mono>) {
-        let mut asked = RequestedDurations::new(ms(1_000), first);
-        assert_eq!(asked.ask(ms(1_000), first, &config()), None);
-        let most = asked.ask(ms(1_100), second, &config());
-        (asked, most)
+    /// Requests `first` at 1,000 ms and `second` at 1,100 ms. Also returns the cap that the change imposes.
+    fn durations_after_change(first: Span, second: Span) -> (RequestedDurations, Option<Mono>) {
+        let mut requested = RequestedDurations::new(ms(1_000), first);
+        assert_eq!(requested.record_hold(ms(1_000), first, &config()), None);
+        let cap = requested.record_hold(ms(1_100), second, &config());
+        (requested, cap)
     }
 
     #[test]
-    fn an_acknowledgement_is_worth_what_its_hold_asked_for() {
-        let (asked, most) = asked(DEFAULT, RELAXED);
-        assert_eq!(most, None, "nothing older is worth less");
-        assert_eq!(asked.worth(ms(1_050), &config()), Some(ms(1_050 + 170)));
-        assert_eq!(asked.worth(ms(1_100), &config()), Some(ms(1_100 + 530)));
-        assert_eq!(asked.worth(ms(999), &config()), None);
+    fn ack_counts_with_the_lease_duration_of_its_hold() {
+        let (requested, cap) = durations_after_change(DEFAULT, RELAXED);
+        assert_eq!(cap, None, "nothing older is worth less");
+        assert_eq!(requested.ack_valid_until(ms(1_050), &config()), Some(ms(1_050 + 170)));
+        assert_eq!(requested.ack_valid_until(ms(1_100), &config()), Some(ms(1_100 + 530)));
+        assert_eq!(requested.ack_valid_until(ms(999), &config()), None);
     }
 
     #[test]
-    fn a_shorter_request_shortens_what_older_ones_are_worth() {
-        let (asked, most) = asked(RELAXED, FAST);
-        assert_eq!(most, Some(ms(1_100 + 80)));
-        assert_eq!(asked.worth(ms(1_050), &config()), most, "as long as the newer one");
-        assert_eq!(asked.worth(ms(1_120), &config()), Some(ms(1_120 + 80)));
+    fn shorter_request_caps_older_acks() {
+        let (requested, cap) = durations_after_change(RELAXED, FAST);
+        assert_eq!(cap, Some(ms(1_100 + 80)));
+        assert_eq!(
+            requested.ack_valid_until(ms(1_050), &config()),
+            cap,
+            "as long as the newer one"
+        );
+        assert_eq!(requested.ack_valid_until(ms(1_120), &config()), Some(ms(1_120 + 80)));
     }
 
     #[test]
-    fn a_longer_span_is_in_force_when_no_shorter_one_can_be_counted_any_more() {
-        let (longer, _) = asked(DEFAULT, RELAXED);
-        assert_eq!(longer.in_force(ms(1_100)), DEFAULT);
-        assert_eq!(longer.in_force(ms(1_269)), DEFAULT);
-        assert_eq!(longer.in_force(ms(1_270)), RELAXED);
-        let (shorter, _) = asked(RELAXED, FAST);
-        assert_eq!(shorter.in_force(ms(1_100)), FAST);
+    fn longer_duration_is_in_force_only_after_shorter_leases_expire() {
+        let (longer, _) = durations_after_change(DEFAULT, RELAXED);
+        assert_eq!(longer.shortest_in_force(ms(1_100)), DEFAULT);
+        assert_eq!(longer.shortest_in_force(ms(1_269)), DEFAULT);
+        assert_eq!(longer.shortest_in_force(ms(1_270)), RELAXED);
+        let (shorter, _) = durations_after_change(RELAXED, FAST);
+        assert_eq!(shorter.shortest_in_force(ms(1_100)), FAST);
     }
 
     #[test]
-    fn what_was_asked_for_before_the_last_change_but_one_is_worth_nothing() {
-        let (mut asked, _) = asked(DEFAULT, RELAXED);
-        asked.ask(ms(1_200), FAST, &config());
-        assert_eq!(asked.worth(ms(1_099), &config()), None);
-        assert_eq!(asked.worth(ms(1_100), &config()), Some(ms(1_200 + 80)));
+    fn ack_from_before_the_last_two_changes_is_ignored() {
+        let (mut requested, _) = durations_after_change(DEFAULT, RELAXED);
+        requested.record_hold(ms(1_200), FAST, &config());
+        assert_eq!(requested.ack_valid_until(ms(1_099), &config()), None);
+        assert_eq!(requested.ack_valid_until(ms(1_100), &config()), Some(ms(1_200 + 80)));
     }
 
     #[test]
-    fn two_requests_of_one_moment_ask_for_the_same() {
-        let mut asked = RequestedDurations::new(ms(1_000), DEFAULT);
-        asked.ask(ms(1_000), DEFAULT, &config());
-        assert_eq!(asked.ask(ms(1_000), FAST, &config()), None);
-        assert_eq!(asked.span, DEFAULT);
+    fn holds_with_the_same_stamp_request_the_same_durations() {
+        let mut requested = RequestedDurations::new(ms(1_000), DEFAULT);
+        requested.record_hold(ms(1_000), DEFAULT, &config());
+        assert_eq!(requested.record_hold(ms(1_000), FAST, &config()), None);
+        assert_eq!(requested.span, DEFAULT);
         let later = ms(1_000).after(Duration::from_nanos(1));
-        assert_eq!(asked.ask(later, FAST, &config()), Some(later.after(FAST.lease)));
-        assert_eq!(asked.span, FAST);
+        assert_eq!(requested.record_hold(later, FAST, &config()), Some(later.after(FAST.lease)));
+        assert_eq!(requested.span, FAST);
     }
 }

@@ -1,146 +1,151 @@
-//! What a lease machine remembers.
+//! The data of the lease state machine.
 //!
-//! What becomes of it stands by part: the holder's in `tenure`, the voter's in `gate`, when to campaign in `pace`; `machine` takes the inputs.
+//! `state_machine` dispatches the inputs to `holder` (the leader's side), `vote_withholding` (the voter's side) and
+//! `campaign_timing`.
 
 use std::time::Duration;
 
 use super::adaptive_timing::RenewalHistory;
-use super::requested_lease_durations::{RequestedDurations, given};
-use super::voters::Electorate;
+use super::requested_lease_durations::{RequestedDurations, majority_lease_expiry};
+use super::voters::VoterSet;
 use super::{GateRequest, LeaseConfig, RaftView, Span, Standing, VOTERS_MAX};
 use crate::model::NodeId;
 use crate::time::Mono;
 
-/// The lease machine of one node.
+/// The lease state machine of one node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Lease {
     pub(super) config: LeaseConfig,
-    pub(super) voters: Electorate,
+    pub(super) voters: VoterSet,
     pub(super) standing: Standing,
     pub(super) raft: RaftView,
-    pub(super) applied: u64,
+    pub(super) applied_index: u64,
+    /// The highest term in which the vote gate has passed a vote, or the persisted term at startup (ADR 0002 rule 2).
     pub(super) voted_term: u64,
     pub(super) promise: Option<Promise>,
-    pub(super) silent_until: Mono,
-    pub(super) parked: Parked,
+    /// Until then, promises of earlier runs may be valid, so this node neither votes nor campaigns (ADR 0002 rule 7).
+    pub(super) restart_wait_until: Mono,
+    pub(super) deferred_requests: DeferredRequests,
     pub(super) tenure: Option<Tenure>,
-    pub(super) seq: u64,
-    /// Tenures of terms up to this one are over.
-    pub(super) abdicated_term: u64,
-    pub(super) farewell: Option<PendingRelinquish>,
-    pub(super) pace: CampaignTimers,
-    /// What the next HOLD asks for.
-    pub(super) wanted: Span,
-    pub(super) adapting: RenewalHistory,
-    /// How long before the end of an unrenewed lease the release begins.
+    pub(super) last_hold_seq: u64,
+    /// This node never holds in this term or an earlier one again (ADR 0002 rule 6).
+    pub(super) last_spent_term: u64,
+    pub(super) pending_relinquish: Option<PendingRelinquish>,
+    pub(super) campaign_timers: CampaignTimers,
+    /// The durations that the next HOLD requests.
+    pub(super) desired_span: Span,
+    pub(super) renewal_history: RenewalHistory,
+    /// How long before its expiry an unrenewed lease is released.
     pub(super) release_margin: Duration,
 }
 
 impl Lease {
-    /// A machine that has just started.
+    /// Creates the state machine of a node that has just started.
     ///
-    /// `silent_until` stands for the promises of earlier runs: [`Lease::bound_until`] as recorded by the last one, or
-    /// [`Timing::promise_max`](super::Timing::promise_max) from the start when there is no record of this boot, or zero when this node has never voted. The machine
-    /// acknowledges HOLDs meanwhile, but neither votes nor campaigns.
+    /// Until `restart_wait_until`, the node acknowledges HOLDs but neither votes nor campaigns, because promises of
+    /// earlier runs may be valid (ADR 0002 rule 7). Pass the [`Lease::bound_until`] that the last run recorded. Without
+    /// a record from this boot, pass the current time plus [`Timing::promise_max`](super::Timing::promise_max), or zero
+    /// if this node has never voted.
     #[must_use]
-    pub fn new(config: LeaseConfig, silent_until: Mono) -> Self {
+    pub fn new(config: LeaseConfig, restart_wait_until: Mono) -> Self {
         Self {
             config,
-            voters: Electorate::default(),
+            voters: VoterSet::default(),
             standing: Standing::default(),
             raft: RaftView { term: config.term, leader: None, settled: false },
-            applied: 0,
+            applied_index: 0,
             voted_term: config.term,
             promise: None,
-            silent_until,
-            parked: Parked::default(),
+            restart_wait_until,
+            deferred_requests: DeferredRequests::default(),
             tenure: None,
-            seq: 0,
-            // Raft restarts as a follower and never leads again in a term that it was in before.
-            abdicated_term: config.term,
-            farewell: None,
-            pace: CampaignTimers::default(),
-            wanted: config.timing.span,
-            adapting: RenewalHistory::default(),
+            last_hold_seq: 0,
+            // Raft restarts as a follower, and never leads a term from before the restart.
+            last_spent_term: config.term,
+            pending_relinquish: None,
+            campaign_timers: CampaignTimers::default(),
+            desired_span: config.timing.span,
+            renewal_history: RenewalHistory::default(),
             release_margin: config.timing.release_margin,
         }
     }
 
-    /// The end of this node's lease, held or not yet; `None` without one. It may lie in the past: look at the clock.
+    /// Returns the expiry of this node's lease, even before the claim. It may be in the past, so check the clock.
     #[must_use]
     pub fn lease_until(&self) -> Option<Mono> {
-        self.tenure.as_ref().and_then(|tenure| tenure.until)
+        self.tenure.as_ref().and_then(|tenure| tenure.lease_until)
     }
 
-    /// The newest promise to another node, running or not.
+    /// Returns the newest promise to another node, which may have expired.
     #[must_use]
     pub fn promise(&self) -> Option<Promise> {
         self.promise
     }
 
-    /// Until when this node has promised anything to anybody: to a holder, to itself as the holder, or in an earlier run. It must be on record
-    /// before the effects of the step that moved it are performed, because it is what the next run has to keep silent for. The own lease
-    /// counts: the addresses of a holder that died are still on its interfaces, and its next run must not help another to them.
+    /// Returns until when this node is bound by a promise, by its own lease, or by an earlier run (ADR 0002 rule 7).
+    ///
+    /// The next run must not vote before this time, so record it before performing the effects of the step that changed
+    /// it. The node's own lease counts because a crashed holder's VIPs may still be on its interfaces.
     #[must_use]
     pub fn bound_until(&self) -> Mono {
-        let promised = self.promise.map_or(Mono(0), |promise| promise.until);
-        promised.max(self.lease_until().unwrap_or_default()).max(self.silent_until)
+        let promised_until = self.promise.map_or(Mono(0), |promise| promise.until);
+        promised_until.max(self.lease_until().unwrap_or_default()).max(self.restart_wait_until)
     }
 
-    /// What promises are asked for, or would be.
+    /// Returns the durations that this node's HOLDs request, or would request if it were the leader.
     #[must_use]
     pub fn span(&self) -> Span {
-        self.tenure.as_ref().map_or(self.wanted, |tenure| tenure.asked.span)
+        self.tenure.as_ref().map_or(self.desired_span, |tenure| tenure.requested.span)
     }
 
-    /// Which node's machine it is.
     #[must_use]
     pub fn id(&self) -> NodeId {
         self.config.id
     }
 
-    /// The highest term that this node knows to be in use: it promises nothing to the leader of an older one.
-    pub(super) fn term_floor(&self) -> u64 {
-        let promised = self.promise.map_or(0, |promise| promise.term);
-        self.raft.term.max(self.voted_term).max(promised)
+    /// Returns the highest term from Raft, a vote or a promise. HOLDs of older terms are refused (ADR 0002 rule 1).
+    pub(super) fn highest_known_term(&self) -> u64 {
+        let promised_term = self.promise.map_or(0, |promise| promise.term);
+        self.raft.term.max(self.voted_term).max(promised_term)
     }
 }
 
-/// A promise not to help anybody but `to` to be elected.
+/// A voter's promise not to help elect any node other than `to`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Promise {
-    /// The holder it was made to.
+    /// The leader that received the promise.
     pub to: NodeId,
-    /// The term that it leads.
     pub term: u64,
-    /// The newest HOLD that was acknowledged.
+    /// Sequence number of the newest acknowledged HOLD.
     pub seq: u64,
-    /// When the promise ends. In the past: it has.
+    /// Expiry time of the promise, which may be in the past.
     pub until: Mono,
 }
 
-/// Steps that wait for a promise to end: the newest of each candidate, in the order in which they came.
+/// Vote gate requests that wait for a promise to expire: the newest of each candidate, in order of arrival.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Parked {
+pub(super) struct DeferredRequests {
     requests: [Option<GateRequest>; VOTERS_MAX],
 }
 
-impl Parked {
+impl DeferredRequests {
     pub(super) fn iter(&self) -> impl Iterator<Item = GateRequest> + '_ {
         self.requests.iter().flatten().copied()
     }
 
-    /// Removes the first request that satisfies the condition.
-    pub(super) fn take(&mut self, condition: impl Fn(&GateRequest) -> bool) -> Option<GateRequest> {
-        let at = self.requests.iter().position(|slot| slot.as_ref().is_some_and(&condition))?;
-        let found = self.requests[at].take();
+    pub(super) fn remove_first(
+        &mut self,
+        predicate: impl Fn(&GateRequest) -> bool,
+    ) -> Option<GateRequest> {
+        let index = self.requests.iter().position(|slot| slot.as_ref().is_some_and(&predicate))?;
+        let found = self.requests[index].take();
         // Close the gap: the free slots stay at the end.
-        self.requests[at..].rotate_left(1);
+        self.requests[index..].rotate_left(1);
         found
     }
 
-    /// Adds a request behind the others, or gives it back when there is no room.
-    pub(super) fn add(&mut self, request: GateRequest) -> Result<(), GateRequest> {
+    /// Appends a request, or returns it if the list is full.
+    pub(super) fn try_push(&mut self, request: GateRequest) -> Result<(), GateRequest> {
         match self.requests.iter_mut().find(|slot| slot.is_none()) {
             Some(slot) => {
                 *slot = Some(request);
@@ -151,115 +156,120 @@ impl Parked {
     }
 }
 
-/// What decides when this node campaigns next.
+/// The state that determines when this node campaigns next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct CampaignTimers {
-    /// Not before this moment.
-    pub(super) not_before: Mono,
-    /// When Raft last heard from a leader of its term.
-    pub(super) leader_heard: Mono,
-    /// Who should go first, in the words of the last holder.
-    pub(super) hint: Option<NodeId>,
-    /// What the last holder asked for.
-    pub(super) heard: Duration,
-    /// This node has come late to a campaign since the last promise, and has waited once more.
-    pub(super) listened: bool,
-    /// Tenures in a row that had a lease and were given up because their first entry was not committed in time.
-    pub(super) unsettled: u8,
+    pub(super) earliest_campaign_at: Mono,
+    /// When Raft last received a message from the current leader.
+    pub(super) leader_contact_at: Mono,
+    /// The node that the last holder named to campaign first.
+    pub(super) successor_hint: Option<NodeId>,
+    /// The promise duration P that the last holder requested.
+    pub(super) holder_promise_duration: Duration,
+    /// Whether the one extra wait after a stall is used up. Each new promise resets it.
+    pub(super) stall_wait_used: bool,
+    /// Number of consecutive tenures that won a lease but did not commit their first entry in time.
+    pub(super) uncommitted_tenures: u8,
 }
 
-/// Where a node stands between follower and holder.
+/// A leader's progress towards holding the VIPs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Phase {
-    /// Leads, asks for promises, and has no lease or has not settled as leader.
+    /// The leader is sending HOLDs, but has no lease yet or has not committed an entry of its term.
     Asking,
-    /// Has a lease; the table is being put in place.
+    /// The leader has a lease, and is programming the IPVS table.
     Preparing {
-        /// It is in place; a lease with enough time left is awaited.
+        /// Whether the table is programmed. The claim then waits only for a lease with enough time left.
         ready: bool,
     },
-    /// Has claimed, and may emit while the lease runs.
+    /// The VIPs are claimed, and the node may emit while its lease is valid.
     Holding,
 }
 
-/// One leader's time of asking for promises, from election to loss. There is at most one per term.
+/// The period in which a leader sends HOLDs, from its election to the loss of the lease. A term has at most one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Tenure {
     pub(super) term: u64,
     pub(super) phase: Phase,
-    /// End of the lease, as of the last step; `None` until a majority has promised, and while a holder whose lease has run out asks for another.
-    pub(super) until: Option<Mono>,
-    /// The end that a majority of the previous configuration gave. It stands beside what the current one gives, because any majority of the
-    /// one meets any majority of the other.
-    pub(super) carried: Mono,
-    /// When the configuration last changed in this tenure, or the tenure's begin.
-    pub(super) reconfigured: Mono,
-    /// When to ask next.
-    pub(super) beat_at: Mono,
-    /// When to give up unless a lease is won, or then, the VIP is claimed by then; or, once it is held and the lease has run out, unless that is renewed.
+    /// Expiry of the lease as of the last step. `None` until a majority has promised, and while the lease is lapsed.
+    pub(super) lease_until: Option<Mono>,
+    /// Lease expiry granted by a majority of the previous voter configuration. It remains valid because majorities of
+    /// consecutive configurations intersect (ADR 0002 rule 8).
+    pub(super) carried_over_until: Mono,
+    /// When the voters last changed, or else when the tenure began.
+    pub(super) reconfigured_at: Mono,
+    pub(super) next_hold_at: Mono,
+    /// Deadline for the next milestone: winning the lease, claiming the VIPs, or renewing a lapsed lease.
     pub(super) give_up_at: Mono,
-    /// How often that was put off since the lease ran out.
-    pub(super) delays: u8,
-    /// What promises are asked for; while nothing was, there is nothing to relinquish.
-    pub(super) asked: RequestedDurations,
+    /// How often a stall has postponed `give_up_at` since the lease expired.
+    pub(super) stall_extensions: u8,
+    pub(super) requested: RequestedDurations,
 }
 
 impl Tenure {
-    /// Keeps the running lease across a change of the configuration. What was itself carried over from before is not kept: majorities two
-    /// changes apart need not meet.
-    pub(super) fn carry_over(&mut self, before: &Electorate, config: &LeaseConfig, now: Mono) {
-        self.carried = given(&self.asked, before, config, now).unwrap_or_default();
-        self.reconfigured = now;
-        self.beat_at = now;
+    /// Keeps the current lease across one change of the voters. A lease that was already carried over is dropped,
+    /// because majorities two changes apart need not intersect (ADR 0002 rule 8).
+    pub(super) fn carry_over_lease(
+        &mut self,
+        previous_voters: &VoterSet,
+        config: &LeaseConfig,
+        now: Mono,
+    ) {
+        self.carried_over_until =
+            majority_lease_expiry(&self.requested, previous_voters, config, now)
+                .unwrap_or_default();
+        self.reconfigured_at = now;
+        self.next_hold_at = now;
     }
 
-    /// What the lease's end is now.
-    pub(super) fn count(
+    /// Returns the lease expiry under the current voters, or the carried-over expiry if that is later.
+    pub(super) fn compute_lease_expiry(
         &self,
-        voters: &Electorate,
+        voters: &VoterSet,
         config: &LeaseConfig,
         now: Mono,
     ) -> Option<Mono> {
-        let given = given(&self.asked, voters, config, now);
-        given.max(Some(self.carried).filter(|carried| *carried > now))
+        let promised_until = majority_lease_expiry(&self.requested, voters, config, now);
+        promised_until.max(Some(self.carried_over_until).filter(|carried| *carried > now))
     }
 
-    /// Whether the VIP is claimed and the lease has run out: nothing is emitted, and another lease is asked for.
+    /// Whether the VIPs are claimed but the lease has expired. The holder then emits nothing and tries to renew.
     pub(super) fn has_lapsed(&self) -> bool {
-        self.phase == Phase::Holding && self.until.is_none()
+        self.phase == Phase::Holding && self.lease_until.is_none()
     }
 
-    /// Whether it is over.
-    pub(super) fn is_hopeless(&self, now: Mono) -> bool {
-        self.gives_up_at().is_some_and(|at| at <= now)
+    pub(super) fn should_give_up(&self, now: Mono) -> bool {
+        self.give_up_deadline().is_some_and(|at| at <= now)
     }
 
-    /// When it is over, if nothing happens before; `None` while the VIP is held under a lease.
-    pub(super) fn gives_up_at(&self) -> Option<Mono> {
+    /// Returns when the tenure ends unless it makes progress, or `None` while the VIPs are held under a valid lease.
+    pub(super) fn give_up_deadline(&self) -> Option<Mono> {
         Some(self.give_up_at).filter(|_| self.phase != Phase::Holding || self.has_lapsed())
     }
 
-    /// Whatever was promised so far is relied on until then at most.
-    pub(super) fn rely_until(&mut self, most: Mono, voters: &mut Electorate) {
-        voters.rely_until(most);
-        self.carried = self.carried.min(most);
-        self.until = self.until.map(|until| until.min(most));
+    /// Limits the lease and all promises received so far to `cap`.
+    pub(super) fn cap_promises(&mut self, cap: Mono, voters: &mut VoterSet) {
+        voters.cap_promises(cap);
+        self.carried_over_until = self.carried_over_until.min(cap);
+        self.lease_until = self.lease_until.map(|until| until.min(cap));
     }
 
-    /// Walks through the ends of spans; the moment of giving up, which an exhaustive check lets come at any time, is put off for ever.
-    pub(super) fn for_each_end(&mut self, f: &mut impl FnMut(&mut Mono)) {
-        (self.give_up_at, self.delays) = (Mono(u64::MAX), 0);
-        self.until.iter_mut().for_each(&mut *f);
-        [&mut self.carried, &mut self.reconfigured, &mut self.beat_at].into_iter().for_each(f);
+    /// Calls `f` on each deadline, for normalization. Disables `give_up_at`, because the exhaustive search lets a
+    /// leader give up at any time.
+    pub(super) fn for_each_deadline(&mut self, f: &mut impl FnMut(&mut Mono)) {
+        (self.give_up_at, self.stall_extensions) = (Mono(u64::MAX), 0);
+        self.lease_until.iter_mut().for_each(&mut *f);
+        [&mut self.carried_over_until, &mut self.reconfigured_at, &mut self.next_hold_at]
+            .into_iter()
+            .for_each(f);
     }
 }
 
-/// A relinquishment that is still being repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct PendingRelinquish {
     pub(super) term: u64,
     pub(super) last_seq: u64,
     pub(super) successor: Option<NodeId>,
-    pub(super) left: u8,
-    pub(super) at: Mono,
+    pub(super) sends_left: u8,
+    pub(super) next_send_at: Mono,
 }

@@ -1,4 +1,4 @@
-//! The machine: its inputs, its deadline, and what there is to know of it.
+//! Entry points of the lease state machine: input dispatch, the next deadline, and the status.
 
 use super::adaptive_timing::RenewalHistory;
 use super::holder::Ack;
@@ -9,71 +9,71 @@ use super::{Effects, Input, Lease, Loss, Message, Phase, RaftView, Span, Standin
 use crate::model::NodeId;
 use crate::time::Mono;
 
-/// What an operator, a metric or the guard wants to know.
+/// A snapshot of the lease state for operators, metrics and the guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// `None`: this node does not ask for promises.
+    /// Phase of the current tenure, or `None` without a tenure.
     pub phase: Option<Phase>,
-    /// Term of the tenure; 0 without one.
+    /// Raft term of the current tenure, or 0 without a tenure.
     pub epoch: u64,
-    /// Sequence of the newest HOLD sent.
+    /// Sequence number of the newest HOLD sent.
     pub last_seq: u64,
-    /// End of the lease.
     pub until: Option<Mono>,
-    /// Whether a majority of the *current* configuration renewed the lease since the configuration last changed. Another change should wait
-    /// for that.
+    /// Whether a majority of the *current* voters has renewed the lease since the voters last changed. The next
+    /// membership change should wait for this (ADR 0002 rule 8).
     pub confirmed: bool,
-    /// The highest term that this node voted in, or may have.
+    /// The highest term in which this node may have voted.
     pub voted_term: u64,
-    /// Until when it votes for nobody after a restart.
+    /// End of the wait after a restart, during which this node neither votes nor campaigns.
     pub silent_until: Mono,
-    /// What promises are asked for, or would be.
+    /// The durations that this node's HOLDs request, or would request if it were the leader.
     pub span: Span,
-    /// Of the spans by which the lease may be counted now, the shortest: a lease that is not renewed has run out after its L.
+    /// The shortest durations that the current lease may be based on. An unrenewed lease may expire after their L.
     pub in_force: Span,
 }
 
 impl Lease {
-    /// Whether that node has promised this one not to help another, in this tenure, and the promise may still be relied on.
+    /// Whether `node` has made a promise to this node in the current tenure, and that promise still counts.
     #[must_use]
     pub fn has_promised(&self, node: NodeId, now: Mono) -> bool {
-        let relied_on = |voter: &Voter| voter.acked.is_some() && voter.until > now;
-        self.tenure.is_some() && self.voters.get(node).is_some_and(relied_on)
+        let has_valid_promise =
+            |voter: &Voter| voter.acked_stamp.is_some() && voter.valid_until > now;
+        self.tenure.is_some() && self.voters.get(node).is_some_and(has_valid_promise)
     }
 
-    /// Takes one input and replaces the content of `out` with what must be done about it, in order.
+    /// Processes one input, and replaces the contents of `out` with the effects to perform, in order.
     ///
-    /// `now` must not go back between calls without an [`Input::Suspended`].
+    /// `now` must not decrease between calls without an [`Input::Suspended`].
     pub fn step(&mut self, now: Mono, input: Input, out: &mut Effects) {
         out.clear();
         match input {
             Input::Timer => {}
-            Input::Datagram { from, message } => self.datagram(now, from, message, out),
-            Input::Raft(view) => self.observe(now, view, out),
-            Input::LeaderHeard => self.leader_heard(now),
+            Input::Datagram { from, message } => self.handle_datagram(now, from, message, out),
+            Input::Raft(view) => self.handle_raft_view(now, view, out),
+            Input::LeaderHeard => self.record_leader_contact(now),
             Input::Voters(ids) => {
-                let next = self.voters.replaced_by(&ids);
-                self.reconfigure(now, next, out);
+                let next = self.voters.with_ids(&ids);
+                self.handle_voter_change(now, next, out);
             }
-            Input::Applied(index) => self.applied = index,
-            Input::Standing(standing) => self.stand(now, standing, out),
-            Input::Gate(request) => self.gate(now, request, out),
-            Input::TableReady { epoch } => self.table_ready(epoch),
+            Input::Applied(index) => self.applied_index = index,
+            Input::Standing(standing) => self.handle_standing(now, standing, out),
+            Input::Gate(request) => self.handle_gate_request(now, request, out),
+            Input::TableReady { epoch } => self.handle_table_ready(epoch),
             Input::Abdicate { successor } => self.abdicate(now, successor, out),
-            Input::Ask(span) => self.wanted = span,
-            Input::ReleaseMargin(margin) => self.leave_time_to_release(now, margin),
+            Input::Ask(span) => self.desired_span = span,
+            Input::ReleaseMargin(margin) => self.set_release_margin(now, margin),
             Input::Suspended => self.end_tenure(now, Loss::Suspended, None, out),
         }
-        self.begin_tenure(now);
+        self.begin_tenure_if_leader(now);
         self.advance_tenure(now, out);
-        self.beat(now, out);
-        self.say_farewell(now, out);
-        self.replay(now, out);
-        self.leave_a_lost_term(out);
-        self.campaign(now, out);
+        self.send_hold_if_due(now, out);
+        self.send_relinquish_if_due(now, out);
+        self.pass_unblocked_requests(now, out);
+        self.step_down_if_term_superseded(out);
+        self.campaign_if_due(now, out);
     }
 
-    fn datagram(&mut self, now: Mono, from: NodeId, message: Message, out: &mut Effects) {
+    fn handle_datagram(&mut self, now: Mono, from: NodeId, message: Message, out: &mut Effects) {
         let (Message::Hold { group, .. }
         | Message::Ack { group, .. }
         | Message::Nack { group, .. }
@@ -83,11 +83,16 @@ impl Lease {
             return;
         }
         match message {
-            Message::Hold { group: _, epoch, term, seq, stamp, promise, hint } => {
-                self.hold(now, from, Hold { epoch, term, seq, stamp, promise, hint }, out);
+            Message::Hold { group: _, epoch, term, seq, stamp, promise, hint: successor_hint } => {
+                self.handle_hold(
+                    now,
+                    from,
+                    Hold { epoch, term, seq, stamp, promise, successor_hint },
+                    out,
+                );
             }
-            Message::Ack { term, echo, applied, eligible, .. } => {
-                self.acked(now, from, Ack { term, echo, applied, eligible });
+            Message::Ack { term, echo: echoed_stamp, applied: applied_index, eligible, .. } => {
+                self.handle_ack(now, from, Ack { term, echoed_stamp, applied_index, eligible });
             }
             Message::Nack { term, .. } => {
                 if self.tenure.as_ref().is_some_and(|tenure| tenure.term < term) {
@@ -95,48 +100,50 @@ impl Lease {
                 }
             }
             Message::Relinquish { term, last_seq, successor, .. } => {
-                self.relinquished(now, from, (term, last_seq), successor);
+                self.handle_relinquish(now, from, (term, last_seq), successor);
             }
-            Message::Busy { remaining, .. } => self.wait_for_busy(now, remaining),
+            Message::Busy { remaining, .. } => self.delay_campaign_after_busy(now, remaining),
         }
     }
 
-    /// Raft's view changed.
-    fn observe(&mut self, now: Mono, view: RaftView, out: &mut Effects) {
-        let leads = view.leader == Some(self.config.id);
-        if self.tenure.as_ref().is_some_and(|tenure| !leads || tenure.term != view.term) {
+    fn handle_raft_view(&mut self, now: Mono, view: RaftView, out: &mut Effects) {
+        let is_leader = view.leader == Some(self.config.id);
+        if self.tenure.as_ref().is_some_and(|tenure| !is_leader || tenure.term != view.term) {
             self.end_tenure(now, Loss::Deposed, None, out);
         }
-        if view.leader.is_some() && !leads {
-            self.leader_heard(now);
+        if view.leader.is_some() && !is_leader {
+            self.record_leader_contact(now);
         }
         self.raft = view;
     }
 
-    /// What this node may become changed.
-    fn stand(&mut self, now: Mono, standing: Standing, out: &mut Effects) {
-        let was = std::mem::replace(&mut self.standing, standing);
-        if standing.eligible && !was.eligible {
-            self.listen_first(now);
-        } else if was.eligible && !standing.eligible {
+    fn handle_standing(&mut self, now: Mono, standing: Standing, out: &mut Effects) {
+        let previous = std::mem::replace(&mut self.standing, standing);
+        if standing.eligible && !previous.eligible {
+            self.delay_first_campaign(now);
+        } else if previous.eligible && !standing.eligible {
             self.end_tenure(now, Loss::Ineligible, None, out);
         }
     }
 
-    /// The next moment at which [`Input::Timer`] is due; the end of time when there is none.
+    /// Returns when the next [`Input::Timer`] is due, or `Mono(u64::MAX)` if no timer is needed.
     #[must_use]
     pub fn deadline(&self) -> Mono {
         let tenure = self.tenure.iter().flat_map(|tenure| {
-            let lost = tenure.until.map(|until| until.before(self.release_margin));
-            [Some(tenure.beat_at), lost, tenure.gives_up_at()]
+            let release_at = tenure.lease_until.map(|until| until.before(self.release_margin));
+            [Some(tenure.next_hold_at), release_at, tenure.give_up_deadline()]
         });
-        let parked = self.parked.iter().map(|parked| self.blocked_until(parked.candidate, Mono(0)));
-        let farewell = self.farewell.as_ref().map(|farewell| farewell.at);
-        let single = [farewell, self.campaign_at()].into_iter();
-        tenure.chain(parked).chain(single).flatten().min().unwrap_or(Mono(u64::MAX))
+        let deferred = self
+            .deferred_requests
+            .iter()
+            .map(|deferred| self.blocked_until(deferred.candidate, Mono(0)));
+        let relinquish = self.pending_relinquish.as_ref().map(|relinquish| relinquish.next_send_at);
+        let other_deadlines = [relinquish, self.next_campaign_at()].into_iter();
+        tenure.chain(deferred).chain(other_deadlines).flatten().min().unwrap_or(Mono(u64::MAX))
     }
 
-    /// Whether this node may answer for the VIP at this moment. Ask immediately before every emission, with the clock just read.
+    /// Whether this node may answer for the VIPs at `now`. Call it immediately before every emission, with a fresh
+    /// clock reading (ADR 0002 rule 4).
     #[must_use]
     pub fn may_emit(&self, now: Mono) -> bool {
         let holding = self.tenure.as_ref().is_some_and(|tenure| tenure.phase == Phase::Holding);
@@ -144,62 +151,65 @@ impl Lease {
         holding && (valid || self.config.faults.emission_unchecked)
     }
 
-    /// What there is to know from outside.
     #[must_use]
     pub fn status(&self, now: Mono) -> Status {
         let tenure = self.tenure.as_ref();
-        let since = self.voters.promised_since(self.config.id, now);
+        let promised_since = self.voters.majority_acked_stamp(self.config.id, now);
         Status {
             phase: tenure.map(|tenure| tenure.phase),
             epoch: tenure.map_or(0, |tenure| tenure.term),
-            last_seq: self.seq,
+            last_seq: self.last_hold_seq,
             until: self.lease_until(),
-            confirmed: tenure
-                .is_some_and(|tenure| since.is_some_and(|since| since >= tenure.reconfigured)),
+            confirmed: tenure.is_some_and(|tenure| {
+                promised_since
+                    .is_some_and(|promised_since| promised_since >= tenure.reconfigured_at)
+            }),
             voted_term: self.voted_term,
-            silent_until: self.silent_until,
+            silent_until: self.restart_wait_until,
             span: self.span(),
-            in_force: tenure.map_or(self.wanted, |tenure| tenure.asked.in_force(now)),
+            in_force: tenure
+                .map_or(self.desired_span, |tenure| tenure.requested.shortest_in_force(now)),
         }
     }
 
-    /// Brings machines that behave alike into one form, so that an exhaustive check can recognise states that differ only in when they happen.
+    /// Canonicalizes the state, so that the exhaustive search can merge states that differ only in absolute time.
     ///
-    /// Rewrites ends of spans (which matter only while they lie ahead), stamps of HOLDs, and sequence numbers, each with the node whose HOLDs
-    /// they count. Forgets what bears on pace alone. Forgets a promise that has ended, but not its term: what it would still do is to refuse
-    /// HOLDs that were overtaken, and a network that loses messages does that as well.
+    /// The callbacks rewrite each deadline (which matters only while it is in the future), each HOLD stamp, and each
+    /// sequence number, given with the node that issued it. State that affects only election timing is reset. An
+    /// expired promise is dropped but its term is kept: the promise would only reject reordered HOLDs, which message
+    /// loss already covers.
     #[doc(hidden)]
     pub fn normalize(
         &mut self,
         now: Mono,
-        mut end: impl FnMut(&mut Mono),
-        mut stamp: impl FnMut(&mut Mono),
-        mut sequence: impl FnMut(NodeId, &mut u64),
+        mut map_deadline: impl FnMut(&mut Mono),
+        mut map_stamp: impl FnMut(&mut Mono),
+        mut map_seq: impl FnMut(NodeId, &mut u64),
     ) {
-        self.pace = CampaignTimers::default();
-        self.adapting = RenewalHistory::default();
-        end(&mut self.silent_until);
-        self.voted_term = self.term_floor();
-        if self.abdicated_term < self.raft.term {
-            self.abdicated_term = 0;
+        self.campaign_timers = CampaignTimers::default();
+        self.renewal_history = RenewalHistory::default();
+        map_deadline(&mut self.restart_wait_until);
+        self.voted_term = self.highest_known_term();
+        if self.last_spent_term < self.raft.term {
+            self.last_spent_term = 0;
         }
         if let Some(promise) = self.promise.as_mut() {
-            end(&mut promise.until);
-            sequence(promise.to, &mut promise.seq);
+            map_deadline(&mut promise.until);
+            map_seq(promise.to, &mut promise.seq);
         }
         self.promise = self.promise.filter(|promise| promise.until > now);
         if let Some(tenure) = self.tenure.as_mut() {
-            tenure.for_each_end(&mut end);
-            tenure.asked.normalize(now, &mut stamp);
-            self.voters.for_each_end(&mut end);
-            self.voters.for_each_stamp(&mut stamp);
+            tenure.for_each_deadline(&mut map_deadline);
+            tenure.requested.normalize(now, &mut map_stamp);
+            self.voters.for_each_deadline(&mut map_deadline);
+            self.voters.for_each_stamp(&mut map_stamp);
         } else {
             self.voters.forget_promises();
         }
-        sequence(self.config.id, &mut self.seq);
-        if let Some(farewell) = self.farewell.as_mut() {
-            end(&mut farewell.at);
-            sequence(self.config.id, &mut farewell.last_seq);
+        map_seq(self.config.id, &mut self.last_hold_seq);
+        if let Some(relinquish) = self.pending_relinquish.as_mut() {
+            map_deadline(&mut relinquish.next_send_at);
+            map_seq(self.config.id, &mut relinquish.last_seq);
         }
     }
 }

@@ -1,47 +1,47 @@
-//! Timing: how long voters promise, how long a holder may rely on it, how often it asks.
+//! Timing of the lease protocol: the promise duration P, the lease duration L and the heartbeat interval.
 //!
-//! A promise of P on the voter's clock outlives a lease of L on the holder's clock, counted from the moment *before* the request was sent, as long
-//! as `L / (1 - d) + a <= P / (1 + d)`, where `d` is how far either oscillator may be off and `a` how late an emission may follow the look at the
-//! clock. Unless something else is asked for, `L = 0.9 P - 10 ms`: with `d` = 2 % that leaves 20 ms for `a` at P = 200 ms. See [`Span::checked`] for
-//! every rule.
+//! A promise lasts for P on the voter's clock. A lease lasts for L on the holder's clock, counted from *before* the
+//! HOLD was sent. The promise outlasts the lease if `L / (1 - d) + a <= P / (1 + d)`, where `d` is the maximum rate
+//! error of either clock and `a` the maximum delay from reading the clock to emitting. By default `L = 0.9 P - 10 ms`,
+//! which leaves 20 ms for `a` with `d` = 2 % and P = 200 ms. [`Span::checked`] enforces all constraints.
 
 use std::time::Duration;
 
-/// The longest promise that any voter makes, and so the longest silence that a restarted voter needs when it cannot know what it promised.
+/// The longest promise that a voter makes. A restarted voter without a promise record waits this long before it votes.
 pub const PROMISE_MAX: Duration = Duration::from_millis(2000);
 
-/// The shortest promise that may be asked for. Its lease of 44 ms leaves 34 before the release may begin: four beats of 7.5 ms, and the way to a
-/// voter and back.
+/// The shortest promise that may be requested. Its 44 ms lease leaves 34 ms before the release may begin: four
+/// heartbeats of 7.5 ms, plus a round trip.
 pub const PROMISE_MIN: Duration = Duration::from_millis(60);
 
-/// A VIP's removal must have reached the kernel when the lease ends; 10 ms is a slow netlink call on a busy machine.
+/// Time reserved for removing a VIP before the lease expires. A netlink call on a busy machine can take 10 ms.
 const RELEASE_MARGIN: Duration = Duration::from_millis(10);
 
-/// How far an oscillator may be off, in hundredths.
-const DRIFT_PERCENT: u32 = 2;
+/// Maximum rate error of a clock, in percent.
+const MAX_CLOCK_DRIFT_PERCENT: u32 = 2;
 
-/// How late an emission may follow the look at the clock that allowed it.
-const EMISSION: Duration = Duration::from_millis(10);
+/// Maximum delay between checking the lease against the clock and emitting.
+const MAX_EMISSION_DELAY: Duration = Duration::from_millis(10);
 
-/// Named timing; the fleet's nodes should all run the same one, but a voter promises whatever span it is asked for, up to [`PROMISE_MAX`].
+/// A timing preset. All nodes should use the same one, but a voter grants any requested promise up to [`PROMISE_MAX`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Profile {
-    /// 100 ms promises: real-time scheduling and a quiet network.
+    /// 100 ms promises, for real-time scheduling and a quiet network.
     Fast,
     /// 200 ms promises.
     #[default]
     Default,
-    /// 600 ms promises: nothing is asked of the machine.
+    /// 600 ms promises, with no special demands on the machine.
     Relaxed,
-    /// 2 s promises: stretched segments, emulated machines.
+    /// 2 s promises, for stretched network segments and emulated machines.
     Wan,
 }
 
 impl Profile {
-    /// Every profile, from the quickest to the slowest.
+    /// All profiles, from the fastest to the slowest.
     pub const ALL: [Self; 4] = [Self::Fast, Self::Default, Self::Relaxed, Self::Wan];
 
-    /// The name in `agent.toml`.
+    /// Returns the profile's name in `agent.toml`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -52,13 +52,13 @@ impl Profile {
         }
     }
 
-    /// The profile of that name.
+    /// Looks up a profile by its name in `agent.toml`.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|profile| profile.name() == name)
     }
 
-    /// What a holder asks for and counts by.
+    /// Returns the profile's promise duration, lease duration and heartbeat interval.
     #[must_use]
     pub const fn span(self) -> Span {
         let (promise, beat, lease) = match self {
@@ -74,92 +74,81 @@ impl Profile {
         }
     }
 
-    /// Its spans.
+    /// Returns all timers of the profile.
     #[must_use]
     pub fn timing(self) -> Timing {
-        Timing::of(self.span())
+        Timing::from_span(self.span())
     }
 }
 
-/// What a holder asks the voters for, and what it counts by while they have promised that.
+/// The durations of the lease protocol: promise (P), lease (L) and heartbeat interval.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Span {
-    /// P: what a holder asks of the voters, counted by each voter from receipt.
+    /// Promise duration P, which each voter counts from its receipt of the HOLD.
     pub promise: Duration,
-    /// L: how long a holder relies on a promise, counted from before the request was sent. Below `promise`.
+    /// Lease duration L, which the holder counts from before it sent the HOLD. Shorter than `promise`.
     pub lease: Duration,
-    /// How often a leader that may hold asks again.
+    /// Heartbeat interval: the time between two HOLDs of an eligible leader.
     pub beat: Duration,
 }
 
-/// A rule of timing that spans break. It says which, with the figures.
+/// A timing constraint that a [`Span`] violates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RuleBroken {
-    /// P is out of range.
     #[error(
         "invalid promise {promise:?}: expected {PROMISE_MIN:?} to {PROMISE_MAX:?}; this is the failover timeout, and must leave time for three heartbeats and the removal of a VIP"
     )]
-    Promise {
-        /// P.
-        promise: Duration,
-    },
-    /// L would outlive P on clocks that drift apart.
+    Promise { promise: Duration },
+    /// With clock drift, the lease could outlast the promise.
     #[error(
-        "a lease of {lease:?} could outlive a promise of {promise:?}: with {DRIFT_PERCENT} % clock drift and a send delay of {EMISSION:?}, the maximum is {most:?}"
+        "a lease of {lease:?} could outlive a promise of {promise:?}: with {MAX_CLOCK_DRIFT_PERCENT} % clock drift and a send delay of {MAX_EMISSION_DELAY:?}, the maximum is {most:?}"
     )]
     Lease {
-        /// L.
         lease: Duration,
-        /// P.
         promise: Duration,
-        /// The longest L that the rule allows, to the next lower millisecond.
+        /// The longest valid lease duration, rounded down to milliseconds.
         most: Duration,
     },
-    /// Too few beats in a lease.
+    /// Fewer than four heartbeats fit into the lease before the release margin.
     #[error(
         "a heartbeat interval of {beat:?} is too long for a lease of {lease:?}: the holder must tolerate three lost heartbeats before it starts to release the VIPs ({RELEASE_MARGIN:?} before the lease expires), so the maximum is {most:?}"
     )]
     Beat {
-        /// The beat.
         beat: Duration,
-        /// L.
         lease: Duration,
-        /// The longest beat that the rule allows, to the next lower millisecond.
+        /// The longest valid heartbeat interval, rounded down to milliseconds.
         most: Duration,
     },
-    /// More datagrams than the network and the voters should be asked to bear.
+    /// The heartbeat interval is so short that it would overload the network and the voters.
     #[error("invalid heartbeat interval {beat:?}: expected at least 2ms")]
-    Restless {
-        /// The beat.
-        beat: Duration,
-    },
+    Restless { beat: Duration },
 }
 
 impl Span {
-    /// What goes with that promise unless something else is asked for: `L = 0.9 P - 10 ms`, eight beats in P.
+    /// Derives the default durations from P: `L = 0.9 P - 10 ms`, and a heartbeat every P/8.
     #[must_use]
-    pub fn of(promise: Duration) -> Self {
+    pub fn from_promise(promise: Duration) -> Self {
         let lease = (promise * 9 / 10).saturating_sub(Duration::from_millis(10));
         Self { promise, lease, beat: promise / 8 }
     }
 
-    /// The span, if it breaks no rule of timing.
+    /// Returns the durations unchanged if they satisfy all timing constraints.
     ///
     /// # Errors
     ///
-    /// The first rule that it breaks.
+    /// The first constraint that they violate.
     pub fn checked(self) -> Result<Self, RuleBroken> {
         let Self { promise, lease, beat } = self;
         if promise < PROMISE_MIN || promise > PROMISE_MAX {
             return Err(RuleBroken::Promise { promise });
         }
-        let most = self.longest_lease();
-        if lease > most {
-            return Err(RuleBroken::Lease { lease, promise, most: whole_millis(most) });
+        let limit = self.longest_lease();
+        if lease > limit {
+            return Err(RuleBroken::Lease { lease, promise, most: truncate_to_millis(limit) });
         }
-        let most = lease.saturating_sub(RELEASE_MARGIN) / 4;
-        if beat > most {
-            return Err(RuleBroken::Beat { beat, lease, most: whole_millis(most) });
+        let limit = lease.saturating_sub(RELEASE_MARGIN) / 4;
+        if beat > limit {
+            return Err(RuleBroken::Beat { beat, lease, most: truncate_to_millis(limit) });
         }
         if beat < Duration::from_millis(2) {
             return Err(RuleBroken::Restless { beat });
@@ -167,37 +156,38 @@ impl Span {
         Ok(self)
     }
 
-    /// The longest L that P allows, which is how long after a request was sent its promise cannot have ended, on a holder's clock that is off by as much as may be
-    /// and with an emission that is as late as may be: `L / (1 - d) + a <= P / (1 + d)`.
+    /// Returns the largest L that satisfies `L / (1 - d) + a <= P / (1 + d)`. For this long after a HOLD was sent, its
+    /// promises cannot have expired, even with maximum clock drift and emission delay.
     #[must_use]
     pub fn longest_lease(self) -> Duration {
-        let most = (self.promise * 100 / (100 + DRIFT_PERCENT)).saturating_sub(EMISSION);
-        most * (100 - DRIFT_PERCENT) / 100
+        let safe_real_time = (self.promise * 100 / (100 + MAX_CLOCK_DRIFT_PERCENT))
+            .saturating_sub(MAX_EMISSION_DELAY);
+        safe_real_time * (100 - MAX_CLOCK_DRIFT_PERCENT) / 100
     }
 
-    /// A lease with less left than this is not claimed under; the next renewal is awaited.
+    /// The time that must remain on a lease to claim the VIPs. With less, the leader waits for the next renewal.
     pub(super) fn claim_slack(self) -> Duration {
         self.lease / 4
     }
 }
 
-fn whole_millis(span: Duration) -> Duration {
-    Duration::from_millis(u64::try_from(span.as_millis()).unwrap_or(u64::MAX))
+fn truncate_to_millis(duration: Duration) -> Duration {
+    Duration::from_millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Between which promises a holder chooses by itself, from how much of its leases is left when they are renewed.
+/// Limits of the adaptive profile, in which the holder chooses P from the time left on its lease at each renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Adaptive {
-    /// Never less.
+    /// Minimum promise duration.
     pub floor: Duration,
-    /// Never more.
+    /// Maximum promise duration.
     pub ceiling: Duration,
-    /// How long every renewal must have come early before a shorter promise is tried.
+    /// How long all renewals must have been early before the holder tries a shorter promise.
     pub quiet: Duration,
 }
 
 impl Adaptive {
-    /// From the quickest profile's promise to the longest that there is.
+    /// The range from the fast profile's promise to [`PROMISE_MAX`].
     pub const WIDEST: Self = Self {
         floor: Duration::from_millis(100),
         ceiling: PROMISE_MAX,
@@ -205,39 +195,39 @@ impl Adaptive {
     };
 }
 
-/// Spans of the lease plane. Only `span` and `promise_max` bear on safety; the rest is pace.
+/// All timers of the lease protocol. Only `span` and `promise_max` affect safety; the others affect speed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timing {
-    /// What is asked for at first, and always unless `adaptive`.
+    /// The initial durations. They change only if `adaptive` is set.
     pub span: Span,
-    /// Whether a holder asks for longer or shorter promises as it sees fit.
+    /// If set, the holder adapts the promise duration within these limits.
     pub adaptive: Option<Adaptive>,
-    /// The longest promise this node makes, whatever it is asked for.
+    /// The longest promise that this node makes. A HOLD that requests more is refused.
     pub promise_max: Duration,
-    /// How long before the end of an unrenewed lease the release begins, until [`super::Input::ReleaseMargin`] says otherwise.
+    /// How long before its expiry an unrenewed lease is released. [`super::Input::ReleaseMargin`] overrides it.
     pub release_margin: Duration,
-    /// How long a leader may ask for promises without claiming; then it lets others try.
+    /// Claim timeout: a leader that has not claimed the VIPs this long after winning a lease steps down.
     pub patience: Duration,
-    /// How much longer than promises last a holder whose lease has run out asks for others; 0, but for a check that has it do so for as long as it likes.
+    /// Extra time beyond P - L for renewing an expired lease. Zero except in the exhaustive search.
     pub grace: Duration,
-    /// How long after a promise's end the most preferred director campaigns.
+    /// Delay from the expiry of a promise to the campaign of the most preferred director.
     pub stagger_first: Duration,
-    /// How much longer each further one waits.
+    /// Additional campaign delay for each rank.
     pub stagger_step: Duration,
-    /// How much longer than that a node waits that may not hold.
+    /// Additional campaign delay for a witness or another ineligible node.
     pub stagger_witness: Duration,
-    /// How long after a campaign that led nowhere the next one comes.
+    /// Initial backoff after a failed campaign.
     pub retry: Duration,
-    /// How often a relinquishment is repeated: it is not acknowledged, and a lost one costs the successor up to P.
+    /// Retransmission interval of RELINQUISH. It is not acknowledged, and a loss delays the successor by up to P.
     pub relinquish_every: Duration,
-    /// How often a relinquishment is sent in all; at least 1.
+    /// Total number of times that a RELINQUISH is sent; at least 1.
     pub relinquish_times: u8,
 }
 
 impl Timing {
-    /// The pace that goes with a span.
+    /// Derives the default timers from the promise duration of `span`.
     #[must_use]
-    pub fn of(span: Span) -> Self {
+    pub fn from_span(span: Span) -> Self {
         let promise = span.promise;
         Self {
             span,
@@ -255,10 +245,10 @@ impl Timing {
         }
     }
 
-    /// The longest promise that this node asks for.
+    /// Returns the longest durations that this node may request.
     #[must_use]
     pub fn longest(&self) -> Span {
-        self.adaptive.map_or(self.span, |adaptive| Span::of(adaptive.ceiling))
+        self.adaptive.map_or(self.span, |adaptive| Span::from_promise(adaptive.ceiling))
     }
 }
 
@@ -266,8 +256,8 @@ impl Timing {
 mod tests {
     use super::*;
 
-    /// P, h, L in milliseconds: what the documentation states.
-    const TABLE: [(Profile, u64, u64, u64); 4] = [
+    /// The documented promise duration, heartbeat interval and lease duration of each profile, in milliseconds.
+    const DOCUMENTED_PROFILES: [(Profile, u64, u64, u64); 4] = [
         (Profile::Fast, 100, 15, 80),
         (Profile::Default, 200, 25, 170),
         (Profile::Relaxed, 600, 75, 530),
@@ -279,20 +269,20 @@ mod tests {
     }
 
     #[test]
-    fn the_profiles_are_the_documented_table() {
-        for (profile, promise, beat, lease) in TABLE {
+    fn profiles_match_the_documented_table() {
+        for (profile, promise, beat, lease) in DOCUMENTED_PROFILES {
             let span = profile.span();
             assert_eq!(span, Span { promise: ms(promise), lease: ms(lease), beat: ms(beat) });
-            assert_eq!(span.lease, Span::of(span.promise).lease, "{profile:?}");
+            assert_eq!(span.lease, Span::from_promise(span.promise).lease, "{profile:?}");
             assert_eq!(Profile::named(profile.name()), Some(profile));
         }
         assert_eq!(Profile::named("quick"), None);
     }
 
     #[test]
-    fn a_lease_ends_before_its_promises_with_clocks_two_percent_apart_each_way() {
+    fn lease_expires_before_its_promises_with_two_percent_clock_drift() {
         let profiles = Profile::ALL.map(Profile::span).into_iter();
-        for span in profiles.chain((60..=2000).map(|promise| Span::of(ms(promise)))) {
+        for span in profiles.chain((60..=2000).map(|promise| Span::from_promise(ms(promise)))) {
             let lease_at_most = span.lease.as_secs_f64() / 0.98;
             let promise_at_least = span.promise.as_secs_f64() / 1.02;
             assert!(lease_at_most + 0.010 <= promise_at_least, "{span:?}");
@@ -305,22 +295,22 @@ mod tests {
     }
 
     #[test]
-    fn a_span_that_breaks_a_rule_is_refused_with_the_rule() {
-        let broken = |promise, lease, beat| {
+    fn invalid_durations_are_rejected_with_the_violated_constraint() {
+        let error_for = |promise, lease, beat| {
             let span = Span { promise: ms(promise), lease: ms(lease), beat: ms(beat) };
             span.checked().unwrap_err().to_string()
         };
-        insta::assert_snapshot!(broken(59, 40, 7), @"invalid promise 59ms: expected 60ms to 2s; this is the failover timeout, and must leave time for three heartbeats and the removal of a VIP");
-        insta::assert_snapshot!(broken(2001, 40, 7), @"invalid promise 2.001s: expected 60ms to 2s; this is the failover timeout, and must leave time for three heartbeats and the removal of a VIP");
-        insta::assert_snapshot!(broken(200, 190, 25), @"a lease of 190ms could outlive a promise of 200ms: with 2 % clock drift and a send delay of 10ms, the maximum is 182ms");
-        insta::assert_snapshot!(broken(200, 170, 41), @"a heartbeat interval of 41ms is too long for a lease of 170ms: the holder must tolerate three lost heartbeats before it starts to release the VIPs (10ms before the lease expires), so the maximum is 40ms");
-        insta::assert_snapshot!(broken(200, 170, 1), @"invalid heartbeat interval 1ms: expected at least 2ms");
+        insta::assert_snapshot!(error_for(59, 40, 7), @"invalid promise 59ms: expected 60ms to 2s; this is the failover timeout, and must leave time for three heartbeats and the removal of a VIP");
+        insta::assert_snapshot!(error_for(2001, 40, 7), @"invalid promise 2.001s: expected 60ms to 2s; this is the failover timeout, and must leave time for three heartbeats and the removal of a VIP");
+        insta::assert_snapshot!(error_for(200, 190, 25), @"a lease of 190ms could outlive a promise of 200ms: with 2 % clock drift and a send delay of 10ms, the maximum is 182ms");
+        insta::assert_snapshot!(error_for(200, 170, 41), @"a heartbeat interval of 41ms is too long for a lease of 170ms: the holder must tolerate three lost heartbeats before it starts to release the VIPs (10ms before the lease expires), so the maximum is 40ms");
+        insta::assert_snapshot!(error_for(200, 170, 1), @"invalid heartbeat interval 1ms: expected at least 2ms");
     }
 
     #[test]
-    fn each_rule_allows_what_it_names_as_the_most() {
+    fn maximum_lease_in_the_error_is_the_longest_valid_one() {
         for promise in 60..=2000 {
-            let span = Span::of(ms(promise));
+            let span = Span::from_promise(ms(promise));
             let Err(RuleBroken::Lease { most, .. }) =
                 (Span { lease: span.promise, ..span }).checked()
             else {

@@ -1,41 +1,51 @@
-//! The voter's side: promises, and the gate that keeps them.
+//! The voter's side of the lease protocol: promises, and the vote gate that enforces them (ADR 0002 rules 1 and 2).
 
 use std::time::Duration;
 
-use super::voters::Electorate;
+use super::voters::VoterSet;
 use super::wire::Message;
 use super::{Effect, Effects, GateRequest, Lease, Loss, Promise};
 use crate::model::NodeId;
 use crate::time::Mono;
 
 impl Lease {
-    /// Until when this node must not help that candidate; `None` when it may.
+    /// Returns until when this node must not help elect `candidate`, or `None` if it may do so now.
     pub(super) fn blocked_until(&self, candidate: NodeId, now: Mono) -> Option<Mono> {
         let faults = &self.config.faults;
         if faults.gate_open {
             return None;
         }
-        let silence = if faults.silence_ignored { Mono(0) } else { self.silent_until };
-        let promised = self
+        let restart_wait_until =
+            if faults.silence_ignored { Mono(0) } else { self.restart_wait_until };
+        let promised_until = self
             .promise
             .filter(|promise| promise.to != candidate)
             .filter(|_| !(faults.campaign_under_promise && candidate == self.config.id))
             .map_or(Mono(0), |promise| promise.until);
-        // A holder has promised to itself.
-        let own = self.lease_until().filter(|_| candidate != self.config.id).unwrap_or_default();
-        Some(silence.max(promised).max(own)).filter(|until| *until > now)
+        // A holder's own lease acts as a promise to itself.
+        let own_lease_until =
+            self.lease_until().filter(|_| candidate != self.config.id).unwrap_or_default();
+        Some(restart_wait_until.max(promised_until).max(own_lease_until))
+            .filter(|until| *until > now)
     }
 
-    /// Raft waits to take a step that could elect a leader.
-    pub(super) fn gate(&mut self, now: Mono, request: GateRequest, out: &mut Effects) {
-        if let Some(older) = self.parked.take(|parked| parked.candidate == request.candidate) {
+    /// Passes or defers a Raft step that could elect a leader. It replaces any deferred step for the same candidate.
+    pub(super) fn handle_gate_request(
+        &mut self,
+        now: Mono,
+        request: GateRequest,
+        out: &mut Effects,
+    ) {
+        if let Some(older) =
+            self.deferred_requests.remove_first(|deferred| deferred.candidate == request.candidate)
+        {
             out.push(Effect::Drop(older.ticket));
         }
         let Some(until) = self.blocked_until(request.candidate, now) else {
-            self.pass(now, request, out);
+            self.pass_request(now, request, out);
             return;
         };
-        if let Err(refused) = self.parked.add(request) {
+        if let Err(refused) = self.deferred_requests.try_push(request) {
             out.push(Effect::Drop(refused.ticket));
         } else if request.candidate != self.config.id {
             let (group, remaining) = (self.config.group, until.remaining(now));
@@ -44,63 +54,66 @@ impl Lease {
         }
     }
 
-    /// Lets the parked steps go that nothing blocks any more.
-    pub(super) fn replay(&mut self, now: Mono, out: &mut Effects) {
+    /// Passes the deferred requests that are no longer blocked, in order of arrival.
+    pub(super) fn pass_unblocked_requests(&mut self, now: Mono, out: &mut Effects) {
         loop {
-            let free = |parked: &GateRequest| self.blocked_until(parked.candidate, now).is_none();
-            let Some(next) = self.parked.iter().find(free) else { return };
-            self.parked.take(|parked| *parked == next);
-            self.pass(now, next, out);
+            let is_unblocked =
+                |deferred: &GateRequest| self.blocked_until(deferred.candidate, now).is_none();
+            let Some(next) = self.deferred_requests.iter().find(is_unblocked) else { return };
+            self.deferred_requests.remove_first(|deferred| *deferred == next);
+            self.pass_request(now, next, out);
         }
     }
 
-    /// Lets a step go. A vote is on record from this instant on: a HOLD of an older term that is read later is refused, however long Raft
-    /// takes to make the vote durable.
-    fn pass(&mut self, now: Mono, request: GateRequest, out: &mut Effects) {
+    /// Lets Raft take a step. A vote is recorded immediately, so a later HOLD of an older term is refused however long
+    /// Raft takes to persist the vote.
+    fn pass_request(&mut self, now: Mono, request: GateRequest, out: &mut Effects) {
         if request.binding {
-            let outvoted = self.tenure.as_ref().is_some_and(|tenure| tenure.term < request.term);
-            if outvoted && !self.config.faults.outvoted_unnoticed {
+            let supersedes_tenure =
+                self.tenure.as_ref().is_some_and(|tenure| tenure.term < request.term);
+            if supersedes_tenure && !self.config.faults.outvoted_unnoticed {
                 self.end_tenure(now, Loss::Deposed, None, out);
             }
             self.voted_term = self.voted_term.max(request.term);
             if request.candidate == self.config.id {
-                self.wait_for_votes(now);
+                self.delay_campaign_while_candidate(now);
             } else {
-                self.wait_after_vote(now);
+                self.delay_campaign_after_vote(now);
             }
         }
         out.push(Effect::Pass(request.ticket));
     }
 
-    /// Somebody asks for a promise.
-    pub(super) fn hold(&mut self, now: Mono, from: NodeId, hold: Hold, out: &mut Effects) {
+    /// Answers a HOLD with a promise (ACK) or a refusal (NACK), or ignores a stale one (ADR 0002 rule 1).
+    pub(super) fn handle_hold(&mut self, now: Mono, from: NodeId, hold: Hold, out: &mut Effects) {
         let (group, epoch) = (self.config.group, hold.epoch);
-        let floor = self.term_floor();
-        let leads_it = self.raft.leader == Some(self.config.id) && self.raft.term == hold.term;
-        let promised = self.promise.filter(|promise| promise.term == hold.term);
-        // Raft elects one leader per term. Should two claim one all the same, the first keeps the promise.
-        let of_another = promised.is_some_and(|promise| promise.to != from);
+        let highest_term = self.highest_known_term();
+        let is_leader_of_term =
+            self.raft.leader == Some(self.config.id) && self.raft.term == hold.term;
+        let same_term_promise = self.promise.filter(|promise| promise.term == hold.term);
+        // Raft elects one leader per term. If two nodes claim the same term anyway, the first keeps the promise.
+        let promised_to_other = same_term_promise.is_some_and(|promise| promise.to != from);
         let too_long = hold.promise > self.config.timing.promise_max;
-        if hold.term < floor || leads_it || of_another || too_long {
+        if hold.term < highest_term || is_leader_of_term || promised_to_other || too_long {
             out.push(Effect::Send {
                 to: from,
-                message: Message::Nack { group, epoch, term: floor },
+                message: Message::Nack { group, epoch, term: highest_term },
             });
             return;
         }
-        if promised.is_some_and(|promise| hold.seq <= promise.seq) {
-            // Repeated, or overtaken by a newer one or by a relinquishment. Answering it would only lengthen a promise that nobody counts.
+        if same_term_promise.is_some_and(|promise| hold.seq <= promise.seq) {
+            // A duplicate, or overtaken by a newer HOLD or a RELINQUISH. No holder would count this promise.
             return;
         }
         if self.tenure.is_some() {
-            // That term was won by a majority's votes, each given after its promise to this node had ended: so has this node's lease.
+            // A majority elected the sender after their promises to this node expired, so this node's lease is over.
             self.end_tenure(now, Loss::Deposed, None, out);
         }
         let until = now.after(hold.promise);
         self.promise = Some(Promise { to: from, term: hold.term, seq: hold.seq, until });
-        self.follow(until, hold.promise, hold.hint);
-        while let Some(void) = self.parked.take(|_| true) {
-            out.push(Effect::Drop(void.ticket));
+        self.schedule_campaign_after_promise(until, hold.promise, hold.successor_hint);
+        while let Some(obsolete) = self.deferred_requests.remove_first(|_| true) {
+            out.push(Effect::Drop(obsolete.ticket));
         }
         let message = Message::Ack {
             group,
@@ -108,14 +121,14 @@ impl Lease {
             term: hold.term,
             seq: hold.seq,
             echo: hold.stamp,
-            applied: self.applied,
+            applied: self.applied_index,
             eligible: self.standing.eligible,
         };
         out.push(Effect::Send { to: from, message });
     }
 
-    /// A holder, or its guard, says that it has stopped.
-    pub(super) fn relinquished(
+    /// Cancels this node's promise if the RELINQUISH, from the holder or its guard, covers it (ADR 0002 rule 6).
+    pub(super) fn handle_relinquish(
         &mut self,
         now: Mono,
         from: NodeId,
@@ -124,37 +137,42 @@ impl Lease {
     ) {
         let unfenced = self.config.faults.relinquish_unfenced;
         let Some(promise) = self.promise.as_mut() else { return };
-        // A promise for a HOLD that was sent after the relinquishment stands behind a lease that may be in use.
+        // A promise for a HOLD that was sent after the RELINQUISH may back a lease that is in use.
         let covered = promise.seq <= last_seq || unfenced;
         if promise.to != from || promise.term != term || !covered {
             return;
         }
-        let running = promise.until > now;
+        let was_valid = promise.until > now;
         promise.until = promise.until.min(now);
         if !unfenced {
             promise.seq = last_seq;
         }
-        if running {
-            self.succeed(now, successor);
+        if was_valid {
+            self.schedule_campaign_after_relinquish(now, successor);
         }
     }
 
-    /// The applied configuration changed.
-    pub(super) fn reconfigure(&mut self, now: Mono, next: Electorate, out: &mut Effects) {
-        let before = std::mem::replace(&mut self.voters, next);
-        if !before.contains(self.config.id) {
-            self.listen_first(now);
-            self.leader_heard(now);
+    /// Switches to a newly applied voter configuration (ADR 0002 rule 8).
+    pub(super) fn handle_voter_change(
+        &mut self,
+        now: Mono,
+        new_voters: VoterSet,
+        out: &mut Effects,
+    ) {
+        let previous_voters = std::mem::replace(&mut self.voters, new_voters);
+        if !previous_voters.contains(self.config.id) {
+            self.delay_first_campaign(now);
+            self.record_leader_contact(now);
         }
         if !self.voters.contains(self.config.id) {
             self.end_tenure(now, Loss::Ineligible, None, out);
         } else if let Some(tenure) = self.tenure.as_mut() {
-            tenure.carry_over(&before, &self.config, now);
+            tenure.carry_over_lease(&previous_voters, &self.config, now);
         }
     }
 }
 
-/// The fields of [`Message::Hold`] that a voter looks at.
+/// The fields of [`Message::Hold`] that a voter uses.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Hold {
     pub(super) epoch: u64,
@@ -162,5 +180,5 @@ pub(super) struct Hold {
     pub(super) seq: u64,
     pub(super) stamp: Mono,
     pub(super) promise: Duration,
-    pub(super) hint: Option<NodeId>,
+    pub(super) successor_hint: Option<NodeId>,
 }

@@ -1,4 +1,4 @@
-//! The voters, and what each has promised to this node in its current tenure.
+//! The voters, and their promises to this node in its current tenure.
 
 use std::collections::BTreeSet;
 
@@ -6,30 +6,29 @@ use super::VOTERS_MAX;
 use crate::model::NodeId;
 use crate::time::Mono;
 
-/// The applied configuration. Fixed in size, so that counting promises allocates nothing.
+/// The voters of the applied Raft configuration. The size is fixed, so that counting promises does not allocate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Electorate {
-    /// Ascending by id; the first `len` are used.
+pub(super) struct VoterSet {
+    /// Sorted by ID. Only the first `len` entries are used.
     voters: [Voter; VOTERS_MAX],
     len: usize,
 }
 
-/// One voter, as this node knows it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Voter {
     pub(super) id: NodeId,
-    /// The send stamp of the newest HOLD that it acknowledged in this tenure.
-    pub(super) acked: Option<Mono>,
-    /// Until when this node may rely on what it promised.
-    pub(super) until: Mono,
-    pub(super) applied: u64,
+    /// Stamp of the newest HOLD that this voter has acknowledged in the current tenure.
+    pub(super) acked_stamp: Option<Mono>,
+    /// Until when this node may rely on this voter's promise.
+    pub(super) valid_until: Mono,
+    pub(super) applied_index: u64,
     pub(super) eligible: bool,
 }
 
-impl Electorate {
-    /// Those voters; what the ones that stay have promised is kept. A configuration that is too large becomes an empty one, under which
-    /// nobody holds: refusing to hold is the safe answer to what was never meant to be.
-    pub(super) fn replaced_by(&self, ids: &BTreeSet<NodeId>) -> Self {
+impl VoterSet {
+    /// Returns a set with the voters `ids`, keeping the promises of voters that remain. More than [`VOTERS_MAX`] voters
+    /// should never occur, and fail safe: the set is then empty, so no lease can be won.
+    pub(super) fn with_ids(&self, ids: &BTreeSet<NodeId>) -> Self {
         let mut next = Self::default();
         if ids.len() <= VOTERS_MAX {
             for (slot, id) in next.voters.iter_mut().zip(ids) {
@@ -56,73 +55,77 @@ impl Electorate {
         self.get(id).is_some()
     }
 
-    /// Whether that node alone is a majority.
-    pub(super) fn is_only(&self, id: NodeId) -> bool {
+    pub(super) fn is_sole_voter(&self, id: NodeId) -> bool {
         self.len == 1 && self.contains(id)
     }
 
-    /// Starts a tenure: what was promised in an earlier one counts no more.
+    /// Discards the promises of earlier tenures.
     pub(super) fn forget_promises(&mut self) {
         for voter in &mut self.voters[..self.len] {
             *voter = Voter { id: voter.id, ..Voter::default() };
         }
     }
 
-    /// The newest moment of `me`'s clock since which a majority, `me` included, has promised. `me` promises itself at `now`.
-    pub(super) fn promised_since(&self, me: NodeId, now: Mono) -> Option<Mono> {
-        self.by_majority(me, now, |voter| voter.acked)
+    /// Returns the newest stamp that a majority has acknowledged. The leader `me` counts as having promised at `now`.
+    pub(super) fn majority_acked_stamp(&self, me: NodeId, now: Mono) -> Option<Mono> {
+        self.majority_time(me, now, |voter| voter.acked_stamp)
     }
 
-    /// Until when `me` may rely on what a majority, `me` included, has promised. `me` relies on itself until `own`.
-    pub(super) fn promised_until(&self, me: NodeId, own: Mono) -> Option<Mono> {
-        self.by_majority(me, own, |voter| voter.acked.map(|_| voter.until))
+    /// Returns until when a majority's promises are valid, counting the leader `me` as valid until `own_until`.
+    pub(super) fn majority_valid_until(&self, me: NodeId, own_until: Mono) -> Option<Mono> {
+        self.majority_time(me, own_until, |voter| voter.acked_stamp.map(|_| voter.valid_until))
     }
 
-    /// The latest moment that a majority has reached: `me`, whose own counts as `own`, and of the others those that are furthest.
-    fn by_majority(
+    /// Returns the latest time that a majority including `me` has reached, like Raft's commit index. `None` if there is
+    /// no such majority or `me` is not a voter.
+    fn majority_time(
         &self,
         me: NodeId,
-        own: Mono,
-        moment: impl Fn(&Voter) -> Option<Mono>,
+        own_time: Mono,
+        time_of: impl Fn(&Voter) -> Option<Mono>,
     ) -> Option<Mono> {
         if !self.contains(me) {
             return None;
         }
         let others_needed = self.len / 2;
         if others_needed == 0 {
-            return Some(own);
+            return Some(own_time);
         }
-        let mut moments = [None; VOTERS_MAX];
-        for (slot, voter) in moments.iter_mut().zip(self.iter().filter(|voter| voter.id != me)) {
-            *slot = moment(voter);
+        let mut times = [None; VOTERS_MAX];
+        for (slot, voter) in times.iter_mut().zip(self.iter().filter(|voter| voter.id != me)) {
+            *slot = time_of(voter);
         }
-        // `None` sorts before every moment, so it comes last here.
-        moments.sort_unstable_by(|a, b| b.cmp(a));
-        moments[others_needed - 1]
+        // `None` is less than any time, so it comes last in descending order.
+        times.sort_unstable_by(|a, b| b.cmp(a));
+        times[others_needed - 1]
     }
 
-    /// Whatever was promised so far is relied on until then at most.
-    pub(super) fn rely_until(&mut self, most: Mono) {
+    /// Limits all promises received so far to `cap`.
+    pub(super) fn cap_promises(&mut self, cap: Mono) {
         for voter in &mut self.voters[..self.len] {
-            voter.until = voter.until.min(most);
+            voter.valid_until = voter.valid_until.min(cap);
         }
     }
 
-    /// Who should follow `me`: the eligible voter that is furthest along, the lower id first, among those heard since `fresh`.
-    pub(super) fn successor(&self, me: NodeId, fresh: Mono) -> Option<NodeId> {
+    /// Chooses the successor of `me` among the eligible voters that acknowledged a HOLD sent at or after `acked_since`.
+    /// The highest applied index wins, then the lowest ID.
+    pub(super) fn choose_successor(&self, me: NodeId, acked_since: Mono) -> Option<NodeId> {
         self.iter()
             .filter(|voter| voter.id != me && voter.eligible)
-            .filter(|voter| voter.acked.is_some_and(|at| at >= fresh))
-            .max_by_key(|voter| (voter.applied, std::cmp::Reverse(voter.id)))
+            .filter(|voter| voter.acked_stamp.is_some_and(|at| at >= acked_since))
+            .max_by_key(|voter| (voter.applied_index, std::cmp::Reverse(voter.id)))
             .map(|voter| voter.id)
     }
 
-    pub(super) fn for_each_end(&mut self, f: &mut impl FnMut(&mut Mono)) {
-        self.voters[..self.len].iter_mut().map(|voter| &mut voter.until).for_each(f);
+    pub(super) fn for_each_deadline(&mut self, f: &mut impl FnMut(&mut Mono)) {
+        self.voters[..self.len].iter_mut().map(|voter| &mut voter.valid_until).for_each(f);
     }
 
     pub(super) fn for_each_stamp(&mut self, f: &mut impl FnMut(&mut Mono)) {
-        self.voters[..self.len].iter_mut().filter_map(|voter| voter.acked.as_mut()).for_each(f);
+        self.voters[..self.len]
+            .iter_mut()
+            .filter_map(|voter| voter.acked_stamp.as_mut())
+            .for_each(f);
     }
 }
 
@@ -131,9 +134,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_majoritys_date_is_that_of_its_oldest_promise() {
+    fn majority_stamp_is_the_oldest_within_the_newest_majority() {
         let now = Mono(100);
-        // Voters 1.., of which 1 asks; the others' stamps; the date.
+        // Node 1 is the leader. Columns: the stamps that nodes 2.. acknowledged, and the expected majority stamp.
         let table: [(&[Option<u64>], Option<u64>); 8] = [
             (&[], Some(100)),
             (&[None], None),
@@ -146,20 +149,20 @@ mod tests {
         ];
         for (others, expected) in table {
             let ids = (1..=1 + others.len() as u64).map(NodeId).collect();
-            let mut electorate = Electorate::default().replaced_by(&ids);
+            let mut voters = VoterSet::default().with_ids(&ids);
             for (id, stamp) in (2..).map(NodeId).zip(others) {
-                electorate.get_mut(id).unwrap().acked = stamp.map(Mono);
+                voters.get_mut(id).unwrap().acked_stamp = stamp.map(Mono);
             }
-            let date = electorate.promised_since(NodeId(1), now);
-            assert_eq!(date, expected.map(Mono), "{others:?}");
-            assert_eq!(electorate.promised_since(NodeId(99), now), None, "no voter, no date");
+            let majority_stamp = voters.majority_acked_stamp(NodeId(1), now);
+            assert_eq!(majority_stamp, expected.map(Mono), "{others:?}");
+            assert_eq!(voters.majority_acked_stamp(NodeId(99), now), None, "no voter, no date");
         }
     }
 
     #[test]
-    fn nobody_holds_under_more_voters_than_there_is_room_for() {
+    fn too_many_voters_never_form_a_majority() {
         let ids = (1..=10).map(NodeId).collect();
-        let electorate = Electorate::default().replaced_by(&ids);
-        assert_eq!(electorate.promised_since(NodeId(1), Mono(1)), None);
+        let voters = VoterSet::default().with_ids(&ids);
+        assert_eq!(voters.majority_acked_stamp(NodeId(1), Mono(1)), None);
     }
 }

@@ -1,4 +1,4 @@
-//! Datagram layout of the lease plane: one message each, at most [`MAX_LEN`] bytes, all integers big-endian.
+//! Wire format of lease datagrams: one message each, at most [`MAX_LEN`] bytes, all integers big-endian.
 //!
 //! ```text
 //!  0  2  magic "LV"            16  8  sender's node id (never 0)
@@ -8,158 +8,131 @@
 //!  8  8  fleet (FNV-1a 64 of its name)
 //! ```
 //!
-//! Every body starts with group (4), epoch (8) and term (8). Lengths are exact: a datagram that is longer or shorter than its kind asks for is
-//! refused, so that every accepted datagram has exactly one meaning. The authenticator is computed and compared by the caller, over the bytes
-//! that [`split`] gives.
+//! Every body starts with group (4), epoch (8) and term (8). A datagram must have exactly the length of its kind, so
+//! that it has only one interpretation. The caller computes and verifies the authenticator (a MAC) over the bytes that
+//! [`split`] returns.
 
 use std::time::Duration;
 
 use crate::model::NodeId;
 use crate::time::{Mono, nanos};
 
-/// No datagram is longer.
+/// Maximum length of a datagram, in bytes.
 pub const MAX_LEN: usize = 128;
-/// Length of the authenticator that ends each datagram.
+/// Length of the MAC at the end of each datagram, in bytes.
 pub const AUTHENTICATOR_LEN: usize = 16;
 
 const MAGIC: [u8; 2] = *b"LV";
 const VERSION: u8 = 1;
 const HEADER_LEN: usize = 32;
 
-/// One message of the lease plane.
+/// A message of the lease protocol.
 ///
-/// `group` is the VIP group that the message is about, and `epoch` the number of the tenure. There is one group, 0, and its epoch is the term.
+/// `group` is the VIP group, and `epoch` the number of the tenure. There is only group 0, and its epoch is the Raft
+/// term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Message {
-    /// "Let nobody but me be elected for `promise`, counted from when you read this."
+    /// The leader's heartbeat. It requests a promise to elect no other node for `promise`, counted from receipt.
     Hold {
-        /// VIP group.
         group: u32,
-        /// Tenure.
         epoch: u64,
         /// Raft term that the sender leads.
         term: u64,
-        /// Grows with every HOLD of a sender; never reused within a term.
+        /// Sequence number, which increases with each HOLD of a sender and is never reused within a term.
         seq: u64,
-        /// The sender's clock before it sent this.
+        /// The sender's clock, read before sending.
         stamp: Mono,
-        /// What is asked for.
+        /// The requested promise duration P.
         promise: Duration,
-        /// Who should campaign first if this holder falls silent; a hint.
+        /// The node that should campaign first if this holder fails. Only a hint.
         hint: Option<NodeId>,
     },
-    /// "I promise." Only the echo counts: the holder dates the promise by its own clock.
+    /// Confirms a promise. The holder counts its lease from `echo`, on its own clock, and not from the arrival time.
     Ack {
-        /// VIP group.
         group: u32,
-        /// Tenure.
         epoch: u64,
-        /// Term of the HOLD.
+        /// Term of the acknowledged HOLD.
         term: u64,
-        /// Sequence of the HOLD.
+        /// Sequence number of the acknowledged HOLD.
         seq: u64,
-        /// Stamp of the HOLD.
+        /// Stamp of the acknowledged HOLD.
         echo: Mono,
         /// The voter's applied index.
         applied: u64,
-        /// Whether the voter could hold.
+        /// Whether the voter is eligible to hold the VIPs.
         eligible: bool,
     },
-    /// "A higher term is known, or I lead that term myself: no promise."
+    /// Refuses a HOLD, usually because the voter has seen a higher term or leads that term itself.
     Nack {
-        /// VIP group.
         group: u32,
-        /// Tenure of the refused HOLD.
+        /// Epoch of the refused HOLD.
         epoch: u64,
-        /// The highest term that the voter knows of.
+        /// The highest term that the voter has seen.
         term: u64,
     },
-    /// "I have stopped emitting; promises for HOLDs of this term up to `last_seq` are void."
+    /// The holder has stopped emitting. Cancels the promises for its HOLDs of this term up to `last_seq`.
     Relinquish {
-        /// VIP group.
         group: u32,
-        /// Tenure.
         epoch: u64,
-        /// Term of the tenure that is over.
+        /// Term of the tenure that ended.
         term: u64,
-        /// The newest HOLD sent in it.
+        /// Sequence number of the tenure's last HOLD.
         last_seq: u64,
-        /// Who should campaign first; a hint.
+        /// The node that should campaign first. Only a hint.
         successor: Option<NodeId>,
-        /// Who says so.
-        by: Speaker,
+        /// Whether the agent or its guard sent the message.
+        by: RelinquishSender,
     },
-    /// "Your request to be elected waits here for another's promise to end." A hint to wait, not an answer.
+    /// Reports that the recipient's vote request is deferred until a promise expires. A hint to wait, not a rejection.
     Busy {
-        /// VIP group.
         group: u32,
-        /// Unused: 0.
+        /// Unused; always 0.
         epoch: u64,
-        /// Term asked for.
+        /// Term of the deferred vote request.
         term: u64,
-        /// How long the promise runs at least.
+        /// Minimum remaining time of the promise.
         remaining: Duration,
     },
 }
 
-/// Who relinquishes.
+/// The process that sends a RELINQUISH.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Speaker {
-    /// The holder itself.
+pub enum RelinquishSender {
     Agent,
-    /// The guard process, after the holder's death.
+    /// The guard process, after the holder's agent has died.
     Guard,
 }
 
-/// What precedes every message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Header {
     /// [`fleet_hash`] of the fleet's name.
     pub fleet: u64,
-    /// Which of the fleet's keys authenticates the datagram.
+    /// ID of the fleet key that authenticates the datagram.
     pub key: u32,
-    /// The sender.
     pub sender: NodeId,
-    /// Grows with every start of the sender's agent.
+    /// A number that increases with each start of the sender's agent.
     pub incarnation: u64,
 }
 
-/// Why bytes are no datagram.
+/// Why a datagram cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// Too short for a header and an authenticator, or longer than any datagram.
+    /// The datagram is too short for a header and an authenticator, or longer than [`MAX_LEN`].
     #[error("a datagram of {0} bytes is outside the limits of {min} to {MAX_LEN}", min = HEADER_LEN + AUTHENTICATOR_LEN)]
     Size(usize),
-    /// Not ours.
     #[error("not a lease datagram: wrong magic number")]
     Magic,
-    /// Another layout.
     #[error("unsupported datagram version {0}: expected {VERSION}")]
     Version(u8),
-    /// No such message.
     #[error("unknown message kind {0}")]
     Kind(u8),
-    /// The length does not fit the kind.
     #[error("invalid body of {actual} bytes for message kind {kind}: expected {expected}")]
-    Length {
-        /// Kind byte.
-        kind: u8,
-        /// Length that the kind asks for.
-        expected: usize,
-        /// Length found.
-        actual: usize,
-    },
-    /// A field has a value that no sender writes.
+    Length { kind: u8, expected: usize, actual: usize },
     #[error("invalid value {value} in field {field}")]
-    Field {
-        /// Its name.
-        field: &'static str,
-        /// What it holds.
-        value: u64,
-    },
+    Field { field: &'static str, value: u64 },
 }
 
-/// Gives the number that stands for a fleet's name in datagrams: FNV-1a, 64 bits. It keeps strangers apart, it does not authenticate.
+/// Returns the 64-bit FNV-1a hash that identifies a fleet in datagrams. It separates fleets, but does not authenticate.
 #[must_use]
 pub fn fleet_hash(name: &str) -> u64 {
     name.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
@@ -167,7 +140,7 @@ pub fn fleet_hash(name: &str) -> u64 {
     })
 }
 
-/// Splits a datagram into the bytes that are authenticated and the authenticator. `None` if it is too short to have both.
+/// Splits a datagram into the authenticated bytes and the authenticator. Returns `None` if it is too short.
 #[must_use]
 pub fn split(datagram: &[u8]) -> Option<(&[u8], &[u8; AUTHENTICATOR_LEN])> {
     if datagram.len() < HEADER_LEN + AUTHENTICATOR_LEN {
@@ -178,52 +151,53 @@ pub fn split(datagram: &[u8]) -> Option<(&[u8], &[u8; AUTHENTICATOR_LEN])> {
 
 /// Writes header and message into the caller's buffer and returns the length of the datagram, authenticator included.
 ///
-/// The authenticator's bytes are left zero: compute it over [`split`]'s first half and write it into the last [`AUTHENTICATOR_LEN`] bytes.
+/// The authenticator is left zero. Compute it over the first part that [`split`] returns, and write it to the last
+/// [`AUTHENTICATOR_LEN`] bytes.
 #[must_use]
 pub fn encode(header: &Header, message: &Message, buffer: &mut [u8; MAX_LEN]) -> usize {
-    let mut out = Writer { buffer, at: 0 };
-    out.bytes(&MAGIC);
-    out.byte(VERSION);
-    out.byte(kind(message));
-    out.u32(header.key);
-    out.u64(header.fleet);
-    out.u64(header.sender.0);
-    out.u64(header.incarnation);
+    let mut out = Writer { buffer, position: 0 };
+    out.put_bytes(&MAGIC);
+    out.put_u8(VERSION);
+    out.put_u8(kind_byte(message));
+    out.put_u32(header.key);
+    out.put_u64(header.fleet);
+    out.put_u64(header.sender.0);
+    out.put_u64(header.incarnation);
     match *message {
         Message::Hold { group, epoch, term, seq, stamp, promise, hint } => {
-            out.tenure(group, epoch, term);
-            out.u64(seq);
-            out.u64(stamp.0);
-            out.u64(nanos(promise));
-            out.u64(hint.map_or(0, |node| node.0));
+            out.put_body_prefix(group, epoch, term);
+            out.put_u64(seq);
+            out.put_u64(stamp.0);
+            out.put_u64(nanos(promise));
+            out.put_u64(hint.map_or(0, |node| node.0));
         }
         Message::Ack { group, epoch, term, seq, echo, applied, eligible } => {
-            out.tenure(group, epoch, term);
-            out.u64(seq);
-            out.u64(echo.0);
-            out.u64(applied);
-            out.byte(u8::from(eligible));
+            out.put_body_prefix(group, epoch, term);
+            out.put_u64(seq);
+            out.put_u64(echo.0);
+            out.put_u64(applied);
+            out.put_u8(u8::from(eligible));
         }
-        Message::Nack { group, epoch, term } => out.tenure(group, epoch, term),
+        Message::Nack { group, epoch, term } => out.put_body_prefix(group, epoch, term),
         Message::Relinquish { group, epoch, term, last_seq, successor, by } => {
-            out.tenure(group, epoch, term);
-            out.u64(last_seq);
-            out.u64(successor.map_or(0, |node| node.0));
-            out.byte(match by {
-                Speaker::Agent => 0,
-                Speaker::Guard => 1,
+            out.put_body_prefix(group, epoch, term);
+            out.put_u64(last_seq);
+            out.put_u64(successor.map_or(0, |node| node.0));
+            out.put_u8(match by {
+                RelinquishSender::Agent => 0,
+                RelinquishSender::Guard => 1,
             });
         }
         Message::Busy { group, epoch, term, remaining } => {
-            out.tenure(group, epoch, term);
-            out.u64(nanos(remaining));
+            out.put_body_prefix(group, epoch, term);
+            out.put_u64(nanos(remaining));
         }
     }
-    out.bytes(&[0; AUTHENTICATOR_LEN]);
-    out.at
+    out.put_bytes(&[0; AUTHENTICATOR_LEN]);
+    out.position
 }
 
-/// Reads a datagram. The caller must also compare the authenticator before believing it.
+/// Decodes a datagram without verifying its authenticator. The caller must verify it before using the message.
 ///
 /// # Errors
 ///
@@ -232,58 +206,60 @@ pub fn decode(datagram: &[u8]) -> Result<(Header, Message), Malformed> {
     let (signed, _) = split(datagram)
         .filter(|_| datagram.len() <= MAX_LEN)
         .ok_or(Malformed::Size(datagram.len()))?;
-    let mut read = Reader { rest: signed };
-    if read.array::<2>() != MAGIC {
+    let mut reader = Reader { rest: signed };
+    if reader.read_array::<2>() != MAGIC {
         return Err(Malformed::Magic);
     }
-    let version = read.byte();
+    let version = reader.read_u8();
     if version != VERSION {
         return Err(Malformed::Version(version));
     }
-    let kind = read.byte();
+    let kind = reader.read_u8();
     let header = Header {
-        key: read.u32(),
-        fleet: read.u64(),
-        sender: NodeId(read.u64()),
-        incarnation: read.u64(),
+        key: reader.read_u32(),
+        fleet: reader.read_u64(),
+        sender: NodeId(reader.read_u64()),
+        incarnation: reader.read_u64(),
     };
     if header.sender.0 == 0 {
         return Err(Malformed::Field { field: "sender", value: 0 });
     }
     let expected = body_len(kind).ok_or(Malformed::Kind(kind))?;
-    if read.rest.len() != expected {
-        return Err(Malformed::Length { kind, expected, actual: read.rest.len() });
+    if reader.rest.len() != expected {
+        return Err(Malformed::Length { kind, expected, actual: reader.rest.len() });
     }
-    let (group, epoch, term) = (read.u32(), read.u64(), read.u64());
+    let (group, epoch, term) = (reader.read_u32(), reader.read_u64(), reader.read_u64());
     let message = match kind {
         HOLD => Message::Hold {
             group,
             epoch,
             term,
-            seq: read.u64(),
-            stamp: Mono(read.u64()),
-            promise: Duration::from_nanos(read.u64()),
-            hint: read.node(),
+            seq: reader.read_u64(),
+            stamp: Mono(reader.read_u64()),
+            promise: Duration::from_nanos(reader.read_u64()),
+            hint: reader.read_node_id(),
         },
         ACK => Message::Ack {
             group,
             epoch,
             term,
-            seq: read.u64(),
-            echo: Mono(read.u64()),
-            applied: read.u64(),
-            eligible: read.choice("eligible", [false, true])?,
+            seq: reader.read_u64(),
+            echo: Mono(reader.read_u64()),
+            applied: reader.read_u64(),
+            eligible: reader.read_flag("eligible", [false, true])?,
         },
         NACK => Message::Nack { group, epoch, term },
         RELINQUISH => Message::Relinquish {
             group,
             epoch,
             term,
-            last_seq: read.u64(),
-            successor: read.node(),
-            by: read.choice("by", [Speaker::Agent, Speaker::Guard])?,
+            last_seq: reader.read_u64(),
+            successor: reader.read_node_id(),
+            by: reader.read_flag("by", [RelinquishSender::Agent, RelinquishSender::Guard])?,
         },
-        BUSY => Message::Busy { group, epoch, term, remaining: Duration::from_nanos(read.u64()) },
+        BUSY => {
+            Message::Busy { group, epoch, term, remaining: Duration::from_nanos(reader.read_u64()) }
+        }
         unknown => return Err(Malformed::Kind(unknown)),
     };
     Ok((header, message))
@@ -295,7 +271,7 @@ const NACK: u8 = 3;
 const RELINQUISH: u8 = 4;
 const BUSY: u8 = 5;
 
-const fn kind(message: &Message) -> u8 {
+const fn kind_byte(message: &Message) -> u8 {
     match message {
         Message::Hold { .. } => HOLD,
         Message::Ack { .. } => ACK,
@@ -305,58 +281,57 @@ const fn kind(message: &Message) -> u8 {
     }
 }
 
-/// Length of a kind's body.
 const fn body_len(kind: u8) -> Option<usize> {
-    const TENURE: usize = 4 + 8 + 8;
+    const PREFIX_LEN: usize = 4 + 8 + 8;
     match kind {
-        HOLD => Some(TENURE + 4 * 8),
-        ACK => Some(TENURE + 3 * 8 + 1),
-        NACK => Some(TENURE),
-        RELINQUISH => Some(TENURE + 2 * 8 + 1),
-        BUSY => Some(TENURE + 8),
+        HOLD => Some(PREFIX_LEN + 4 * 8),
+        ACK => Some(PREFIX_LEN + 3 * 8 + 1),
+        NACK => Some(PREFIX_LEN),
+        RELINQUISH => Some(PREFIX_LEN + 2 * 8 + 1),
+        BUSY => Some(PREFIX_LEN + 8),
         _ => None,
     }
 }
 
-/// Fills a buffer that is larger than any datagram.
+/// Writes big-endian fields into a buffer that is large enough for any datagram.
 struct Writer<'a> {
     buffer: &'a mut [u8; MAX_LEN],
-    at: usize,
+    position: usize,
 }
 
 impl Writer<'_> {
-    fn bytes(&mut self, bytes: &[u8]) {
-        let end = self.at + bytes.len();
-        self.buffer[self.at..end].copy_from_slice(bytes);
-        self.at = end;
+    fn put_bytes(&mut self, bytes: &[u8]) {
+        let end = self.position + bytes.len();
+        self.buffer[self.position..end].copy_from_slice(bytes);
+        self.position = end;
     }
 
-    fn byte(&mut self, value: u8) {
-        self.bytes(&[value]);
+    fn put_u8(&mut self, value: u8) {
+        self.put_bytes(&[value]);
     }
 
-    fn u32(&mut self, value: u32) {
-        self.bytes(&value.to_be_bytes());
+    fn put_u32(&mut self, value: u32) {
+        self.put_bytes(&value.to_be_bytes());
     }
 
-    fn u64(&mut self, value: u64) {
-        self.bytes(&value.to_be_bytes());
+    fn put_u64(&mut self, value: u64) {
+        self.put_bytes(&value.to_be_bytes());
     }
 
-    fn tenure(&mut self, group: u32, epoch: u64, term: u64) {
-        self.u32(group);
-        self.u64(epoch);
-        self.u64(term);
+    fn put_body_prefix(&mut self, group: u32, epoch: u64, term: u64) {
+        self.put_u32(group);
+        self.put_u64(epoch);
+        self.put_u64(term);
     }
 }
 
-/// Takes fields from bytes whose total length was checked; what is missing all the same reads as zero.
+/// Reads big-endian fields from bytes whose length was already checked. Fields past the end read as zero.
 struct Reader<'a> {
     rest: &'a [u8],
 }
 
 impl Reader<'_> {
-    fn array<const N: usize>(&mut self) -> [u8; N] {
+    fn read_array<const N: usize>(&mut self) -> [u8; N] {
         match self.rest.split_first_chunk::<N>() {
             Some((head, rest)) => {
                 self.rest = rest;
@@ -366,30 +341,34 @@ impl Reader<'_> {
         }
     }
 
-    fn byte(&mut self) -> u8 {
-        let [value] = self.array();
+    fn read_u8(&mut self) -> u8 {
+        let [value] = self.read_array();
         value
     }
 
-    fn u32(&mut self) -> u32 {
-        u32::from_be_bytes(self.array())
+    fn read_u32(&mut self) -> u32 {
+        u32::from_be_bytes(self.read_array())
     }
 
-    fn u64(&mut self) -> u64 {
-        u64::from_be_bytes(self.array())
+    fn read_u64(&mut self) -> u64 {
+        u64::from_be_bytes(self.read_array())
     }
 
-    fn node(&mut self) -> Option<NodeId> {
-        Some(NodeId(self.u64())).filter(|node| node.0 != 0)
+    fn read_node_id(&mut self) -> Option<NodeId> {
+        Some(NodeId(self.read_u64())).filter(|node| node.0 != 0)
     }
 
-    fn choice<T: Copy>(&mut self, field: &'static str, of: [T; 2]) -> Result<T, Malformed> {
-        let value = self.byte();
-        of.get(usize::from(value))
+    fn read_flag<T: Copy>(&mut self, field: &'static str, values: [T; 2]) -> Result<T, Malformed> {
+        let value = self.read_u8();
+        values
+            .get(usize::from(value))
             .copied()
             .ok_or(Malformed::Field { field, value: u64::from(value) })
     }
 }
+
+#[doc(hidden)]
+pub use RelinquishSender as Speaker;
 
 #[cfg(test)]
 mod tests {
@@ -409,15 +388,16 @@ mod tests {
         hint: Some(NodeId(2)),
     };
 
-    fn encoded(message: &Message) -> Vec<u8> {
+    fn encode_to_vec(message: &Message) -> Vec<u8> {
         let mut buffer = [0xff; MAX_LEN];
         let length = encode(&HEADER, message, &mut buffer);
         buffer[..length].to_vec()
     }
 
     #[test]
-    fn a_hold_has_this_layout() {
-        let hex: String = encoded(&HOLD_MESSAGE).iter().map(|byte| format!("{byte:02x}")).collect();
+    fn hold_is_encoded_with_the_documented_layout() {
+        let hex: String =
+            encode_to_vec(&HOLD_MESSAGE).iter().map(|byte| format!("{byte:02x}")).collect();
         let fields = [
             "4c56",
             "01",
@@ -447,40 +427,43 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
-        let good = encoded(&HOLD_MESSAGE);
-        let with = |at: usize, value: u8| {
+    fn malformed_datagrams_return_the_specific_error() {
+        let good = encode_to_vec(&HOLD_MESSAGE);
+        let decode_with_byte = |offset: usize, value: u8| {
             let mut bytes = good.clone();
-            bytes[at] = value;
+            bytes[offset] = value;
             decode(&bytes)
         };
         assert_eq!(decode(&good), Ok((HEADER, HOLD_MESSAGE)));
         assert_eq!(decode(&good[..47]), Err(Malformed::Size(47)));
         assert_eq!(decode(&[0; 129]), Err(Malformed::Size(129)));
-        assert_eq!(with(0, 0), Err(Malformed::Magic));
-        assert_eq!(with(2, 2), Err(Malformed::Version(2)));
-        assert_eq!(with(3, 6), Err(Malformed::Kind(6)));
-        assert_eq!(with(3, NACK), Err(Malformed::Length { kind: NACK, expected: 20, actual: 52 }));
-        assert_eq!(with(23, 0), Err(Malformed::Field { field: "sender", value: 0 }));
-        let mut relinquish = encoded(&Message::Relinquish {
+        assert_eq!(decode_with_byte(0, 0), Err(Malformed::Magic));
+        assert_eq!(decode_with_byte(2, 2), Err(Malformed::Version(2)));
+        assert_eq!(decode_with_byte(3, 6), Err(Malformed::Kind(6)));
+        assert_eq!(
+            decode_with_byte(3, NACK),
+            Err(Malformed::Length { kind: NACK, expected: 20, actual: 52 })
+        );
+        assert_eq!(decode_with_byte(23, 0), Err(Malformed::Field { field: "sender", value: 0 }));
+        let mut relinquish = encode_to_vec(&Message::Relinquish {
             group: 0,
             epoch: 1,
             term: 1,
             last_seq: 1,
             successor: None,
-            by: Speaker::Guard,
+            by: RelinquishSender::Guard,
         });
-        let by = relinquish.len() - AUTHENTICATOR_LEN - 1;
-        relinquish[by] = 2;
+        let by_offset = relinquish.len() - AUTHENTICATOR_LEN - 1;
+        relinquish[by_offset] = 2;
         assert_eq!(decode(&relinquish), Err(Malformed::Field { field: "by", value: 2 }));
     }
 
-    fn message() -> impl Strategy<Value = Message> {
+    fn any_message() -> impl Strategy<Value = Message> {
         let node = || any::<u64>().prop_map(|id| Some(NodeId(id)).filter(|node| node.0 != 0));
         let tenure = || (any::<u32>(), any::<u64>(), any::<u64>());
-        let span = || any::<u64>().prop_map(Duration::from_nanos);
+        let duration = || any::<u64>().prop_map(Duration::from_nanos);
         prop_oneof![
-            (tenure(), any::<u64>(), any::<u64>(), span(), node()).prop_map(
+            (tenure(), any::<u64>(), any::<u64>(), duration(), node()).prop_map(
                 |((group, epoch, term), seq, stamp, promise, hint)| Message::Hold {
                     group,
                     epoch,
@@ -510,10 +493,10 @@ mod tests {
                     term,
                     last_seq,
                     successor,
-                    by: if guard { Speaker::Guard } else { Speaker::Agent }
+                    by: if guard { RelinquishSender::Guard } else { RelinquishSender::Agent }
                 }
             ),
-            (tenure(), span()).prop_map(|((group, epoch, term), remaining)| Message::Busy {
+            (tenure(), duration()).prop_map(|((group, epoch, term), remaining)| Message::Busy {
                 group,
                 epoch,
                 term,
@@ -524,8 +507,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_message_survives_the_wire(message in message()) {
-            let bytes = encoded(&message);
+        fn every_message_round_trips(message in any_message()) {
+            let bytes = encode_to_vec(&message);
             prop_assert!(bytes.len() <= MAX_LEN);
             prop_assert_eq!(decode(&bytes), Ok((HEADER, message)));
             let (signed, authenticator) = split(&bytes).unwrap();
@@ -533,14 +516,14 @@ mod tests {
         }
 
         #[test]
-        fn no_bytes_make_the_decoder_panic(bytes in proptest::collection::vec(any::<u8>(), 0..160)) {
+        fn decoder_never_panics_on_arbitrary_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..160)) {
             prop_assert!(decode(&bytes).is_err() || bytes.starts_with(&MAGIC));
         }
 
-        /// Flipping one byte gives an error or another datagram that is written back as exactly these bytes: no two forms mean the same.
+        /// Changing one byte gives either an error or a datagram that re-encodes to exactly the same bytes.
         #[test]
-        fn what_is_accepted_has_one_form(message in message(), at in 0usize..112, value in any::<u8>()) {
-            let mut bytes = encoded(&message);
+        fn accepted_datagrams_have_a_unique_encoding(message in any_message(), at in 0usize..112, value in any::<u8>()) {
+            let mut bytes = encode_to_vec(&message);
             let end = bytes.len() - AUTHENTICATOR_LEN;
             bytes[at.min(end - 1)] = value;
             if let Ok((header, message)) = decode(&bytes) {

@@ -1,12 +1,13 @@
-//! Every state that three voters can reach in a small scope, with the lease machine that runs in production.
+//! Model-checks the production lease state machine: explores every state that three voters can reach in a small scope.
 //!
-//! Two directors and a witness, spans of a few ticks, at most three messages under way, terms up to two. Messages are lost, delayed and
-//! reordered without limit; any node may campaign, give up or, where the scope has it, crash and restart at any moment; timers fire as late as
-//! they like. Around the machine stands a Raft that is more reckless than any real one: it campaigns at will, without pre-votes, its logs never
-//! differ, and a grant that arrives late still elects a leader that had stepped down.
+//! The scope has two directors and a witness, durations of a few ticks, at most three messages in flight, and terms up
+//! to two. Messages may be lost, delayed and reordered without limit, and timers may fire arbitrarily late. Any node
+//! may campaign, give up or, in some scopes, crash and restart at any time. The Raft model allows more than real Raft:
+//! it campaigns at will and without pre-votes, its logs never differ, and a late vote still elects a leader that has
+//! stepped down.
 //!
-//! The claim: never do two nodes have a lease at once, where the lease of a node that crashed counts as running to its end. And the check of
-//! the check: with any one rule left out, the same search finds two.
+//! The invariant is that two nodes never have a lease at once. A crashed node's lease counts until it expires. Mutation
+//! tests validate the search: with any one rule disabled, it must find two leases.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on fails, in its helpers too")]
 #![expect(clippy::disallowed_types, reason = "nothing walks through these maps")]
@@ -18,26 +19,26 @@ mod search;
 
 use lvsmesh_core::lease::Faults;
 use model::Scope;
-use search::{Found, search};
+use search::{SearchResult, search};
 
-/// P = L = 2 ticks, three messages under way, nobody crashes. Scopes with more in them have two messages under way, so that they finish in a test
-/// run; `LVSMESH_LEASE_MESSAGES=3` gives them three (4 GB and half an hour).
-const SMALL: Scope = Scope {
-    promise: 2,
-    lease: 2,
-    other: None,
-    messages: 3,
-    terms: 2,
-    crashes: 0,
-    guarded: false,
-    guards_spare_the_agent: false,
-    claims: false,
+/// P = L = 2 ticks, three messages in flight, no crashes. Larger scopes allow only two messages, so that they finish in
+/// a test run. `LVSMESH_LEASE_MESSAGES=3` gives them three, which takes 4 GB and half an hour.
+const BASE_SCOPE: Scope = Scope {
+    promise_ticks: 2,
+    lease_ticks: 2,
+    alternate_ticks: None,
+    max_messages: 3,
+    max_term: 2,
+    max_crashes: 0,
+    has_guard: false,
+    agent_survives_guard: false,
+    claims_vips: false,
     lagging_views: false,
     transfers_bypass_the_gate: false,
-    faults: NO_FAULT,
+    faults: NO_FAULTS,
 };
 
-const NO_FAULT: Faults = Faults {
+const NO_FAULTS: Faults = Faults {
     lease_outlives_promise: false,
     lease_from_arrival: false,
     silence_ignored: false,
@@ -52,141 +53,170 @@ const NO_FAULT: Faults = Faults {
     outvoted_unnoticed: false,
 };
 
-/// Leaders that ask now for two ticks and now for one.
-const ADAPTIVE: Scope = Scope { other: Some(1), messages: 2, ..SMALL };
+/// Leaders switch freely between promises of two ticks and one tick.
+const ADAPTIVE_SCOPE: Scope = Scope { alternate_ticks: Some(1), max_messages: 2, ..BASE_SCOPE };
 
-/// Holders whose leases run out, and who ask on for as long as they like; and machines that learn as late as they like that their Raft won or lost.
-const LAPSING: Scope = Scope { claims: true, lagging_views: true, messages: 2, ..SMALL };
+/// Holders retry an expired lease without a time limit, and election results arrive arbitrarily late.
+const LAPSING_SCOPE: Scope =
+    Scope { claims_vips: true, lagging_views: true, max_messages: 2, ..BASE_SCOPE };
 
-/// Messages under way where the scope has more in it.
-fn wider() -> usize {
+/// Returns the number of messages in flight for the larger scopes.
+fn max_messages_from_env() -> usize {
     std::env::var("LVSMESH_LEASE_MESSAGES").map_or(2, |count| count.parse().expect("a number"))
 }
 
 #[track_caller]
-fn is_safe(name: &str, scope: Scope) -> Found {
-    let found = search(scope);
-    println!("{name}: {}", found.summary());
-    if let Some(trace) = &found.violation {
-        // The marker of `tests/support/split_brain.rs`.
+fn assert_no_double_lease(name: &str, scope: Scope) -> SearchResult {
+    let result = search(scope);
+    println!("{name}: {}", result.summary());
+    if let Some(trace) = &result.violation {
+        // `tests/support/split_brain.rs` uses the same marker.
         panic!("SPLIT-BRAIN: two leases at once:\n  {}", trace.join("\n  "));
     }
-    // The search must not be empty talk: leases are won, and two leaders at once do occur, which is why leading alone allows nothing.
-    assert!(found.with_one_holder > found.states / 100, "leases are hardly ever won");
-    assert_eq!(found.leaders_at_once, 2, "two leaders at once must occur");
-    assert!(found.tenures > 1, "some node holds twice");
-    found
+    // Guard against a vacuous search: leases are won, and two leaders do coexist, so leadership alone is not enough.
+    assert!(result.states_with_one_holder > result.state_count / 100, "leases are hardly ever won");
+    assert_eq!(result.max_concurrent_leaders, 2, "two leaders at once must occur");
+    assert!(result.tenure_count > 1, "some node holds twice");
+    result
 }
 
 #[track_caller]
-fn is_caught(name: &str, scope: Scope) {
-    let found = search(scope);
-    println!("{name}: {}", found.summary());
-    assert!(found.violation.is_some(), "{name}: the search did not notice");
+fn assert_finds_double_lease(name: &str, scope: Scope) {
+    let result = search(scope);
+    println!("{name}: {}", result.summary());
+    assert!(result.violation.is_some(), "{name}: the search did not notice");
 }
 
 #[test]
 fn two_nodes_never_have_a_lease_at_once() {
-    is_safe("P=2 L=2", SMALL);
+    assert_no_double_lease("P=2 L=2", BASE_SCOPE);
 }
 
 #[test]
-fn nor_do_they_when_one_node_crashes_and_restarts() {
-    is_safe("P=2 L=2, one crash", Scope { crashes: 1, messages: wider(), ..SMALL });
-}
-
-#[test]
-fn nor_when_a_guard_relinquishes_for_one_that_died() {
-    let scope = Scope { crashes: 1, guarded: true, messages: wider(), ..SMALL };
-    is_safe("P=2 L=2, one death with a guard", scope);
-}
-
-#[test]
-fn a_guard_that_relinquishes_for_an_agent_that_goes_on_is_caught() {
-    let guards_spare_the_agent = true;
-    let scope =
-        Scope { crashes: 1, guarded: true, messages: wider(), guards_spare_the_agent, ..SMALL };
-    is_caught("relinquished for the living", scope);
-}
-
-#[test]
-fn nor_when_holders_ask_on_after_their_leases_and_hear_late_what_raft_decided() {
-    let found = is_safe("P=2 L=2, lapses and lagging views", LAPSING);
-    assert!(found.lapsed > found.states / 100, "leases hardly ever lapse");
-}
-
-#[test]
-fn a_holder_that_goes_on_after_it_has_voted_for_another_is_caught() {
-    let faults = Faults { outvoted_unnoticed: true, ..NO_FAULT };
-    is_caught("outvoted by itself", Scope { faults, ..LAPSING });
-}
-
-#[test]
-fn a_lease_longer_than_the_promise_is_caught() {
-    let faults = Faults { lease_outlives_promise: true, ..NO_FAULT };
-    is_caught("lease longer than the promise", Scope { faults, ..SMALL });
-}
-
-#[test]
-fn a_lease_counted_from_the_arrival_of_the_promise_is_caught() {
-    let faults = Faults { lease_from_arrival: true, ..NO_FAULT };
-    is_caught("lease counted from arrival", Scope { faults, ..SMALL });
-}
-
-#[test]
-fn a_restarted_voter_that_votes_at_once_is_caught() {
-    let faults = Faults { silence_ignored: true, ..NO_FAULT };
-    is_caught(
-        "no silence after a restart",
-        Scope { faults, crashes: 1, messages: wider(), ..SMALL },
+fn leases_never_overlap_with_a_crash_and_restart() {
+    assert_no_double_lease(
+        "P=2 L=2, one crash",
+        Scope { max_crashes: 1, max_messages: max_messages_from_env(), ..BASE_SCOPE },
     );
 }
 
 #[test]
-fn a_forced_transfer_that_bypasses_the_gate_is_caught() {
-    let scope = Scope { transfers_bypass_the_gate: true, ..SMALL };
-    is_caught("forced transfer bypasses the gate", scope);
+fn leases_never_overlap_when_a_guard_relinquishes_for_a_dead_agent() {
+    let scope = Scope {
+        max_crashes: 1,
+        has_guard: true,
+        max_messages: max_messages_from_env(),
+        ..BASE_SCOPE
+    };
+    assert_no_double_lease("P=2 L=2, one death with a guard", scope);
 }
 
 #[test]
-fn a_relinquishment_by_a_node_that_holds_on_is_caught() {
-    let faults = Faults { kept_after_relinquishing: true, ..NO_FAULT };
-    is_caught("relinquished and kept", Scope { faults, ..SMALL });
+fn search_catches_a_guard_that_relinquishes_for_a_live_agent() {
+    let agent_survives_guard = true;
+    let scope = Scope {
+        max_crashes: 1,
+        has_guard: true,
+        max_messages: max_messages_from_env(),
+        agent_survives_guard,
+        ..BASE_SCOPE
+    };
+    assert_finds_double_lease("relinquished for the living", scope);
 }
 
 #[test]
-fn a_campaign_under_ones_own_promise_is_caught() {
-    let faults = Faults { campaign_under_promise: true, ..NO_FAULT };
-    is_caught("campaign under a promise", Scope { faults, ..SMALL });
+fn leases_never_overlap_with_renewal_after_expiry_and_stale_raft_views() {
+    let result = assert_no_double_lease("P=2 L=2, lapses and lagging views", LAPSING_SCOPE);
+    assert!(
+        result.states_with_lapsed_holder > result.state_count / 100,
+        "leases hardly ever lapse"
+    );
 }
 
 #[test]
-fn a_relinquishment_that_voids_a_later_promise_of_the_same_term_is_caught() {
-    let faults = Faults { relinquish_unfenced: true, term_reused: true, ..NO_FAULT };
-    is_caught("relinquishment without a fence, term reused", Scope { faults, ..SMALL });
+fn search_catches_renewal_after_a_vote_for_another_node() {
+    let faults = Faults { outvoted_unnoticed: true, ..NO_FAULTS };
+    assert_finds_double_lease("outvoted by itself", Scope { faults, ..LAPSING_SCOPE });
 }
 
 #[test]
-fn an_open_gate_is_caught() {
-    let faults = Faults { gate_open: true, ..NO_FAULT };
-    is_caught("open gate", Scope { faults, ..SMALL });
+fn search_catches_a_lease_longer_than_the_promise() {
+    let faults = Faults { lease_outlives_promise: true, ..NO_FAULTS };
+    assert_finds_double_lease("lease longer than the promise", Scope { faults, ..BASE_SCOPE });
 }
 
 #[test]
-fn nor_when_leaders_ask_for_longer_and_for_shorter_promises_as_they_like() {
-    is_safe("P=L=2 or 1", ADAPTIVE);
+fn search_catches_a_lease_counted_from_ack_arrival() {
+    let faults = Faults { lease_from_arrival: true, ..NO_FAULTS };
+    assert_finds_double_lease("lease counted from arrival", Scope { faults, ..BASE_SCOPE });
 }
 
 #[test]
-fn an_acknowledgement_that_is_worth_what_is_asked_for_by_now_is_caught() {
-    let faults = Faults { worth_of_present_span: true, ..NO_FAULT };
-    // One acknowledgement under way while the next HOLDs are.
-    let scope = Scope { promise: 1, lease: 1, other: Some(2), messages: 3, ..ADAPTIVE };
-    is_caught("worth of the present span", Scope { faults, ..scope });
+fn search_catches_a_vote_immediately_after_restart() {
+    let faults = Faults { silence_ignored: true, ..NO_FAULTS };
+    assert_finds_double_lease(
+        "no silence after a restart",
+        Scope { faults, max_crashes: 1, max_messages: max_messages_from_env(), ..BASE_SCOPE },
+    );
 }
 
 #[test]
-fn old_promises_that_are_relied_on_although_shorter_ones_are_asked_for_are_caught() {
-    let faults = Faults { shorter_uncapped: true, ..NO_FAULT };
-    is_caught("shorter, uncapped", Scope { faults, promise: 3, lease: 3, ..ADAPTIVE });
+fn search_catches_a_leadership_transfer_that_bypasses_the_vote_gate() {
+    let scope = Scope { transfers_bypass_the_gate: true, ..BASE_SCOPE };
+    assert_finds_double_lease("forced transfer bypasses the gate", scope);
+}
+
+#[test]
+fn search_catches_a_holder_that_relinquishes_but_keeps_holding() {
+    let faults = Faults { kept_after_relinquishing: true, ..NO_FAULTS };
+    assert_finds_double_lease("relinquished and kept", Scope { faults, ..BASE_SCOPE });
+}
+
+#[test]
+fn search_catches_a_campaign_during_a_promise() {
+    let faults = Faults { campaign_under_promise: true, ..NO_FAULTS };
+    assert_finds_double_lease("campaign under a promise", Scope { faults, ..BASE_SCOPE });
+}
+
+#[test]
+fn search_catches_a_relinquish_that_cancels_a_later_promise_of_its_term() {
+    let faults = Faults { relinquish_unfenced: true, term_reused: true, ..NO_FAULTS };
+    assert_finds_double_lease(
+        "relinquishment without a fence, term reused",
+        Scope { faults, ..BASE_SCOPE },
+    );
+}
+
+#[test]
+fn search_catches_a_disabled_vote_gate() {
+    let faults = Faults { gate_open: true, ..NO_FAULTS };
+    assert_finds_double_lease("open gate", Scope { faults, ..BASE_SCOPE });
+}
+
+#[test]
+fn leases_never_overlap_when_the_promise_duration_changes() {
+    assert_no_double_lease("P=L=2 or 1", ADAPTIVE_SCOPE);
+}
+
+#[test]
+fn search_catches_an_old_ack_counted_with_the_new_lease_duration() {
+    let faults = Faults { worth_of_present_span: true, ..NO_FAULTS };
+    // Three messages, so that an ACK can be in flight together with the next two HOLDs.
+    let scope = Scope {
+        promise_ticks: 1,
+        lease_ticks: 1,
+        alternate_ticks: Some(2),
+        max_messages: 3,
+        ..ADAPTIVE_SCOPE
+    };
+    assert_finds_double_lease("worth of the present span", Scope { faults, ..scope });
+}
+
+#[test]
+fn search_catches_uncapped_old_promises_after_a_shorter_request() {
+    let faults = Faults { shorter_uncapped: true, ..NO_FAULTS };
+    assert_finds_double_lease(
+        "shorter, uncapped",
+        Scope { faults, promise_ticks: 3, lease_ticks: 3, ..ADAPTIVE_SCOPE },
+    );
 }

@@ -1,7 +1,7 @@
-//! Three nodes, a network and a reckless Raft.
+//! The model: three nodes, a lossy network and a permissive Raft.
 //!
-//! A state is small because the machines in it are numbered: distinct machines are few, whole states are many. All moments are kept relative
-//! to one base, so that states which differ only in when they happen are the same state.
+//! A state is small because its lease state machines are interned: there are few distinct machines but many global
+//! states. All times are relative to one base, so states that differ only in absolute time are equal.
 
 mod machines;
 mod state;
@@ -11,152 +11,173 @@ use std::collections::HashMap;
 use lvsmesh_core::lease::{Faults, Lease};
 use lvsmesh_core::time::Mono;
 
-use self::machines::{Cause, Facts, Outcome, id};
-pub(crate) use self::state::{Action, Packed, State};
-use self::state::{Kind, Packet, Raft};
-use crate::search::Quick;
+use self::machines::{MachineSummary, NodeInput, Outcome, node_id};
+pub(crate) use self::state::{Action, PackedState, State};
+use self::state::{Packet, PacketKind, RaftState};
+use crate::search::FastBuildHasher;
 
-/// How much is searched.
+/// The bounds and options of one search.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Scope {
-    /// P in ticks.
-    pub promise: u64,
-    /// L in ticks.
-    pub lease: u64,
-    /// P and L in ticks of another span, which a leader may ask for instead at any moment, and back.
-    pub other: Option<u64>,
-    /// Messages under way at once, at most; more are lost.
-    pub messages: usize,
-    /// Highest term.
-    pub terms: u8,
-    /// Crashes in all.
-    pub crashes: u8,
-    /// Whether a crash may be one after which a guard relinquishes.
-    pub guarded: bool,
-    /// Whether that guard does so although the agent goes on.
-    pub guards_spare_the_agent: bool,
-    /// Whether a lease is claimed under as soon as it is won. A holder may let it run out, and ask on, for as long as it likes.
-    pub claims: bool,
-    /// Whether a machine may learn arbitrarily late that its Raft won or lost.
+    pub promise_ticks: u64,
+    pub lease_ticks: u64,
+    /// An alternative value of both P and L. A leader may switch to it and back at any time.
+    pub alternate_ticks: Option<u64>,
+    pub max_messages: usize,
+    pub max_term: u8,
+    pub max_crashes: u8,
+    /// Whether a guard may send RELINQUISH after a crash.
+    pub has_guard: bool,
+    /// Injected fault: the guard sends RELINQUISH although the agent's lease stays in use.
+    pub agent_survives_guard: bool,
+    /// Whether a leader claims as soon as it wins a lease. It may then retry an expired lease without a time limit.
+    pub claims_vips: bool,
+    /// Whether a lease state machine may learn of Raft's election results arbitrarily late.
     pub lagging_views: bool,
-    /// Whether leaders order others to campaign, and nobody asks the gate about it.
+    /// Injected fault: leadership transfers bypass the vote gate.
     pub transfers_bypass_the_gate: bool,
-    /// Rules left out.
     pub faults: Faults,
 }
 
-/// "Now" in every stored state.
-const BASE: u64 = 100;
+/// The current time in every stored state.
+const BASE_TIME: u64 = 100;
 const DIRECTORS: usize = 2;
 pub(crate) const NODES: usize = 3;
-const SLOTS: usize = 4;
+const PACKET_SLOTS: usize = 4;
 
-/// The numbered machines, and what is known of them.
+/// The interned lease state machines, and their memoized transitions.
 pub(crate) struct Model {
     scope: Scope,
     machines: Vec<Lease>,
-    numbers: HashMap<Lease, u16, Quick>,
-    facts: Vec<Facts>,
-    tenures: usize,
-    known: HashMap<u64, Outcome, Quick>,
+    machine_indexes: HashMap<Lease, u16, FastBuildHasher>,
+    summaries: Vec<MachineSummary>,
+    /// One bit for each (term, node) pair in which a lease was won.
+    tenure_bits: usize,
+    outcome_cache: HashMap<u64, Outcome, FastBuildHasher>,
 }
 
 impl Model {
     pub(crate) fn new(scope: Scope) -> Self {
-        assert!(scope.messages <= SLOTS, "a state has room for {SLOTS} packets");
+        assert!(scope.max_messages <= PACKET_SLOTS, "a state has room for {PACKET_SLOTS} packets");
         Self {
             scope,
             machines: Vec::new(),
-            numbers: HashMap::default(),
-            facts: Vec::new(),
-            tenures: 0,
-            known: HashMap::default(),
+            machine_indexes: HashMap::default(),
+            summaries: Vec::new(),
+            tenure_bits: 0,
+            outcome_cache: HashMap::default(),
         }
     }
 
-    pub(crate) fn initial(&mut self) -> State {
+    pub(crate) fn initial_state(&mut self) -> State {
         let mut machines = [0; NODES];
-        for (node, number) in machines.iter_mut().enumerate() {
-            let lease = self.started(node, 0, Mono(0));
-            *number = self.number(lease);
+        for (node, machine) in machines.iter_mut().enumerate() {
+            let lease = self.start_machine(node, 0, Mono(0));
+            *machine = self.intern(lease);
         }
         State {
             machines,
-            rafts: [Raft::default(); NODES],
-            ghosts: [0; NODES],
+            rafts: [RaftState::default(); NODES],
+            crashed_lease_ticks: [0; NODES],
             crashes: 0,
-            packets: [Packet::NONE; SLOTS],
+            packets: [Packet::NONE; PACKET_SLOTS],
         }
     }
 
-    /// How many nodes have a lease, and how many lead.
-    pub(crate) fn holders_and_leaders(&self, state: &State) -> (usize, usize) {
-        let holds = |node: usize| {
-            state.ghosts[node] > 0 || self.facts[usize::from(state.machines[node])].remaining > 0
+    /// Returns the number of nodes with a lease, and the number of Raft leaders.
+    pub(crate) fn count_holders_and_leaders(&self, state: &State) -> (usize, usize) {
+        let has_lease = |node: usize| {
+            state.crashed_lease_ticks[node] > 0
+                || self.summaries[usize::from(state.machines[node])].lease_ticks_left > 0
         };
-        let leaders = state.rafts.iter().filter(|raft| raft.leads).count();
-        ((0..NODES).filter(|node| holds(*node)).count(), leaders)
+        let leaders = state.rafts.iter().filter(|raft| raft.is_leader).count();
+        ((0..NODES).filter(|node| has_lease(*node)).count(), leaders)
     }
 
-    /// Whether a node holds under a lease that has run out.
-    pub(crate) fn lapsed(&self, state: &State) -> bool {
-        state.machines.iter().any(|machine| self.facts[usize::from(*machine)].lapsed)
+    /// Whether any node has claimed the VIPs and its lease has expired.
+    pub(crate) fn has_lapsed_holder(&self, state: &State) -> bool {
+        state.machines.iter().any(|machine| self.summaries[usize::from(*machine)].lapsed)
     }
 
-    /// Machines and leases won, for the summary.
-    pub(crate) fn machines(&self) -> usize {
+    pub(crate) fn machine_count(&self) -> usize {
         self.machines.len()
     }
 
-    /// Distinct (node, term) in which a lease was won.
-    pub(crate) fn tenures(&self) -> usize {
-        self.tenures.count_ones() as usize
+    /// Returns the number of distinct (node, term) pairs in which a lease was won.
+    pub(crate) fn tenure_count(&self) -> usize {
+        self.tenure_bits.count_ones() as usize
     }
 
-    /// Calls back with every state that is one action away.
-    pub(crate) fn successors(&mut self, state: &State, mut found: impl FnMut(Action, State)) {
-        found(Action::Tick, self.tick(state));
+    /// Calls `visit` with every state that one action can reach from `state`.
+    pub(crate) fn for_each_successor(
+        &mut self,
+        state: &State,
+        mut visit: impl FnMut(Action, State),
+    ) {
+        visit(Action::Tick, self.tick(state));
         for node in 0..NODES {
-            let number = u8::try_from(node).unwrap();
-            let mut to = |action: Action, next: Option<State>| {
+            let index = u8::try_from(node).unwrap();
+            let mut visit_if_enabled = |action: Action, next: Option<State>| {
                 if let Some(next) = next {
-                    found(action, next);
+                    visit(action, next);
                 }
             };
-            to(Action::Timer(number), self.input(state, node, Cause::Timer));
-            let asks = self.facts[usize::from(state.machines[node])].asks_in.is_some();
-            for other in
-                self.scope.other.filter(|_| asks).map(|_| [false, true]).into_iter().flatten()
+            visit_if_enabled(
+                Action::Timer(index),
+                self.state_after_input(state, node, NodeInput::Timer),
+            );
+            let has_tenure =
+                self.summaries[usize::from(state.machines[node])].tenure_term.is_some();
+            for use_alternate in self
+                .scope
+                .alternate_ticks
+                .filter(|_| has_tenure)
+                .map(|_| [false, true])
+                .into_iter()
+                .flatten()
             {
-                to(Action::Ask(number, other), self.input(state, node, Cause::Ask { other }));
+                visit_if_enabled(
+                    Action::Ask(index, use_alternate),
+                    self.state_after_input(
+                        state,
+                        node,
+                        NodeInput::SwitchDurations { use_alternate },
+                    ),
+                );
             }
-            to(Action::Campaign(number), self.campaign(state, node, false));
-            to(Action::Abdicate(number), self.input(state, node, Cause::Abdicate));
-            to(Action::HandOver(number), self.input(state, node, Cause::HandOver));
-            to(Action::StepDown(number), self.step_down(state, node));
-            to(Action::Crash(number), self.crash(state, node));
-            to(Action::Guarded(number), self.guarded(state, node));
-            to(Action::Tell(number), self.tell(state, node));
-            to(Action::Transfer(number), self.transfer(state, node));
+            visit_if_enabled(Action::Campaign(index), self.campaign(state, node, false));
+            visit_if_enabled(
+                Action::Abdicate(index),
+                self.state_after_input(state, node, NodeInput::Abdicate),
+            );
+            visit_if_enabled(
+                Action::HandOver(index),
+                self.state_after_input(state, node, NodeInput::HandOver),
+            );
+            visit_if_enabled(Action::StepDown(index), self.step_down(state, node));
+            visit_if_enabled(Action::Crash(index), self.crash(state, node));
+            visit_if_enabled(Action::Guarded(index), self.crash_with_guard(state, node));
+            visit_if_enabled(Action::Tell(index), self.deliver_raft_view(state, node));
+            visit_if_enabled(Action::Transfer(index), self.transfer_leadership(state, node));
         }
-        for slot in 0..SLOTS {
+        for slot in 0..PACKET_SLOTS {
             if state.packets[slot] == Packet::NONE {
                 break;
             }
-            let number = u8::try_from(slot).unwrap();
+            let index = u8::try_from(slot).unwrap();
             let mut lost = *state;
             lost.packets[slot] = Packet::NONE;
             lost.packets.sort_unstable();
             if let Some(next) = self.deliver(&lost, state.packets[slot]) {
-                found(Action::Deliver(number), next);
+                visit(Action::Deliver(index), next);
             }
-            self.compact(&mut lost);
-            found(Action::Lose(number), lost);
+            self.compact_sequence_numbers(&mut lost);
+            visit(Action::Lose(index), lost);
         }
     }
 
-    /// Says in words what an action did to a state.
-    pub(crate) fn describe(&self, state: &State, action: Action) -> String {
+    /// Formats an action for a counterexample trace.
+    pub(crate) fn describe_action(&self, state: &State, action: Action) -> String {
         match action {
             Action::Lose(slot) | Action::Deliver(slot) => {
                 format!("{action:?}: {:?}", state.packets[usize::from(slot)])
@@ -179,243 +200,254 @@ impl Model {
     fn tick(&mut self, state: &State) -> State {
         let mut next = *state;
         for node in 0..NODES {
-            next.machines[node] = self.outcome(node, state.machines[node], Cause::Tick).machine;
-            next.ghosts[node] = state.ghosts[node].saturating_sub(1);
+            next.machines[node] =
+                self.outcome(node, state.machines[node], NodeInput::Tick).next_machine;
+            next.crashed_lease_ticks[node] = state.crashed_lease_ticks[node].saturating_sub(1);
         }
-        let oldest = self.oldest();
+        let max_age = self.max_stamp_age();
         for packet in &mut next.packets {
-            if matches!(packet.kind, Kind::Hold | Kind::Ack) {
-                packet.age = (packet.age + 1).min(oldest);
+            if matches!(packet.kind, PacketKind::Hold | PacketKind::Ack) {
+                packet.age = (packet.age + 1).min(max_age);
             }
         }
         next.packets.sort_unstable();
         next
     }
 
-    /// Gives one machine an input. `None` if nothing comes of it.
-    fn input(&mut self, state: &State, node: usize, cause: Cause) -> Option<State> {
+    /// Returns the state after one node processes an input, or `None` if the input is blocked or changes nothing.
+    fn state_after_input(&mut self, state: &State, node: usize, input: NodeInput) -> Option<State> {
         let mut next = *state;
-        self.feed(&mut next, node, cause)?;
-        self.compact(&mut next);
+        self.step_node(&mut next, node, input)?;
+        self.compact_sequence_numbers(&mut next);
         Some(next).filter(|next| next != state)
     }
 
-    /// A node stands for election, unless its own gate says no. The gate would hold the step back and let it go later: that is the same as
-    /// standing later.
+    /// Starts a campaign, unless the node's own vote gate defers it, which is equivalent to campaigning later.
     fn campaign(&mut self, state: &State, node: usize, forced: bool) -> Option<State> {
         let raft = state.rafts[node];
-        if raft.leads || raft.term >= self.scope.terms {
+        if raft.is_leader || raft.term >= self.scope.max_term {
             return None;
         }
         let mut next = *state;
         let (me, term) = (u8::try_from(node).unwrap(), raft.term + 1);
         if !forced {
-            self.feed(&mut next, node, Cause::Gate { candidate: me, term })?;
+            self.step_node(&mut next, node, NodeInput::Gate { candidate: me, term })?;
         }
-        next.rafts[node] = Raft { term, voted: me + 1, grants: 1 << node, leads: false };
-        let kind = if forced { Kind::ForcedVoteRequest } else { Kind::VoteRequest };
+        next.rafts[node] =
+            RaftState { term, voted_for: me + 1, grants: 1 << node, is_leader: false };
+        let kind = if forced { PacketKind::ForcedVoteRequest } else { PacketKind::VoteRequest };
         for to in (0..NODES).filter(|to| *to != node) {
             let to = u8::try_from(to).unwrap();
             self.send(&mut next, Packet { kind, to, from: me, term, ..Packet::NONE })?;
         }
-        self.settle(&mut next, node)?;
+        self.sync_raft_view(&mut next, node)?;
         Some(next)
     }
 
     fn step_down(&mut self, state: &State, node: usize) -> Option<State> {
         let mut next = *state;
-        if !std::mem::take(&mut next.rafts[node].leads) {
+        if !std::mem::take(&mut next.rafts[node].is_leader) {
             return None;
         }
-        self.settle(&mut next, node)?;
+        self.sync_raft_view(&mut next, node)?;
         Some(next)
     }
 
     fn crash(&mut self, state: &State, node: usize) -> Option<State> {
-        if state.crashes >= self.scope.crashes {
+        if state.crashes >= self.scope.max_crashes {
             return None;
         }
         let mut next = *state;
         next.crashes += 1;
-        next.ghosts[node] =
-            state.ghosts[node].max(self.facts[usize::from(state.machines[node])].remaining);
-        next.rafts[node].leads = false;
+        next.crashed_lease_ticks[node] = state.crashed_lease_ticks[node]
+            .max(self.summaries[usize::from(state.machines[node])].lease_ticks_left);
+        next.rafts[node].is_leader = false;
         next.rafts[node].grants = 0;
-        let cause = Cause::Restart { term: state.rafts[node].term };
-        next.machines[node] = self.outcome(node, state.machines[node], cause).machine;
-        self.compact(&mut next);
+        let cause = NodeInput::Restart { term: state.rafts[node].term };
+        next.machines[node] = self.outcome(node, state.machines[node], cause).next_machine;
+        self.compact_sequence_numbers(&mut next);
         Some(next)
     }
 
-    /// A node's agent dies and its guard, which ends it first if it only stands still, takes away what it answered with, and then relinquishes for
-    /// it: what it says may arrive at any later moment, long after the node's next agent has begun.
-    fn guarded(&mut self, state: &State, node: usize) -> Option<State> {
-        if !self.scope.guarded {
+    /// Crashes a node's agent and lets its guard act. The guard kills a hung agent, removes the VIPs and then sends
+    /// RELINQUISH, which may arrive at any later time, even long after the agent has restarted.
+    fn crash_with_guard(&mut self, state: &State, node: usize) -> Option<State> {
+        if !self.scope.has_guard {
             return None;
         }
-        let facts = self.facts[usize::from(state.machines[node])];
+        let summary = self.summaries[usize::from(state.machines[node])];
         let mut next = self.crash(state, node)?;
-        if !self.scope.guards_spare_the_agent {
-            next.ghosts[node] = 0;
+        if !self.scope.agent_survives_guard {
+            next.crashed_lease_ticks[node] = 0;
         }
-        if let Some(term) = facts.asks_in {
-            let (kind, from) = (Kind::Relinquish, u8::try_from(node).unwrap());
-            let seq = u8::try_from(facts.seq).unwrap();
+        if let Some(term) = summary.tenure_term {
+            let (kind, from) = (PacketKind::Relinquish, u8::try_from(node).unwrap());
+            let seq = u8::try_from(summary.last_hold_seq).unwrap();
             for to in (0..NODES).filter(|to| *to != node) {
                 let to = u8::try_from(to).unwrap();
-                // Where there is no room for both, one is lost.
+                // A packet for which there is no free slot is lost.
                 let _lost =
                     self.send(&mut next, Packet { kind, from, to, term, seq, ..Packet::NONE });
             }
         }
-        self.compact(&mut next);
+        self.compact_sequence_numbers(&mut next);
         Some(next)
     }
 
-    fn tell(&mut self, state: &State, node: usize) -> Option<State> {
+    fn deliver_raft_view(&mut self, state: &State, node: usize) -> Option<State> {
         if !self.scope.lagging_views {
             return None;
         }
-        let Raft { term, leads, .. } = state.rafts[node];
-        self.input(state, node, Cause::View { term, leads })
+        let RaftState { term, is_leader, .. } = state.rafts[node];
+        self.state_after_input(state, node, NodeInput::RaftView { term, leads: is_leader })
     }
 
-    fn transfer(&mut self, state: &State, node: usize) -> Option<State> {
-        if !self.scope.transfers_bypass_the_gate || !state.rafts[node].leads {
+    fn transfer_leadership(&mut self, state: &State, node: usize) -> Option<State> {
+        if !self.scope.transfers_bypass_the_gate || !state.rafts[node].is_leader {
             return None;
         }
         let mut next = *state;
         let from = u8::try_from(node).unwrap();
         let to = if node == 0 { 1 } else { 0 };
         let term = state.rafts[node].term;
-        self.send(&mut next, Packet { kind: Kind::CampaignNow, from, to, term, ..Packet::NONE })?;
+        self.send(
+            &mut next,
+            Packet { kind: PacketKind::CampaignNow, from, to, term, ..Packet::NONE },
+        )?;
         Some(next).filter(|next| next != state)
     }
 
-    /// Delivers a packet that is no longer among those under way. `None` if its addressee takes no notice, or if its gate holds it back:
-    /// the gate's letting it go later is the same as its arriving later.
+    /// Delivers a packet that was already removed from the network. Returns `None` if the recipient ignores it or its
+    /// vote gate defers it. A deferred packet is equivalent to one that arrives later.
     fn deliver(&mut self, state: &State, packet: Packet) -> Option<State> {
         let mut next = *state;
         let (from, node) = (usize::from(packet.from), usize::from(packet.to));
         let raft = &mut next.rafts[node];
         match packet.kind {
-            Kind::Hold | Kind::Ack | Kind::Relinquish => {
-                self.feed(&mut next, node, Cause::Packet(packet))?;
+            PacketKind::Hold | PacketKind::Ack | PacketKind::Relinquish => {
+                self.step_node(&mut next, node, NodeInput::Packet(packet))?;
             }
-            Kind::VoteRequest | Kind::ForcedVoteRequest => {
-                let unspent = raft.voted == 0 || raft.voted == packet.from + 1;
-                let fresh =
-                    packet.term > raft.term || (packet.term == raft.term && !raft.leads && unspent);
-                if !fresh {
+            PacketKind::VoteRequest | PacketKind::ForcedVoteRequest => {
+                let can_vote = raft.voted_for == 0 || raft.voted_for == packet.from + 1;
+                let grants_vote = packet.term > raft.term
+                    || (packet.term == raft.term && !raft.is_leader && can_vote);
+                if !grants_vote {
                     return None;
                 }
-                let gate = Cause::Gate { candidate: packet.from, term: packet.term };
-                if packet.kind == Kind::VoteRequest {
-                    self.feed(&mut next, node, gate)?;
+                let gate = NodeInput::Gate { candidate: packet.from, term: packet.term };
+                if packet.kind == PacketKind::VoteRequest {
+                    self.step_node(&mut next, node, gate)?;
                 }
-                let (term, voted) = (packet.term, packet.from + 1);
-                next.rafts[node] = Raft { term, voted, ..Raft::default() };
+                let (term, voted_for) = (packet.term, packet.from + 1);
+                next.rafts[node] = RaftState { term, voted_for, ..RaftState::default() };
                 let (from, to) = (packet.to, packet.from);
-                self.send(&mut next, Packet { kind: Kind::Grant, from, to, term, ..Packet::NONE })?;
+                self.send(
+                    &mut next,
+                    Packet { kind: PacketKind::Grant, from, to, term, ..Packet::NONE },
+                )?;
             }
-            Kind::Grant => {
-                if raft.term != packet.term || raft.leads || usize::from(raft.voted) != node + 1 {
+            PacketKind::Grant => {
+                if raft.term != packet.term
+                    || raft.is_leader
+                    || usize::from(raft.voted_for) != node + 1
+                {
                     return None;
                 }
                 raft.grants |= 1 << from;
-                raft.leads = raft.grants.count_ones() >= 2;
+                raft.is_leader = raft.grants.count_ones() >= 2;
             }
-            Kind::CampaignNow => {
+            PacketKind::CampaignNow => {
                 if raft.term != packet.term {
                     return None;
                 }
                 next = self.campaign(&next, node, true)?;
             }
-            Kind::None => return None,
+            PacketKind::None => return None,
         }
-        self.settle(&mut next, node)?;
+        self.sync_raft_view(&mut next, node)?;
         Some(next)
     }
 
-    /// Gives a machine an input and puts what it sends under way. `None` if there is no room for that, or if the input is a vote and the gate
-    /// holds it back.
-    fn feed(&mut self, state: &mut State, node: usize, cause: Cause) -> Option<()> {
-        let outcome = self.outcome(node, state.machines[node], cause);
-        if matches!(cause, Cause::Gate { .. }) && !outcome.passed {
+    /// Steps one node's lease state machine and enqueues the packets that it sends. Returns `None` if the network is
+    /// full, or if the vote gate defers the input.
+    fn step_node(&mut self, state: &mut State, node: usize, input: NodeInput) -> Option<()> {
+        let outcome = self.outcome(node, state.machines[node], input);
+        if matches!(input, NodeInput::Gate { .. }) && !outcome.gate_passed {
             return None;
         }
-        state.machines[node] = outcome.machine;
+        state.machines[node] = outcome.next_machine;
         for packet in outcome.sent.into_iter().take_while(|packet| *packet != Packet::NONE) {
             self.send(state, packet)?;
         }
         let raft = &mut state.rafts[node];
-        if outcome.steps_down == Some(raft.term) && raft.leads {
-            raft.leads = false;
+        if outcome.step_down_term == Some(raft.term) && raft.is_leader {
+            raft.is_leader = false;
             if !self.scope.lagging_views {
                 let term = raft.term;
-                self.feed(state, node, Cause::View { term, leads: false })?;
+                self.step_node(state, node, NodeInput::RaftView { term, leads: false })?;
             }
         }
         Some(())
     }
 
-    /// After a change of Raft: the machine is told, unless it is to learn it late.
-    fn settle(&mut self, state: &mut State, node: usize) -> Option<()> {
+    /// Passes a changed Raft state to the lease state machine, unless views lag, and compacts the state.
+    fn sync_raft_view(&mut self, state: &mut State, node: usize) -> Option<()> {
         if !self.scope.lagging_views {
-            let Raft { term, leads, .. } = state.rafts[node];
-            self.feed(state, node, Cause::View { term, leads })?;
+            let RaftState { term, is_leader, .. } = state.rafts[node];
+            self.step_node(state, node, NodeInput::RaftView { term, leads: is_leader })?;
         }
-        self.compact(state);
+        self.compact_sequence_numbers(state);
         Some(())
     }
 
-    /// Puts a packet under way. `None` if there are too many: such an action waits until others have been delivered or lost.
+    /// Puts a packet in flight. Returns `None` if the network is full, which disables the action for now.
     fn send(&self, state: &mut State, packet: Packet) -> Option<()> {
-        let used = state.packets.iter().position(|slot| *slot == Packet::NONE).unwrap_or(SLOTS);
+        let used =
+            state.packets.iter().position(|slot| *slot == Packet::NONE).unwrap_or(PACKET_SLOTS);
         if !state.packets[..used].contains(&packet) {
-            *state.packets[..self.scope.messages].get_mut(used)? = packet;
+            *state.packets[..self.scope.max_messages].get_mut(used)? = packet;
             state.packets.sort_unstable();
         }
         Some(())
     }
 
-    /// Replaces every sender's sequences by their ranks among those that still occur: nothing but their order is ever looked at.
-    fn compact(&mut self, state: &mut State) {
+    /// Replaces each sender's sequence numbers by their ranks among those in use, because only their order matters.
+    fn compact_sequence_numbers(&mut self, state: &mut State) {
         for sender in 0..NODES {
-            let mut seen = 0u64;
+            let mut used_seqs = 0u64;
             for (node, machine) in state.machines.into_iter().enumerate() {
-                let facts = &self.facts[usize::from(machine)];
+                let summary = &self.summaries[usize::from(machine)];
                 if node == sender {
-                    seen |= 1 << facts.seq;
+                    used_seqs |= 1 << summary.last_hold_seq;
                 }
-                if let Some((to, seq)) = facts.promised
+                if let Some((to, seq)) = summary.promised
                     && to == sender
                 {
-                    seen |= 1 << seq;
+                    used_seqs |= 1 << seq;
                 }
             }
             for packet in &state.packets {
                 if usize::from(packet.from) == sender && packet.has_seq() {
-                    seen |= 1 << packet.seq;
+                    used_seqs |= 1 << packet.seq;
                 }
             }
-            let rank = |seq: u64| u64::from((seen & ((1 << seq) - 1)).count_ones());
-            if seen & (seen + 1) == 0 {
+            let rank = |seq: u64| u64::from((used_seqs & ((1 << seq) - 1)).count_ones());
+            if used_seqs & (used_seqs + 1) == 0 {
                 continue;
             }
             for number in &mut state.machines {
                 let mut lease = self.machines[usize::from(*number)].clone();
                 lease.normalize(
-                    Mono(BASE),
+                    Mono(BASE_TIME),
                     |_| {},
                     |_| {},
-                    |of, seq| {
-                        if of == id(sender) {
+                    |issuer, seq| {
+                        if issuer == node_id(sender) {
                             *seq = rank(*seq);
                         }
                     },
                 );
-                *number = self.number(lease);
+                *number = self.intern(lease);
             }
             for packet in &mut state.packets {
                 if usize::from(packet.from) == sender && packet.has_seq() {

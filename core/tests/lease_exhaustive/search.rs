@@ -1,123 +1,127 @@
-//! Breadth-first search, with the way to each state.
+//! Breadth-first search that records the path to each state.
 
 use std::hash::{BuildHasherDefault, Hasher};
 
-use crate::model::{Action, Model, Packed, Scope, State};
+use crate::model::{Action, Model, PackedState, Scope, State};
 
-/// What a search came to.
 #[derive(Debug)]
-pub(crate) struct Found {
-    pub(crate) states: usize,
-    pub(crate) with_one_holder: usize,
-    pub(crate) leaders_at_once: usize,
-    /// States in which somebody holds under a lease that has run out.
-    pub(crate) lapsed: usize,
-    /// Distinct (node, term) in which a lease was won.
-    pub(crate) tenures: usize,
-    machines: usize,
+pub(crate) struct SearchResult {
+    pub(crate) state_count: usize,
+    pub(crate) states_with_one_holder: usize,
+    pub(crate) max_concurrent_leaders: usize,
+    /// Number of states in which a holder's lease has expired while its VIPs are claimed.
+    pub(crate) states_with_lapsed_holder: usize,
+    /// Number of distinct (node, term) pairs in which a lease was won.
+    pub(crate) tenure_count: usize,
+    machine_count: usize,
     seconds: f64,
-    /// The shortest way to two leases at once.
+    /// The shortest trace to a state with two leases.
     pub(crate) violation: Option<Vec<String>>,
 }
 
-impl Found {
+impl SearchResult {
     pub(crate) fn summary(&self) -> String {
         let verdict = if self.violation.is_some() { "two leases at once" } else { "exhausted" };
         format!(
             "{verdict} after {} states ({} machines); {} with one lease; up to {} leaders; {} tenures; {:.1} s",
-            self.states,
-            self.machines,
-            self.with_one_holder,
-            self.leaders_at_once,
-            self.tenures,
+            self.state_count,
+            self.machine_count,
+            self.states_with_one_holder,
+            self.max_concurrent_leaders,
+            self.tenure_count,
             self.seconds
         )
     }
 }
 
 /// Visits every reachable state, or stops at the first with two leases.
-pub(crate) fn search(scope: Scope) -> Found {
-    let begun = std::time::Instant::now();
+pub(crate) fn search(scope: Scope) -> SearchResult {
+    let started_at = std::time::Instant::now();
     let mut model = Model::new(scope);
-    let mut seen = Seen::default();
-    let mut way: Vec<(u32, Action)> = vec![(0, Action::Begin)];
-    seen.insert(model.initial().packed());
-    let mut found = Found {
-        states: 0,
-        with_one_holder: 0,
-        leaders_at_once: 0,
-        lapsed: 0,
-        tenures: 0,
-        machines: 0,
+    let mut visited = VisitedStates::default();
+    let mut parents: Vec<(u32, Action)> = vec![(0, Action::Begin)];
+    visited.insert(model.initial_state().pack());
+    let mut result = SearchResult {
+        state_count: 0,
+        states_with_one_holder: 0,
+        max_concurrent_leaders: 0,
+        states_with_lapsed_holder: 0,
+        tenure_count: 0,
+        machine_count: 0,
         seconds: 0.0,
         violation: None,
     };
     let mut next = 0;
-    while next < seen.states.len() && found.violation.is_none() {
-        let state = State::unpacked(seen.states[next]);
-        let (holders, leaders) = model.holders_and_leaders(&state);
-        found.with_one_holder += usize::from(holders == 1);
-        found.leaders_at_once = found.leaders_at_once.max(leaders);
-        found.lapsed += usize::from(model.lapsed(&state));
+    while next < visited.states.len() && result.violation.is_none() {
+        let state = State::unpack(visited.states[next]);
+        let (holders, leaders) = model.count_holders_and_leaders(&state);
+        result.states_with_one_holder += usize::from(holders == 1);
+        result.max_concurrent_leaders = result.max_concurrent_leaders.max(leaders);
+        result.states_with_lapsed_holder += usize::from(model.has_lapsed_holder(&state));
         if holders > 1 {
-            found.violation = Some(trace(&model, &seen, &way, next));
+            result.violation = Some(trace_to(&model, &visited, &parents, next));
         }
         let from = u32::try_from(next).unwrap();
-        model.successors(&state, |action, successor| {
-            if seen.insert(successor.packed()) {
-                way.push((from, action));
+        model.for_each_successor(&state, |action, successor| {
+            if visited.insert(successor.pack()) {
+                parents.push((from, action));
             }
         });
         next += 1;
     }
-    found.states = seen.states.len();
-    found.machines = model.machines();
-    found.tenures = model.tenures();
-    found.seconds = begun.elapsed().as_secs_f64();
-    found
+    result.state_count = visited.states.len();
+    result.machine_count = model.machine_count();
+    result.tenure_count = model.tenure_count();
+    result.seconds = started_at.elapsed().as_secs_f64();
+    result
 }
 
-fn trace(model: &Model, seen: &Seen, way: &[(u32, Action)], to: usize) -> Vec<String> {
+fn trace_to(
+    model: &Model,
+    visited: &VisitedStates,
+    parents: &[(u32, Action)],
+    to: usize,
+) -> Vec<String> {
     let mut steps = Vec::new();
-    let mut at = to;
-    while at != 0 {
-        let (before, action) = way[at];
-        at = before as usize;
-        steps.push(model.describe(&State::unpacked(seen.states[at]), action));
+    let mut current = to;
+    while current != 0 {
+        let (parent, action) = parents[current];
+        current = parent as usize;
+        steps.push(model.describe_action(&State::unpack(visited.states[current]), action));
     }
     steps.reverse();
     steps
 }
 
-/// The states seen, each stored once; the table holds their numbers.
+/// The visited states in order of discovery, indexed by an open-addressing hash table.
 #[derive(Default)]
-struct Seen {
-    states: Vec<Packed>,
-    /// Number plus one of a state, at the first free place from where its hash points; 0: free. A power of two long.
+struct VisitedStates {
+    states: Vec<PackedState>,
+    /// Each slot has a state's index plus one, or 0 if it is free. Uses linear probing; the length is a power of two.
     table: Vec<u32>,
 }
 
-impl Seen {
-    /// Adds a state; false if it was there.
-    fn insert(&mut self, state: Packed) -> bool {
+impl VisitedStates {
+    /// Adds a state. Returns `false` if it was already present.
+    fn insert(&mut self, state: PackedState) -> bool {
         if self.states.len() * 2 >= self.table.len() {
             self.grow();
         }
-        let Err(place) = self.place(&state) else { return false };
+        let Err(slot) = self.find_slot(&state) else { return false };
         self.states.push(state);
-        self.table[place] = u32::try_from(self.states.len()).unwrap();
+        self.table[slot] = u32::try_from(self.states.len()).unwrap();
         true
     }
 
-    /// Where a state is, or else the free place where it belongs.
-    fn place(&self, state: &Packed) -> Result<usize, usize> {
+    /// Returns the slot that contains `state`, or else `Err` with the free slot for it.
+    fn find_slot(&self, state: &PackedState) -> Result<usize, usize> {
         let mask = self.table.len() - 1;
-        let mut place = hash(state) & mask;
+        let mut slot = hash(state) & mask;
         loop {
-            match self.table[place] {
-                0 => return Err(place),
-                number if self.states[number as usize - 1] == *state => return Ok(place),
-                _ => place = (place + 1) & mask,
+            match self.table[slot] {
+                0 => return Err(slot),
+                number if self.states[number as usize - 1] == *state => return Ok(slot),
+                _ => slot = (slot + 1) & mask,
             }
         }
     }
@@ -128,30 +132,30 @@ impl Seen {
         self.table = vec![0; length];
         let mask = length - 1;
         for (number, state) in (1..).zip(&states) {
-            let mut place = hash(state) & mask;
-            while self.table[place] != 0 {
-                place = (place + 1) & mask;
+            let mut slot = hash(state) & mask;
+            while self.table[slot] != 0 {
+                slot = (slot + 1) & mask;
             }
-            self.table[place] = number;
+            self.table[slot] = number;
         }
         self.states = states;
     }
 }
 
 #[allow(clippy::cast_possible_truncation, reason = "any bits of a hash will do")]
-fn hash(state: &Packed) -> usize {
-    let mut hasher = Mix::default();
+fn hash(state: &PackedState) -> usize {
+    let mut hasher = FastHasher::default();
     state.iter().for_each(|word| hasher.write_u64(*word));
     hasher.finish() as usize
 }
 
-/// A quick hash for keys that nobody chooses in order to collide.
-pub(crate) type Quick = BuildHasherDefault<Mix>;
+/// A fast hasher for trusted keys.
+pub(crate) type FastBuildHasher = BuildHasherDefault<FastHasher>;
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Mix(u64);
+pub(crate) struct FastHasher(u64);
 
-impl Hasher for Mix {
+impl Hasher for FastHasher {
     fn write(&mut self, bytes: &[u8]) {
         for chunk in bytes.chunks(8) {
             let mut word = [0; 8];

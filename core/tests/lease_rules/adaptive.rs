@@ -1,4 +1,4 @@
-//! What a holder that may choose comes to ask for, with voters that are far away all the time.
+//! Tests the promise duration that the adaptive profile chooses for a constant round-trip time.
 
 use std::collections::BTreeMap;
 
@@ -6,55 +6,61 @@ use lvsmesh_core::lease::{Adaptive, LeaseConfig, Timing};
 
 use super::*;
 
-/// A director that leads, two voters that acknowledge every HOLD after one way there and back, and a Raft that elects the director anew whenever it
-/// has stepped down.
-struct Far {
+/// A simulated fleet: a leading director, two voters that acknowledge each HOLD after one round trip, and a Raft that
+/// re-elects the director whenever it steps down.
+struct LatencySim {
     node: Node,
-    round_trip: u64,
-    /// What is under way, by when it arrives.
-    arriving: BTreeMap<(u64, u64), Input>,
-    sent: u64,
+    round_trip_ms: u64,
+    /// Pending inputs, keyed by arrival time and then by order of scheduling.
+    in_flight: BTreeMap<(u64, u64), Input>,
+    scheduled_count: u64,
     term: u64,
     now: u64,
 }
 
-impl Far {
-    fn with_margin(round_trip: u64, release_margin: u64) -> Self {
+impl LatencySim {
+    fn new(round_trip_ms: u64, release_margin: u64) -> Self {
         let timing = Timing {
             adaptive: Some(Adaptive::WIDEST),
-            release_margin: span(release_margin),
+            release_margin: duration_ms(release_margin),
             ..Profile::Default.timing()
         };
         let mut node = Node { lease: Lease::new(LeaseConfig::new(ME, timing, 4), Mono(0)) };
-        node.at(0, voters_of(1..=3));
-        node.at(0, Input::Standing(Standing { eligible: true, rank: 0, witness: false }));
-        let mut far =
-            Self { node, round_trip, arriving: BTreeMap::new(), sent: 0, term: 4, now: 1000 };
-        far.elect(1000);
-        far
+        node.step_at(0, voters_input(1..=3));
+        node.step_at(0, Input::Standing(Standing { eligible: true, rank: 0, witness: false }));
+        let mut sim = Self {
+            node,
+            round_trip_ms,
+            in_flight: BTreeMap::new(),
+            scheduled_count: 0,
+            term: 4,
+            now: 1000,
+        };
+        sim.schedule_election(1000);
+        sim
     }
 
-    fn elect(&mut self, at: u64) {
+    fn schedule_election(&mut self, at: u64) {
         self.term += 1;
-        self.arrive(at, raft(self.term, Some(ME), true));
+        self.schedule_input(at, raft_view(self.term, Some(ME), true));
     }
 
-    fn arrive(&mut self, at: u64, input: Input) {
-        self.sent += 1;
-        self.arriving.insert((at, self.sent), input);
+    fn schedule_input(&mut self, at: u64, input: Input) {
+        self.scheduled_count += 1;
+        self.in_flight.insert((at, self.scheduled_count), input);
     }
 
     fn step(&mut self, at: u64, input: Input) {
-        for effect in self.node.at(at, input) {
+        for effect in self.node.step_at(at, input) {
             match effect {
                 Effect::Send { to, message: Message::Hold { term, seq, stamp, .. } } => {
-                    let answer = ack(term, seq, stamp.0 / 1_000_000);
-                    self.arrive(at + self.round_trip, from(to, answer));
+                    let reply = ack(term, seq, stamp.0 / 1_000_000);
+                    self.schedule_input(at + self.round_trip_ms, datagram_from(to, reply));
                 }
-                Effect::Prepare { epoch } => self.arrive(at, Input::TableReady { epoch }),
+                Effect::Prepare { epoch } => self.schedule_input(at, Input::TableReady { epoch }),
                 Effect::StepDown { .. } | Effect::HandOver { .. } => {
-                    self.arrive(at, raft(self.term, None, false));
-                    self.elect(at + self.round_trip * 3);
+                    self.schedule_input(at, raft_view(self.term, None, false));
+                    self.schedule_election(at + self.round_trip_ms * 3);
                 }
                 Effect::Send { .. }
                 | Effect::Pass(_)
@@ -69,10 +75,10 @@ impl Far {
         }
     }
 
-    /// Goes on until then, by whole milliseconds.
-    fn until(&mut self, end: u64) {
+    /// Advances the simulation to `end` in steps of one millisecond.
+    fn run_until(&mut self, end: u64) {
         for at in self.now..=end {
-            while let Some(next) = self.arriving.first_entry().filter(|next| next.key().0 <= at) {
+            while let Some(next) = self.in_flight.first_entry().filter(|next| next.key().0 <= at) {
                 let input = next.remove();
                 self.step(at, input);
             }
@@ -83,86 +89,95 @@ impl Far {
         self.now = end + 1;
     }
 
-    fn promise(&self, at: u64) -> Duration {
+    fn promise_at(&self, at: u64) -> Duration {
         self.node.lease.status(ms(at)).span.promise
     }
 }
 
 #[test]
-fn a_holder_comes_to_promises_that_the_way_there_and_back_fits_into_and_to_none_longer() {
-    const STEPS: [u64; 7] = [200_000, 300_000, 450_000, 675_000, 1_012_500, 1_518_750, 2_000_000];
+fn promise_converges_to_the_shortest_step_that_fits_the_round_trip() {
+    const PROMISE_STEPS_MICROS: [u64; 7] =
+        [200_000, 300_000, 450_000, 675_000, 1_012_500, 1_518_750, 2_000_000];
     let margins = [10, 0];
-    let ways = [1_u64, 60, 120, 155, 165, 300, 700];
-    for (round_trip, margin) in ways.into_iter().flat_map(|way| margins.map(|ms| (way, ms))) {
-        // A lease of nine tenths less 10 ms may be 65 % used at a beat. They come eight to a promise, and here at whole milliseconds.
+    let round_trips = [1_u64, 60, 120, 155, 165, 300, 700];
+    for (round_trip, margin) in round_trips.into_iter().flat_map(|rtt| margins.map(|ms| (rtt, ms)))
+    {
+        // At a heartbeat (every P/8, rounded up to milliseconds), up to 65 % of L = 0.9 P - 10 ms may have elapsed.
         let fits = |promise: &&u64| {
             let (lease, beat) = (**promise * 9 / 10 - 10_000, (**promise / 8).div_ceil(1000));
             round_trip.div_ceil(beat) * beat * 1000 <= lease * 65 / 100
         };
-        let promise = *STEPS.iter().find(fits).expect("2 s are enough");
-        let mut far = Far::with_margin(round_trip, margin);
-        far.until(60_000);
-        assert_eq!(far.promise(60_000), Duration::from_micros(promise), "{round_trip} ms");
-        assert!(far.node.lease.may_emit(ms(60_000)), "{round_trip} ms: it holds");
-        assert!(far.term <= 12, "{round_trip} ms: it was elected {} times", far.term - 4);
+        let promise = *PROMISE_STEPS_MICROS.iter().find(fits).expect("2 s are enough");
+        let mut sim = LatencySim::new(round_trip, margin);
+        sim.run_until(60_000);
+        assert_eq!(sim.promise_at(60_000), Duration::from_micros(promise), "{round_trip} ms");
+        assert!(sim.node.lease.may_emit(ms(60_000)), "{round_trip} ms: it holds");
+        assert!(sim.term <= 12, "{round_trip} ms: it was elected {} times", sim.term - 4);
     }
 }
 
 #[test]
-fn a_cut_link_lengthens_nothing_however_often() {
+fn repeated_link_cuts_do_not_lengthen_the_promise() {
     for margin in [10, 0] {
-        let mut far = Far::with_margin(1, margin);
+        let mut sim = LatencySim::new(1, margin);
         let mut at = 1_000;
         for _ in 0..5 {
-            // Until the lease has run out and some.
+            // Cut the link until well after the lease has expired.
             at += 2_000;
-            far.until(at);
-            far.arriving.retain(|_, input| !matches!(input, Input::Datagram { .. }));
-            far.round_trip = 10_000_000;
-            far.until(at + 300);
-            far.arriving.retain(|_, input| !matches!(input, Input::Datagram { .. }));
-            far.round_trip = 1;
-            far.elect(at + 301);
+            sim.run_until(at);
+            sim.in_flight.retain(|_, input| !matches!(input, Input::Datagram { .. }));
+            sim.round_trip_ms = 10_000_000;
+            sim.run_until(at + 300);
+            sim.in_flight.retain(|_, input| !matches!(input, Input::Datagram { .. }));
+            sim.round_trip_ms = 1;
+            sim.schedule_election(at + 301);
             at += 301;
         }
-        far.until(at + 2_000);
-        assert!(far.node.lease.may_emit(ms(at + 2_000)));
-        assert_eq!(far.promise(at + 2_000), span(200));
+        sim.run_until(at + 2_000);
+        assert!(sim.node.lease.may_emit(ms(at + 2_000)));
+        assert_eq!(sim.promise_at(at + 2_000), duration_ms(200));
     }
 }
 
-/// A holder that may choose, with nothing to take away, whose lease ran out at 1170 though it asked every 25 ms.
-fn unanswered() -> Node {
+/// Returns an adaptive holder with a zero release margin whose HOLDs got no ACK, so that it lapsed at 1170.
+fn lapsed_adaptive_holder() -> Node {
     let timing = Timing { adaptive: Some(Adaptive::WIDEST), ..Profile::Default.timing() };
     let mut node = Node { lease: Lease::new(LeaseConfig::new(ME, timing, 4), Mono(0)) };
-    node.at(0, Input::ReleaseMargin(Duration::ZERO));
-    node.at(0, voters_of(1..=3));
-    node.at(0, Input::Standing(Standing { eligible: true, rank: 0, witness: false }));
-    node.at(1000, raft(5, Some(ME), true));
-    node.at(1001, from(X, ack(5, 1, 1000)));
-    node.at(1001, Input::TableReady { epoch: 5 });
+    node.step_at(0, Input::ReleaseMargin(Duration::ZERO));
+    node.step_at(0, voters_input(1..=3));
+    node.step_at(0, Input::Standing(Standing { eligible: true, rank: 0, witness: false }));
+    node.step_at(1000, raft_view(5, Some(ME), true));
+    node.step_at(1001, datagram_from(X, ack(5, 1, 1000)));
+    node.step_at(1001, Input::TableReady { epoch: 5 });
     for beat in 1..=6 {
-        node.at(1000 + 25 * beat, Input::Timer);
+        node.step_at(1000 + 25 * beat, Input::Timer);
     }
-    assert_eq!(node.at(1170, Input::Timer), [Effect::Lapse]);
+    assert_eq!(node.step_at(1170, Input::Timer), [Effect::Lapse]);
     node
 }
 
 #[test]
-fn a_silence_lengthens_the_promise_if_its_requests_are_answered_after_all() {
-    let mut cut = unanswered();
-    cut.at(1175, Input::Timer);
-    assert_eq!(cut.at(1176, from(X, ack(5, 8, 1175))), [Effect::Resume { until: ms(1345) }]);
-    assert_eq!(cut.lease.status(ms(1176)).span.promise, span(200));
-    cut.at(1200, Input::Timer);
-    assert_eq!(cut.lease.status(ms(1200)).span.promise, span(200));
+fn lapse_lengthens_the_promise_only_if_late_acks_arrive() {
+    let mut cut = lapsed_adaptive_holder();
+    cut.step_at(1175, Input::Timer);
+    assert_eq!(
+        cut.step_at(1176, datagram_from(X, ack(5, 8, 1175))),
+        [Effect::Resume { until: ms(1345) }]
+    );
+    assert_eq!(cut.lease.status(ms(1176)).span.promise, duration_ms(200));
+    cut.step_at(1200, Input::Timer);
+    assert_eq!(cut.lease.status(ms(1200)).span.promise, duration_ms(200));
 
-    // 65 % of 170 ms are 111.
-    for (asked, promise) in [(1050, 300), (1075, 200)] {
-        let mut late = unanswered();
-        late.at(1175, from(X, ack(5, 3, asked)));
-        late.at(1176, from(X, ack(5, 8, 1175)));
-        late.at(1200, Input::Timer);
-        assert_eq!(late.lease.status(ms(1200)).span.promise, span(promise), "{asked}");
+    // 65 % of 170 ms is 111 ms.
+    for (hold_sent_at, promise) in [(1050, 300), (1075, 200)] {
+        let mut late = lapsed_adaptive_holder();
+        late.step_at(1175, datagram_from(X, ack(5, 3, hold_sent_at)));
+        late.step_at(1176, datagram_from(X, ack(5, 8, 1175)));
+        late.step_at(1200, Input::Timer);
+        assert_eq!(
+            late.lease.status(ms(1200)).span.promise,
+            duration_ms(promise),
+            "{hold_sent_at}"
+        );
     }
 }

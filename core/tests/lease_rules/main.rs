@@ -1,5 +1,5 @@
-//! The rules of the lease machine, one by one, in both directions. Moments are milliseconds; the profile is the default one: P = 200, L = 170,
-//! a beat every 25.
+//! Tests each rule of ADR 0002 with positive and negative cases. Times are in milliseconds. The profile is the default:
+//! P = 200, L = 170, and a heartbeat every 25.
 
 mod adaptive;
 mod campaigns;
@@ -10,7 +10,7 @@ mod voter;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use lvsmesh_core::lease::wire::Speaker;
+use lvsmesh_core::lease::wire::RelinquishSender;
 use lvsmesh_core::lease::{
     Effect, Effects, GateRequest, Input, Lease, LeaseConfig, Loss, Message, Phase, Profile,
     RaftView, Standing,
@@ -26,63 +26,66 @@ fn ms(at: u64) -> Mono {
     Mono(at * 1_000_000)
 }
 
-fn span(ms: u64) -> Duration {
+fn duration_ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-/// Node 1 of a fleet.
+/// The node under test, with ID 1.
 struct Node {
     lease: Lease,
 }
 
 impl Node {
-    /// Starts at 0, never voted, with durable term 4 and no voters.
-    fn blank() -> Self {
+    /// Returns a node that starts at time 0 in persisted term 4, with no earlier promises and no voters.
+    fn without_voters() -> Self {
         let config = LeaseConfig::new(ME, Profile::Default.timing(), 4);
         Self { lease: Lease::new(config, Mono(0)) }
     }
 
-    /// An eligible director of rank 0 among that many voters.
-    fn director(voters: u64) -> Self {
-        let mut node = Self::blank();
-        node.at(0, voters_of(1..=voters));
-        node.at(0, Input::Standing(Standing { eligible: true, rank: 0, witness: false }));
+    /// Returns an eligible director of rank 0 in a fleet with `voter_count` voters.
+    fn director(voter_count: u64) -> Self {
+        let mut node = Self::without_voters();
+        node.step_at(0, voters_input(1..=voter_count));
+        node.step_at(0, Input::Standing(Standing { eligible: true, rank: 0, witness: false }));
         node
     }
 
-    /// One of three voters, that leads term 5 since 1000 and has asked once.
+    /// Returns the leader of three voters. It won term 5 at 1000 and has sent one HOLD.
     fn leader() -> Self {
         let mut node = Self::director(3);
-        let effects = node.at(1000, raft(5, Some(ME), true));
+        let effects = node.step_at(1000, raft_view(5, Some(ME), true));
         assert_eq!(effects, vec![send(X, hold(5, 1, 1000)), send(Y, hold(5, 1, 1000))]);
         node
     }
 
-    /// One of three voters, that holds since 1001 a lease that ends at 1170.
+    /// Returns the holder of three voters. It claimed the VIPs at 1001, and its lease expires at 1170.
     fn holder() -> Self {
         let mut node = Self::leader();
-        assert_eq!(node.at(1001, from(X, ack(5, 1, 1000))), vec![Effect::Prepare { epoch: 5 }]);
+        assert_eq!(
+            node.step_at(1001, datagram_from(X, ack(5, 1, 1000))),
+            vec![Effect::Prepare { epoch: 5 }]
+        );
         let claim = Effect::Claim { epoch: 5, until: ms(1170) };
-        assert_eq!(node.at(1001, Input::TableReady { epoch: 5 }), vec![claim]);
+        assert_eq!(node.step_at(1001, Input::TableReady { epoch: 5 }), vec![claim]);
         node
     }
 
-    fn at(&mut self, at: u64, input: Input) -> Vec<Effect> {
+    fn step_at(&mut self, at: u64, input: Input) -> Vec<Effect> {
         let mut out = Effects::new();
         self.lease.step(ms(at), input, &mut out);
         out.as_slice().to_vec()
     }
 }
 
-fn voters_of(ids: impl IntoIterator<Item = u64>) -> Input {
+fn voters_input(ids: impl IntoIterator<Item = u64>) -> Input {
     Input::Voters(ids.into_iter().map(NodeId).collect::<BTreeSet<_>>())
 }
 
-fn raft(term: u64, leader: Option<NodeId>, settled: bool) -> Input {
+fn raft_view(term: u64, leader: Option<NodeId>, settled: bool) -> Input {
     Input::Raft(RaftView { term, leader, settled })
 }
 
-fn from(from: NodeId, message: Message) -> Input {
+fn datagram_from(from: NodeId, message: Message) -> Input {
     Input::Datagram { from, message }
 }
 
@@ -91,7 +94,7 @@ fn send(to: NodeId, message: Message) -> Effect {
 }
 
 fn hold(term: u64, seq: u64, stamp: u64) -> Message {
-    let promise = span(200);
+    let promise = duration_ms(200);
     Message::Hold { group: 0, epoch: term, term, seq, stamp: ms(stamp), promise, hint: None }
 }
 
@@ -105,18 +108,18 @@ fn nack(epoch: u64, term: u64) -> Message {
 }
 
 fn relinquish(term: u64, last_seq: u64, successor: Option<NodeId>) -> Message {
-    let by = Speaker::Agent;
+    let by = RelinquishSender::Agent;
     Message::Relinquish { group: 0, epoch: term, term, last_seq, successor, by }
 }
 
-fn request(ticket: u64, candidate: NodeId, term: u64, binding: bool) -> Input {
+fn gate_request(ticket: u64, candidate: NodeId, term: u64, binding: bool) -> Input {
     Input::Gate(GateRequest { ticket, candidate, term, binding })
 }
 
 fn busy(term: u64, remaining: u64) -> Message {
-    Message::Busy { group: 0, epoch: 0, term, remaining: span(remaining) }
+    Message::Busy { group: 0, epoch: 0, term, remaining: duration_ms(remaining) }
 }
 
-fn answered_yes(effects: &[Effect]) -> bool {
+fn is_single_ack(effects: &[Effect]) -> bool {
     matches!(effects, [Effect::Send { message: Message::Ack { .. }, .. }])
 }

@@ -1,10 +1,11 @@
-//! What a voter promises, and how its gate keeps that.
+//! Tests a voter's promises, and the vote gate that enforces them.
 
 use super::*;
 
 #[test]
-fn a_hold_is_promised_unless_a_higher_term_is_known() {
-    // Raft's term; a vote given in; a promise made to X in; HOLD of term by X; the answer: a promise, or the term that stands against it.
+fn hold_is_acknowledged_unless_a_higher_term_is_known() {
+    // Columns: Raft's term, term of an earlier vote and of an earlier promise to X (0: none), term of X's HOLD, term in
+    // the expected NACK (`None`: ACK).
     let table: [(u64, u64, u64, u64, Option<u64>); 9] = [
         (4, 0, 0, 4, None),
         (4, 0, 0, 5, None),
@@ -16,142 +17,158 @@ fn a_hold_is_promised_unless_a_higher_term_is_known() {
         (4, 0, 6, 6, None),
         (4, 0, 6, 7, None),
     ];
-    for (raft_term, voted, promised, asked, refused) in table {
+    for (raft_term, voted_term, promised_term, hold_term, nack_term) in table {
         let mut node = Node::director(3);
-        node.at(0, raft(raft_term, None, false));
-        if voted > 0 {
-            assert_eq!(node.at(1, request(1, X, voted, true)), vec![Effect::Pass(1)]);
+        node.step_at(0, raft_view(raft_term, None, false));
+        if voted_term > 0 {
+            assert_eq!(
+                node.step_at(1, gate_request(1, X, voted_term, true)),
+                vec![Effect::Pass(1)]
+            );
         }
-        if promised > 0 {
-            assert!(answered_yes(&node.at(1, from(X, hold(promised, 1, 0)))));
+        if promised_term > 0 {
+            assert!(is_single_ack(&node.step_at(1, datagram_from(X, hold(promised_term, 1, 0)))));
         }
-        let case = format!("raft {raft_term} voted {voted} promised {promised} HOLD {asked}");
+        let case = format!(
+            "raft {raft_term} voted {voted_term} promised {promised_term} HOLD {hold_term}"
+        );
         let before = node.lease.promise();
-        let effects = node.at(10, from(X, hold(asked, 2, 7)));
-        if let Some(term) = refused {
-            assert_eq!(effects, vec![send(X, nack(asked, term))], "{case}");
+        let effects = node.step_at(10, datagram_from(X, hold(hold_term, 2, 7)));
+        if let Some(term) = nack_term {
+            assert_eq!(effects, vec![send(X, nack(hold_term, term))], "{case}");
             assert_eq!(node.lease.promise(), before, "{case}");
         } else {
-            assert_eq!(effects, vec![send(X, ack_of(asked, 2, 7, true))], "{case}");
+            assert_eq!(
+                effects,
+                vec![send(X, ack_with_eligibility(hold_term, 2, 7, true))],
+                "{case}"
+            );
             assert_eq!(node.lease.promise().unwrap().until, ms(210), "{case}: from receipt");
         }
     }
 }
 
-fn ack_of(term: u64, seq: u64, echo: u64, eligible: bool) -> Message {
+fn ack_with_eligibility(term: u64, seq: u64, echo: u64, eligible: bool) -> Message {
     let echo = ms(echo);
     Message::Ack { group: 0, epoch: term, term, seq, echo, applied: 0, eligible }
 }
 
 #[test]
-fn the_leader_of_a_term_promises_nobody_that_term() {
+fn leader_refuses_a_hold_for_its_own_term() {
     let mut node = Node::leader();
-    assert_eq!(node.at(1001, from(X, hold(5, 9, 0))), vec![send(X, nack(5, 5))]);
+    assert_eq!(node.step_at(1001, datagram_from(X, hold(5, 9, 0))), vec![send(X, nack(5, 5))]);
     assert_eq!(node.lease.promise(), None);
 }
 
 #[test]
-fn a_repeated_or_overtaken_hold_lengthens_no_promise() {
+fn duplicate_or_reordered_hold_does_not_extend_the_promise() {
     let mut node = Node::director(3);
-    assert!(answered_yes(&node.at(10, from(X, hold(5, 3, 0)))));
+    assert!(is_single_ack(&node.step_at(10, datagram_from(X, hold(5, 3, 0)))));
     for seq in [3, 2, 1] {
-        assert_eq!(node.at(20, from(X, hold(5, seq, 0))), vec![], "seq {seq}");
+        assert_eq!(node.step_at(20, datagram_from(X, hold(5, seq, 0))), vec![], "seq {seq}");
     }
     assert_eq!(node.lease.promise().unwrap().until, ms(210));
-    assert!(answered_yes(&node.at(30, from(X, hold(5, 4, 0)))));
+    assert!(is_single_ack(&node.step_at(30, datagram_from(X, hold(5, 4, 0)))));
     assert_eq!(node.lease.promise().unwrap().until, ms(230));
 }
 
 #[test]
-fn nobody_gets_a_longer_promise_than_a_restart_keeps_silent_for() {
-    let asking = |promise| {
+fn promise_longer_than_the_restart_wait_is_refused() {
+    let reply_to_hold = |promise| {
         let mut node = Node::director(3);
         let (epoch, term, seq, stamp, hint) = (5, 5, 1, ms(0), None);
-        node.at(10, from(X, Message::Hold { group: 0, epoch, term, seq, stamp, promise, hint }))
+        node.step_at(
+            10,
+            datagram_from(X, Message::Hold { group: 0, epoch, term, seq, stamp, promise, hint }),
+        )
     };
-    assert!(answered_yes(&asking(span(2000))));
-    assert_eq!(asking(span(2001)), vec![send(X, nack(5, 4))]);
+    assert!(is_single_ack(&reply_to_hold(duration_ms(2000))));
+    assert_eq!(reply_to_hold(duration_ms(2001)), vec![send(X, nack(5, 4))]);
 }
 
 #[test]
-fn other_groups_and_its_own_echo_are_not_heard() {
+fn hold_for_another_group_or_from_itself_is_ignored() {
     let mut node = Node::director(3);
-    let (epoch, term, seq, stamp, promise, hint) = (5, 5, 1, ms(0), span(200), None);
+    let (epoch, term, seq, stamp, promise, hint) = (5, 5, 1, ms(0), duration_ms(200), None);
     let other = Message::Hold { group: 7, epoch, term, seq, stamp, promise, hint };
-    assert_eq!(node.at(10, from(X, other)), vec![]);
-    assert_eq!(node.at(10, from(ME, hold(5, 1, 0))), vec![]);
+    assert_eq!(node.step_at(10, datagram_from(X, other)), vec![]);
+    assert_eq!(node.step_at(10, datagram_from(ME, hold(5, 1, 0))), vec![]);
     assert_eq!(node.lease.promise(), None);
 }
 
 #[test]
-fn a_promise_stops_everybody_elses_election_until_it_ends() {
-    // Candidate; whether the step is free while the promise to X runs.
-    for (candidate, free) in [(X, true), (Y, false), (ME, false)] {
+fn promise_defers_votes_for_other_candidates_until_it_expires() {
+    // Columns: candidate, and whether its request passes while the promise to X is valid.
+    for (candidate, passes) in [(X, true), (Y, false), (ME, false)] {
         for binding in [false, true] {
             let mut node = Node::director(3);
-            node.at(10, from(X, hold(5, 1, 0)));
+            node.step_at(10, datagram_from(X, hold(5, 1, 0)));
             let case = format!("{candidate:?} binding {binding}");
-            let effects = node.at(209, request(1, candidate, 6, binding));
-            if free {
+            let effects = node.step_at(209, gate_request(1, candidate, 6, binding));
+            if passes {
                 assert_eq!(effects, vec![Effect::Pass(1)], "{case}");
                 continue;
             }
             let hint = Some(send(candidate, busy(6, 1))).filter(|_| candidate != ME);
             assert_eq!(effects, Vec::from_iter(hint), "{case}");
             assert_eq!(node.lease.deadline(), ms(210), "{case}");
-            assert_eq!(node.at(210, Input::Timer), vec![Effect::Pass(1)], "{case}");
+            assert_eq!(node.step_at(210, Input::Timer), vec![Effect::Pass(1)], "{case}");
         }
     }
 }
 
 #[test]
-fn only_the_newest_request_of_a_candidate_waits_and_all_go_in_the_order_they_came() {
+fn newest_request_of_each_candidate_is_deferred_and_passed_in_order() {
     let mut node = Node::director(3);
-    node.at(10, from(X, hold(5, 1, 0)));
-    node.at(20, request(1, Y, 6, false));
-    node.at(30, request(2, ME, 6, true));
-    let effects = node.at(40, request(3, Y, 7, false));
+    node.step_at(10, datagram_from(X, hold(5, 1, 0)));
+    node.step_at(20, gate_request(1, Y, 6, false));
+    node.step_at(30, gate_request(2, ME, 6, true));
+    let effects = node.step_at(40, gate_request(3, Y, 7, false));
     assert_eq!(effects, vec![Effect::Drop(1), send(Y, busy(7, 170))]);
-    assert_eq!(node.at(210, Input::Timer), vec![Effect::Pass(2), Effect::Pass(3)]);
+    assert_eq!(node.step_at(210, Input::Timer), vec![Effect::Pass(2), Effect::Pass(3)]);
 }
 
 #[test]
-fn a_newer_hold_voids_what_waits() {
+fn newer_hold_drops_deferred_requests() {
     let mut node = Node::director(3);
-    node.at(10, from(X, hold(5, 1, 0)));
-    node.at(20, request(1, Y, 6, false));
-    let effects = node.at(30, from(X, hold(5, 2, 25)));
-    assert_eq!(effects, vec![Effect::Drop(1), send(X, ack_of(5, 2, 25, true))]);
-    assert!(!node.at(230, Input::Timer).contains(&Effect::Pass(1)));
+    node.step_at(10, datagram_from(X, hold(5, 1, 0)));
+    node.step_at(20, gate_request(1, Y, 6, false));
+    let effects = node.step_at(30, datagram_from(X, hold(5, 2, 25)));
+    assert_eq!(effects, vec![Effect::Drop(1), send(X, ack_with_eligibility(5, 2, 25, true))]);
+    assert!(!node.step_at(230, Input::Timer).contains(&Effect::Pass(1)));
 }
 
 #[test]
-fn more_candidates_than_there_are_voters_are_turned_away() {
+fn request_is_dropped_when_the_deferred_list_is_full() {
     let mut node = Node::director(3);
-    node.at(10, from(X, hold(5, 1, 0)));
+    node.step_at(10, datagram_from(X, hold(5, 1, 0)));
     for ticket in 0..9 {
-        node.at(20, request(ticket, NodeId(10 + ticket), 6, true));
+        node.step_at(20, gate_request(ticket, NodeId(10 + ticket), 6, true));
     }
-    assert_eq!(node.at(20, request(9, NodeId(19), 6, true)), vec![Effect::Drop(9)]);
+    assert_eq!(node.step_at(20, gate_request(9, NodeId(19), 6, true)), vec![Effect::Drop(9)]);
 }
 
 #[test]
-fn only_a_binding_step_is_a_vote() {
-    for (binding, answer) in [(true, nack(5, 6)), (false, ack_of(5, 1, 9, true))] {
+fn pre_vote_is_not_recorded_as_a_vote() {
+    for (binding, reply) in [(true, nack(5, 6)), (false, ack_with_eligibility(5, 1, 9, true))] {
         let mut node = Node::director(3);
-        assert_eq!(node.at(1, request(1, Y, 6, binding)), vec![Effect::Pass(1)]);
-        assert_eq!(node.at(10, from(X, hold(5, 1, 9))), vec![send(X, answer)], "{binding}");
+        assert_eq!(node.step_at(1, gate_request(1, Y, 6, binding)), vec![Effect::Pass(1)]);
+        assert_eq!(
+            node.step_at(10, datagram_from(X, hold(5, 1, 9))),
+            vec![send(X, reply)],
+            "{binding}"
+        );
     }
 }
 
 #[test]
-fn a_holder_has_promised_to_itself() {
+fn holder_defers_votes_until_its_own_lease_is_released() {
     let mut node = Node::holder();
-    assert_eq!(node.at(1010, request(1, X, 6, true)), vec![send(X, busy(6, 160))]);
-    // The lease runs out: release, farewell, step down, and only then the vote.
-    node.at(1025, Input::Timer);
-    node.at(1050, Input::Timer);
-    let effects = node.at(1160, Input::Timer);
+    assert_eq!(node.step_at(1010, gate_request(1, X, 6, true)), vec![send(X, busy(6, 160))]);
+    // At expiry, the vote passes only after the release, the RELINQUISH and the step-down.
+    node.step_at(1025, Input::Timer);
+    node.step_at(1050, Input::Timer);
+    let effects = node.step_at(1160, Input::Timer);
     let expected = vec![
         Effect::Release { epoch: 5, why: Loss::Expired },
         send(X, relinquish(5, 3, None)),
@@ -163,37 +180,44 @@ fn a_holder_has_promised_to_itself() {
 }
 
 #[test]
-fn a_leader_that_votes_for_another_counts_no_promise_any_more() {
+fn leader_ignores_acks_after_voting_for_another_node() {
     let mut node = Node::leader();
-    let effects = node.at(1001, request(1, X, 6, true));
+    let effects = node.step_at(1001, gate_request(1, X, 6, true));
     assert_eq!(effects.last(), Some(&Effect::Pass(1)));
     assert!(effects.contains(&Effect::StepDown { term: 5 }));
-    assert_eq!(node.at(1002, from(Y, ack(5, 1, 1000))), vec![]);
+    assert_eq!(node.step_at(1002, datagram_from(Y, ack(5, 1, 1000))), vec![]);
     assert_eq!(node.lease.lease_until(), None);
 }
 
 #[test]
-fn a_restarted_voter_promises_but_neither_votes_nor_campaigns_while_silent() {
+fn voter_promises_but_neither_votes_nor_campaigns_during_the_restart_wait() {
     let config = LeaseConfig::new(ME, Profile::Default.timing(), 4);
     let mut node = Node { lease: Lease::new(config, ms(2000)) };
-    node.at(0, voters_of(1..=3));
-    node.at(0, Input::Standing(Standing { eligible: true, rank: 0, witness: false }));
-    assert_eq!(node.at(100, request(1, X, 6, true)), vec![send(X, busy(6, 1900))]);
-    assert_eq!(node.at(1999, Input::Timer), vec![]);
-    assert!(node.at(2000, Input::Timer).contains(&Effect::Pass(1)));
+    node.step_at(0, voters_input(1..=3));
+    node.step_at(0, Input::Standing(Standing { eligible: true, rank: 0, witness: false }));
+    assert_eq!(node.step_at(100, gate_request(1, X, 6, true)), vec![send(X, busy(6, 1900))]);
+    assert_eq!(node.step_at(1999, Input::Timer), vec![]);
+    assert!(node.step_at(2000, Input::Timer).contains(&Effect::Pass(1)));
 
     let mut node = Node { lease: Lease::new(config, ms(2000)) };
-    assert!(answered_yes(&node.at(100, from(X, hold(4, 1, 0)))), "even before it knows the voters");
-    assert_eq!(node.at(100, from(X, hold(3, 2, 0))), vec![send(X, nack(3, 4))], "durable term");
+    assert!(
+        is_single_ack(&node.step_at(100, datagram_from(X, hold(4, 1, 0)))),
+        "even before it knows the voters"
+    );
+    assert_eq!(
+        node.step_at(100, datagram_from(X, hold(3, 2, 0))),
+        vec![send(X, nack(3, 4))],
+        "durable term"
+    );
 }
 
 #[test]
-fn a_next_run_is_bound_by_promises_to_others_to_oneself_and_of_earlier_runs() {
+fn bound_until_covers_promises_the_own_lease_and_earlier_runs() {
     let mut voter = Node::director(3);
     assert_eq!(voter.lease.bound_until(), Mono(0));
-    voter.at(10, from(X, hold(5, 1, 0)));
+    voter.step_at(10, datagram_from(X, hold(5, 1, 0)));
     assert_eq!(voter.lease.bound_until(), ms(210));
-    voter.at(20, from(X, relinquish(5, 1, None)));
+    voter.step_at(20, datagram_from(X, relinquish(5, 1, None)));
     assert_eq!(voter.lease.bound_until(), ms(20));
     assert_eq!(Node::holder().lease.bound_until(), ms(1170), "the VIP may outlive the process");
     let config = LeaseConfig::new(ME, Profile::Default.timing(), 4);

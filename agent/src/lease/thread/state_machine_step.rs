@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lvsmesh_core::lease::wire::{MAX_LEN, Speaker};
+use lvsmesh_core::lease::wire::{MAX_LEN, RelinquishSender};
 use lvsmesh_core::lease::{Effect, Input, Loss, Message, Span, Standing};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::time::Mono;
@@ -177,12 +177,12 @@ impl Thread {
     }
 
     /// Counts a promise that ended early, because its holder or the holder's guard has said so.
-    pub(super) fn freed(&mut self, from: NodeId, term: u64, by: Speaker) {
+    pub(super) fn freed(&mut self, from: NodeId, term: u64, by: RelinquishSender) {
         if self.promised_to(from) {
             return;
         }
         self.shown.stopwatch.released(self.clock.now());
-        let guards = by == Speaker::Guard;
+        let guards = by == RelinquishSender::Guard;
         tracing::info!(holder = %from, term, by_its_guard = guards, "the holder released its lease; an election can start");
         self.shown.counters.promises_voided.add();
         if guards {

@@ -1,8 +1,8 @@
-//! The machines of the fleet: numbered, and asked only once what they make of an input.
+//! Interns lease state machines, and memoizes their response to each input.
 
 use std::time::Duration;
 
-use lvsmesh_core::lease::wire::Speaker;
+use lvsmesh_core::lease::wire::RelinquishSender;
 use lvsmesh_core::lease::{
     Effect, Effects, GateRequest, Input, Lease, LeaseConfig, Message, Phase, RaftView, Span,
     Standing, Timing,
@@ -10,139 +10,143 @@ use lvsmesh_core::lease::{
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::time::Mono;
 
-use super::state::{Kind, Packet};
-use super::{BASE, DIRECTORS, Model, NODES, Scope};
+use super::state::{Packet, PacketKind};
+use super::{BASE_TIME, DIRECTORS, Model, NODES, Scope};
 
-/// What a machine is given, in a form that can be remembered.
+/// A compact, hashable input for one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Cause {
+pub(super) enum NodeInput {
     Timer,
     Packet(Packet),
     Gate { candidate: u8, term: u8 },
-    View { term: u8, leads: bool },
+    RaftView { term: u8, leads: bool },
     Abdicate,
     HandOver,
-    Ask { other: bool },
+    SwitchDurations { use_alternate: bool },
     Tick,
     Restart { term: u8 },
 }
 
-impl Cause {
-    /// The cause in one number.
-    fn code(self) -> u64 {
+impl NodeInput {
+    fn cache_key(self) -> u64 {
         match self {
-            Self::Packet(packet) => packet.packed().into(),
+            Self::Packet(packet) => packet.pack().into(),
             Self::Gate { candidate, term } => 1 << 16 | u64::from(candidate) << 8 | u64::from(term),
-            Self::View { term, leads } => 2 << 16 | u64::from(term) << 8 | u64::from(leads),
+            Self::RaftView { term, leads } => 2 << 16 | u64::from(term) << 8 | u64::from(leads),
             Self::Restart { term } => 3 << 16 | u64::from(term),
             Self::Timer => 4 << 16,
             Self::Abdicate => 5 << 16,
             Self::Tick => 6 << 16,
             Self::HandOver => 7 << 16,
-            Self::Ask { other } => 8 << 16 | u64::from(other),
+            Self::SwitchDurations { use_alternate } => 8 << 16 | u64::from(use_alternate),
         }
     }
 }
 
-/// What a machine makes of it.
+/// The result of applying a [`NodeInput`] to a lease state machine.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Outcome {
-    pub(super) machine: u16,
+    pub(super) next_machine: u16,
     /// Unused slots are `Packet::NONE`, at the end.
     pub(super) sent: [Packet; 6],
-    pub(super) passed: bool,
-    pub(super) steps_down: Option<u8>,
+    pub(super) gate_passed: bool,
+    pub(super) step_down_term: Option<u8>,
 }
 
 impl Outcome {
-    const NOTHING: Self =
-        Self { machine: 0, sent: [Packet::NONE; 6], passed: false, steps_down: None };
+    const EMPTY: Self =
+        Self { next_machine: 0, sent: [Packet::NONE; 6], gate_passed: false, step_down_term: None };
 }
 
-/// What is asked of a machine again and again.
+/// Cached properties of an interned lease state machine.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Facts {
-    /// Ticks for which its lease still runs.
-    pub(super) remaining: u8,
-    /// It holds a VIP under a lease that has run out.
+pub(super) struct MachineSummary {
+    pub(super) lease_ticks_left: u8,
+    /// Whether the VIPs are claimed and the lease has expired.
     pub(super) lapsed: bool,
-    /// The sequence of its newest HOLD.
-    pub(super) seq: u64,
-    /// The term in which it asks for promises or holds.
-    pub(super) asks_in: Option<u8>,
-    /// The node that it has promised, and the sequence.
+    pub(super) last_hold_seq: u64,
+    pub(super) tenure_term: Option<u8>,
+    /// The node that has this voter's promise, and the sequence number of the acknowledged HOLD.
     pub(super) promised: Option<(usize, u64)>,
 }
 
 impl Model {
-    /// What a machine makes of an input; computed once.
-    pub(super) fn outcome(&mut self, node: usize, machine: u16, cause: Cause) -> Outcome {
-        let key = u64::from(machine) << 32 | cause.code();
-        if let Some(outcome) = self.known.get(&key) {
+    /// Returns the memoized result of applying `input` to an interned state machine.
+    pub(super) fn outcome(&mut self, node: usize, machine: u16, input: NodeInput) -> Outcome {
+        let key = u64::from(machine) << 32 | input.cache_key();
+        if let Some(outcome) = self.outcome_cache.get(&key) {
             return *outcome;
         }
-        let outcome = self.compute(node, machine, cause);
-        self.known.insert(key, outcome);
+        let outcome = self.compute_outcome(node, machine, input);
+        self.outcome_cache.insert(key, outcome);
         outcome
     }
 
-    pub(super) fn compute(&mut self, node: usize, machine: u16, cause: Cause) -> Outcome {
-        let mut lease = self.machines[usize::from(machine)].clone();
+    pub(super) fn compute_outcome(
+        &mut self,
+        node: usize,
+        next_machine: u16,
+        node_input: NodeInput,
+    ) -> Outcome {
+        let mut lease = self.machines[usize::from(next_machine)].clone();
         let mut out = Effects::new();
-        let input = match cause {
-            Cause::Tick => {
-                let oldest = BASE - u64::from(self.oldest());
-                // A moment that has passed is as good as now, and a stamp too old to count as good as the oldest.
+        let input = match node_input {
+            NodeInput::Tick => {
+                let oldest_stamp = BASE_TIME - u64::from(self.max_stamp_age());
+                // Past deadlines are equivalent to now, and stamps that no longer count to the oldest stamp.
                 lease.normalize(
-                    Mono(BASE),
-                    |until| until.0 = until.0.saturating_sub(1).max(BASE),
-                    |stamp| stamp.0 = (stamp.0 - 1).max(oldest),
+                    Mono(BASE_TIME),
+                    |until| until.0 = until.0.saturating_sub(1).max(BASE_TIME),
+                    |stamp| stamp.0 = (stamp.0 - 1).max(oldest_stamp),
                     |_, _| {},
                 );
-                return self.quiet(lease);
+                return self.outcome_without_effects(lease);
             }
-            Cause::Restart { term } => {
-                // The record survives the process.
-                let silent_until = lease.bound_until();
-                let lease = self.started(node, term, silent_until);
-                return self.quiet(lease);
+            NodeInput::Restart { term } => {
+                // The promise record survives the process.
+                let restart_wait_until = lease.bound_until();
+                let lease = self.start_machine(node, term, restart_wait_until);
+                return self.outcome_without_effects(lease);
             }
-            Cause::Timer => Input::Timer,
-            Cause::Abdicate => Input::Abdicate { successor: None },
-            Cause::HandOver => Input::Abdicate { successor: Some(id((node + 1) % DIRECTORS)) },
-            Cause::Ask { other } => Input::Ask(self.span(other)),
-            Cause::View { term, leads } => {
-                let leader = Some(id(node)).filter(|_| leads);
-                Input::Raft(RaftView { term: term.into(), leader, settled: self.scope.claims })
+            NodeInput::Timer => Input::Timer,
+            NodeInput::Abdicate => Input::Abdicate { successor: None },
+            NodeInput::HandOver => {
+                Input::Abdicate { successor: Some(node_id((node + 1) % DIRECTORS)) }
             }
-            Cause::Gate { candidate, term } => Input::Gate(GateRequest {
+            NodeInput::SwitchDurations { use_alternate } => Input::Ask(self.span(use_alternate)),
+            NodeInput::RaftView { term, leads } => {
+                let leader = Some(node_id(node)).filter(|_| leads);
+                Input::Raft(RaftView { term: term.into(), leader, settled: self.scope.claims_vips })
+            }
+            NodeInput::Gate { candidate, term } => Input::Gate(GateRequest {
                 ticket: 0,
-                candidate: id(candidate.into()),
+                candidate: node_id(candidate.into()),
                 term: term.into(),
                 binding: true,
             }),
-            Cause::Packet(packet) => {
-                Input::Datagram { from: id(packet.from.into()), message: self.message(packet) }
-            }
+            NodeInput::Packet(packet) => Input::Datagram {
+                from: node_id(packet.from.into()),
+                message: self.to_message(packet),
+            },
         };
-        lease.step(Mono(BASE), input, &mut out);
-        let mut outcome = Outcome { machine, ..Outcome::NOTHING };
-        let mut won = None;
-        let mut sent = 0;
+        lease.step(Mono(BASE_TIME), input, &mut out);
+        let mut outcome = Outcome { next_machine, ..Outcome::EMPTY };
+        let mut prepared_epoch = None;
+        let mut sent_count = 0;
         for effect in &out {
             match *effect {
                 Effect::Send { to, message } => {
-                    if let Some(packet) = self.packet(node, to, message) {
-                        outcome.sent[sent] = packet;
-                        sent += 1;
+                    if let Some(packet) = self.to_packet(node, to, message) {
+                        outcome.sent[sent_count] = packet;
+                        sent_count += 1;
                     }
                 }
-                Effect::Pass(_) => outcome.passed = true,
+                Effect::Pass(_) => outcome.gate_passed = true,
                 Effect::StepDown { term } => {
-                    outcome.steps_down = Some(u8::try_from(term).unwrap());
+                    outcome.step_down_term = Some(u8::try_from(term).unwrap());
                 }
-                Effect::Prepare { epoch } => won = Some(epoch),
-                // Its Raft leads on, until another does or it steps down: each at any moment.
+                Effect::Prepare { epoch } => prepared_epoch = Some(epoch),
+                // Raft leads on until another node is elected or it steps down. Both are separate actions.
                 Effect::HandOver { .. }
                 | Effect::Drop(_)
                 | Effect::Campaign
@@ -153,31 +157,31 @@ impl Model {
                 | Effect::Release { .. } => {}
             }
         }
-        if matches!(cause, Cause::Gate { .. }) && !outcome.passed {
-            // The machine as it was: the request counts as still under way.
+        if matches!(node_input, NodeInput::Gate { .. }) && !outcome.gate_passed {
+            // Keep the previous machine: a deferred request is modelled as still in flight.
             return outcome;
         }
-        if let Some(epoch) = won {
-            // What there is to do is a claim: the beat was this step's.
-            lease.step(Mono(BASE), Input::TableReady { epoch }, &mut out);
+        if let Some(epoch) = prepared_epoch {
+            // This step can only claim, and sends nothing: the previous step has already sent the heartbeat.
+            lease.step(Mono(BASE_TIME), Input::TableReady { epoch }, &mut out);
         }
-        outcome.machine = self.number(lease);
+        outcome.next_machine = self.intern(lease);
         outcome
     }
 
-    pub(super) fn quiet(&mut self, lease: Lease) -> Outcome {
-        let machine = self.number(lease);
-        Outcome { machine, ..Outcome::NOTHING }
+    pub(super) fn outcome_without_effects(&mut self, lease: Lease) -> Outcome {
+        let next_machine = self.intern(lease);
+        Outcome { next_machine, ..Outcome::EMPTY }
     }
 
-    pub(super) fn started(&self, node: usize, term: u8, silent_until: Mono) -> Lease {
+    pub(super) fn start_machine(&self, node: usize, term: u8, restart_wait_until: Mono) -> Lease {
         let span = self.span(false);
         let timing = Timing {
             span,
             adaptive: None,
             promise_max: span.promise.max(self.span(true).promise),
             release_margin: ticks(0),
-            // Giving up is an action here; it need not be timed as well.
+            // Giving up is an explicit action in this model, so it needs no timeout.
             patience: ticks(u64::MAX),
             grace: ticks(u64::MAX),
             stagger_first: ticks(0),
@@ -187,113 +191,121 @@ impl Model {
             relinquish_every: ticks(1),
             relinquish_times: 1,
         };
-        let mut config = LeaseConfig::new(id(node), timing, term.into());
+        let mut config = LeaseConfig::new(node_id(node), timing, term.into());
         config.faults = self.scope.faults;
-        let mut lease = Lease::new(config, silent_until);
+        let mut lease = Lease::new(config, restart_wait_until);
         let mut out = Effects::new();
         let eligible = node < DIRECTORS;
         let standing = Standing { eligible, rank: 0, witness: !eligible };
-        let voters = (0..NODES).map(id).collect();
-        lease.step(Mono(BASE), Input::Voters(voters), &mut out);
-        lease.step(Mono(BASE), Input::Standing(standing), &mut out);
+        let voters = (0..NODES).map(node_id).collect();
+        lease.step(Mono(BASE_TIME), Input::Voters(voters), &mut out);
+        lease.step(Mono(BASE_TIME), Input::Standing(standing), &mut out);
         lease
     }
 
-    /// What a HOLD asks for: the scope's span, or its other one.
-    fn span(&self, other: bool) -> Span {
-        let (promise, lease) = match self.scope.other.filter(|_| other) {
-            Some(other) => (other, other),
-            None => (self.scope.promise, self.scope.lease),
+    /// Returns the durations that a HOLD requests: the scope's default or its alternative.
+    fn span(&self, use_alternate: bool) -> Span {
+        let (promise, lease) = match self.scope.alternate_ticks.filter(|_| use_alternate) {
+            Some(use_alternate) => (use_alternate, use_alternate),
+            None => (self.scope.promise_ticks, self.scope.lease_ticks),
         };
         Span { promise: ticks(promise), lease: ticks(lease), beat: ticks(1) }
     }
 
-    /// The number of a machine, after moments and stamps were brought into the form in which states are compared.
-    pub(super) fn number(&mut self, mut lease: Lease) -> u16 {
-        let oldest = BASE - u64::from(self.oldest());
+    /// Normalizes a state machine, interns it, and returns its index.
+    pub(super) fn intern(&mut self, mut lease: Lease) -> u16 {
+        let oldest_stamp = BASE_TIME - u64::from(self.max_stamp_age());
         lease.normalize(
-            Mono(BASE),
-            |until| until.0 = until.0.max(BASE),
-            |stamp| stamp.0 = stamp.0.max(oldest),
+            Mono(BASE_TIME),
+            |until| until.0 = until.0.max(BASE_TIME),
+            |stamp| stamp.0 = stamp.0.max(oldest_stamp),
             |_, _| {},
         );
-        if let Some(number) = self.numbers.get(&lease) {
-            return *number;
+        if let Some(machine) = self.machine_indexes.get(&lease) {
+            return *machine;
         }
-        let number = u16::try_from(self.machines.len()).expect("few machines are distinct");
-        let status = lease.status(Mono(BASE));
+        let machine = u16::try_from(self.machines.len()).expect("few machines are distinct");
+        let status = lease.status(Mono(BASE_TIME));
         let until = lease.lease_until().unwrap_or_default();
-        let remaining = u8::try_from(until.0.saturating_sub(BASE)).unwrap();
-        if remaining > 0 {
-            self.tenures |=
-                1 << (usize::try_from(status.epoch).unwrap() * NODES + index(lease.id()));
+        let lease_ticks_left = u8::try_from(until.0.saturating_sub(BASE_TIME)).unwrap();
+        if lease_ticks_left > 0 {
+            self.tenure_bits |=
+                1 << (usize::try_from(status.epoch).unwrap() * NODES + node_index(lease.id()));
         }
-        let promised = lease.promise().map(|promise| (index(promise.to), promise.seq));
-        let asks_in = status.phase.map(|_| u8::try_from(status.epoch).unwrap());
-        let lapsed = status.phase == Some(Phase::Holding) && remaining == 0;
-        self.facts.push(Facts { remaining, lapsed, seq: status.last_seq, asks_in, promised });
+        let promised = lease.promise().map(|promise| (node_index(promise.to), promise.seq));
+        let tenure_term = status.phase.map(|_| u8::try_from(status.epoch).unwrap());
+        let lapsed = status.phase == Some(Phase::Holding) && lease_ticks_left == 0;
+        self.summaries.push(MachineSummary {
+            lease_ticks_left,
+            lapsed,
+            last_hold_seq: status.last_seq,
+            tenure_term,
+            promised,
+        });
         self.machines.push(lease.clone());
-        self.numbers.insert(lease, number);
-        number
+        self.machine_indexes.insert(lease, machine);
+        machine
     }
 
-    /// The age at which a stamp gives no lease any more.
-    pub(super) fn oldest(&self) -> u8 {
-        let Scope { promise, lease, other, faults, .. } = self.scope;
-        let span = if faults.lease_outlives_promise { promise * 2 } else { lease };
-        u8::try_from(span.max(other.unwrap_or(0))).unwrap()
+    /// Returns the age, in ticks, at which a stamp can no longer give a lease.
+    pub(super) fn max_stamp_age(&self) -> u8 {
+        let Scope { promise_ticks, lease_ticks, alternate_ticks, faults, .. } = self.scope;
+        let lease_duration =
+            if faults.lease_outlives_promise { promise_ticks * 2 } else { lease_ticks };
+        u8::try_from(lease_duration.max(alternate_ticks.unwrap_or(0))).unwrap()
     }
 
-    /// A message under way. NACK and BUSY are left out: the one makes a holder give up, which it may do at any moment anyway, and the other is a
-    /// matter of pace.
-    fn packet(&self, node: usize, to: NodeId, message: Message) -> Option<Packet> {
+    /// Converts a message to a packet. NACK and BUSY are not modelled: a NACK makes the holder give up, which it may do
+    /// at any time anyway, and BUSY affects only timing.
+    fn to_packet(&self, node: usize, to: NodeId, message: Message) -> Option<Packet> {
         let from = u8::try_from(node).unwrap();
         let to = u8::try_from(to.0 - 1).unwrap();
-        let small = |value: u64| u8::try_from(value).unwrap();
-        let age = |stamp: Mono| small(BASE - stamp.0);
+        let to_u8 = |value: u64| u8::try_from(value).unwrap();
+        let age = |stamp: Mono| to_u8(BASE_TIME - stamp.0);
         let empty = Packet { from, to, ..Packet::NONE };
         match message {
             Message::Hold { term, seq, stamp, promise, .. } => {
-                let (kind, term, seq, age) = (Kind::Hold, small(term), small(seq), age(stamp));
+                let (kind, term, seq, age) =
+                    (PacketKind::Hold, to_u8(term), to_u8(seq), age(stamp));
                 let other = promise != self.span(false).promise;
                 Some(Packet { kind, term, seq, age, other, ..empty })
             }
             Message::Ack { term, echo, .. } => {
-                Some(Packet { kind: Kind::Ack, term: small(term), age: age(echo), ..empty })
+                Some(Packet { kind: PacketKind::Ack, term: to_u8(term), age: age(echo), ..empty })
             }
             Message::Relinquish { term, last_seq, .. } => {
-                let (kind, term, seq) = (Kind::Relinquish, small(term), small(last_seq));
+                let (kind, term, seq) = (PacketKind::Relinquish, to_u8(term), to_u8(last_seq));
                 Some(Packet { kind, term, seq, ..empty })
             }
             Message::Nack { .. } | Message::Busy { .. } => None,
         }
     }
 
-    pub(super) fn message(&self, packet: Packet) -> Message {
+    pub(super) fn to_message(&self, packet: Packet) -> Message {
         let (group, epoch, term) = (0, packet.term.into(), packet.term.into());
-        let (seq, stamp) = (packet.seq.into(), Mono(BASE - u64::from(packet.age)));
+        let (seq, stamp) = (packet.seq.into(), Mono(BASE_TIME - u64::from(packet.age)));
         match packet.kind {
-            Kind::Hold => {
+            PacketKind::Hold => {
                 let promise = self.span(packet.other).promise;
                 Message::Hold { group, epoch, term, seq, stamp, promise, hint: None }
             }
-            Kind::Ack => {
+            PacketKind::Ack => {
                 Message::Ack { group, epoch, term, seq, echo: stamp, applied: 0, eligible: false }
             }
-            Kind::Relinquish => {
-                let (successor, by) = (None, Speaker::Agent);
+            PacketKind::Relinquish => {
+                let (successor, by) = (None, RelinquishSender::Agent);
                 Message::Relinquish { group, epoch, term, last_seq: seq, successor, by }
             }
-            Kind::VoteRequest
-            | Kind::ForcedVoteRequest
-            | Kind::Grant
-            | Kind::CampaignNow
-            | Kind::None => unreachable!("{:?} is Raft's, not the machine's", packet.kind),
+            PacketKind::VoteRequest
+            | PacketKind::ForcedVoteRequest
+            | PacketKind::Grant
+            | PacketKind::CampaignNow
+            | PacketKind::None => unreachable!("{:?} is Raft's, not the machine's", packet.kind),
         }
     }
 }
 
-fn index(node: NodeId) -> usize {
+fn node_index(node: NodeId) -> usize {
     usize::try_from(node.0 - 1).unwrap()
 }
 
@@ -302,6 +314,6 @@ fn ticks(ticks: u64) -> Duration {
 }
 
 /// Node 0 has id 1.
-pub(super) fn id(node: usize) -> NodeId {
+pub(super) fn node_id(node: usize) -> NodeId {
     NodeId(node as u64 + 1)
 }

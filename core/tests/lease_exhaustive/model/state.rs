@@ -1,48 +1,47 @@
-//! A state of the fleet, and the form in which millions of them are kept.
+//! The global state of the model, and its packed form for storing millions of states.
 
-use super::{NODES, SLOTS};
+use super::{NODES, PACKET_SLOTS};
 
-/// One state of the fleet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct State {
-    /// Number of each node's machine.
+    /// Index of each node's interned lease state machine.
     pub(super) machines: [u16; NODES],
-    pub(super) rafts: [Raft; NODES],
-    /// Ticks for which the lease of a crashed run of the node still counts.
-    pub(super) ghosts: [u8; NODES],
+    pub(super) rafts: [RaftState; NODES],
+    /// For each node, the ticks left on the lease of a crashed run.
+    pub(super) crashed_lease_ticks: [u8; NODES],
     pub(super) crashes: u8,
     /// Sorted; unused slots are `Packet::NONE`.
-    pub(super) packets: [Packet; SLOTS],
+    pub(super) packets: [Packet; PACKET_SLOTS],
 }
 
-/// What a Raft needs in order to elect leaders.
+/// The election state of one Raft node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Raft {
+pub(super) struct RaftState {
     pub(super) term: u8,
-    /// Node number plus one; 0: none.
-    pub(super) voted: u8,
-    /// Bit set of the grants of this term.
+    /// Index plus one of the node that this node voted for, or 0 if it has not voted.
+    pub(super) voted_for: u8,
+    /// Bit set of the nodes that voted for this node in this term.
     pub(super) grants: u8,
-    pub(super) leads: bool,
+    pub(super) is_leader: bool,
 }
 
-/// One message under way.
+/// A message in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Packet {
-    pub(super) kind: Kind,
+    pub(super) kind: PacketKind,
     pub(super) from: u8,
     pub(super) to: u8,
     pub(super) term: u8,
-    /// HOLD, RELINQUISH: sequence. Only the order among one sender's sequences matters.
+    /// Sequence number of a HOLD or RELINQUISH. Only the order of one sender's numbers matters.
     pub(super) seq: u8,
-    /// HOLD, ACK: ticks since the HOLD was sent; at most 7.
+    /// For a HOLD or ACK, the ticks since the HOLD was sent; at most 7.
     pub(super) age: u8,
-    /// HOLD: whether it asks for the scope's other span.
+    /// Whether a HOLD requests the scope's alternative durations.
     pub(super) other: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Kind {
+pub(super) enum PacketKind {
     Hold,
     Ack,
     Relinquish,
@@ -54,7 +53,7 @@ pub(super) enum Kind {
     None,
 }
 
-impl Kind {
+impl PacketKind {
     const ALL: [Self; 8] = [
         Self::Hold,
         Self::Ack,
@@ -69,101 +68,105 @@ impl Kind {
 
 impl Packet {
     pub(super) const NONE: Self =
-        Self { kind: Kind::None, from: 0, to: 0, term: 0, seq: 0, age: 0, other: false };
+        Self { kind: PacketKind::None, from: 0, to: 0, term: 0, seq: 0, age: 0, other: false };
 }
 
-/// A state in the form in which millions are kept.
-pub(crate) type Packed = [u64; 3];
+pub(crate) type PackedState = [u64; 3];
 
 impl State {
-    pub(crate) fn packed(&self) -> Packed {
+    pub(crate) fn pack(&self) -> PackedState {
         let fold =
             |bits: u32, fields: &[u64]| fields.iter().fold(0, |all, field| all << bits | field);
         let machines = self.machines.map(u64::from);
         let rafts = self.rafts.map(|raft| {
-            let Raft { term, voted, grants, leads } = raft;
-            fold(3, &[term.into(), voted.into(), grants.into(), leads.into()])
+            let RaftState { term, voted_for, grants, is_leader } = raft;
+            fold(3, &[term.into(), voted_for.into(), grants.into(), is_leader.into()])
         });
-        let ghosts = self.ghosts.map(u64::from);
-        let packets = self.packets.map(|packet| u64::from(packet.packed()));
+        let crashed_leases = self.crashed_lease_ticks.map(u64::from);
+        let packets = self.packets.map(|packet| u64::from(packet.pack()));
         [
-            fold(16, &machines) << 16 | fold(4, &ghosts) << 4 | u64::from(self.crashes),
+            fold(16, &machines) << 16 | fold(4, &crashed_leases) << 4 | u64::from(self.crashes),
             fold(12, &rafts),
             fold(16, &packets),
         ]
     }
 
     #[allow(clippy::cast_possible_truncation, reason = "the masks keep what was put in")]
-    pub(crate) fn unpacked(packed: Packed) -> Self {
+    pub(crate) fn unpack(packed: PackedState) -> Self {
         let field =
             |word: usize, shift: usize, bits: u32| (packed[word] >> shift) & ((1 << bits) - 1);
         let mut state = Self {
             machines: [0; NODES],
-            rafts: [Raft::default(); NODES],
-            ghosts: [0; NODES],
+            rafts: [RaftState::default(); NODES],
+            crashed_lease_ticks: [0; NODES],
             crashes: field(0, 0, 4) as u8,
-            packets: [Packet::NONE; SLOTS],
+            packets: [Packet::NONE; PACKET_SLOTS],
         };
         for node in 0..NODES {
-            let back = NODES - 1 - node;
-            state.machines[node] = field(0, 16 + 16 * back, 16) as u16;
-            state.ghosts[node] = field(0, 4 + 4 * back, 4) as u8;
-            let at = |part: usize| field(1, 12 * back + 3 * part, 3) as u8;
-            state.rafts[node] = Raft { term: at(3), voted: at(2), grants: at(1), leads: at(0) > 0 };
+            let from_end = NODES - 1 - node;
+            state.machines[node] = field(0, 16 + 16 * from_end, 16) as u16;
+            state.crashed_lease_ticks[node] = field(0, 4 + 4 * from_end, 4) as u8;
+            let raft_field = |part: usize| field(1, 12 * from_end + 3 * part, 3) as u8;
+            state.rafts[node] = RaftState {
+                term: raft_field(3),
+                voted_for: raft_field(2),
+                grants: raft_field(1),
+                is_leader: raft_field(0) > 0,
+            };
         }
-        for slot in 0..SLOTS {
-            state.packets[slot] = Packet::unpacked(field(2, 16 * (SLOTS - 1 - slot), 16) as u16);
+        for slot in 0..PACKET_SLOTS {
+            state.packets[slot] =
+                Packet::unpack(field(2, 16 * (PACKET_SLOTS - 1 - slot), 16) as u16);
         }
         state
     }
 }
 
 impl Packet {
-    pub(super) fn packed(&self) -> u16 {
-        let kind = Kind::ALL.iter().position(|kind| *kind == self.kind).unwrap();
+    pub(super) fn pack(&self) -> u16 {
+        let kind = PacketKind::ALL.iter().position(|kind| *kind == self.kind).unwrap();
         let fields = [self.from, self.to, self.term].map(u16::from);
-        let small =
+        let header =
             fields.into_iter().fold(u16::try_from(kind).unwrap(), |all, field| all << 2 | field);
-        small << 7 | u16::from(self.seq) << 4 | u16::from(self.other) << 3 | u16::from(self.age)
+        header << 7 | u16::from(self.seq) << 4 | u16::from(self.other) << 3 | u16::from(self.age)
     }
 
     #[allow(clippy::cast_possible_truncation, reason = "the masks keep what was put in")]
-    pub(super) fn unpacked(packed: u16) -> Self {
-        let at = |shift: u16, bits: u16| ((packed >> shift) & ((1 << bits) - 1)) as u8;
-        let kind = Kind::ALL[usize::from(at(13, 3))];
-        let [from, to, term] = [at(11, 2), at(9, 2), at(7, 2)];
-        Self { kind, from, to, term, seq: at(4, 3), age: at(0, 3), other: at(3, 1) > 0 }
+    pub(super) fn unpack(packed: u16) -> Self {
+        let field = |shift: u16, bits: u16| ((packed >> shift) & ((1 << bits) - 1)) as u8;
+        let kind = PacketKind::ALL[usize::from(field(13, 3))];
+        let [from, to, term] = [field(11, 2), field(9, 2), field(7, 2)];
+        Self { kind, from, to, term, seq: field(4, 3), age: field(0, 3), other: field(3, 1) > 0 }
     }
 }
 
-/// One step of the fleet.
+/// A transition of the model. The `u8` is a node index, or a packet slot for `Lose` and `Deliver`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Begin,
     Tick,
     Timer(u8),
-    /// A node asks for the scope's other span from now on, or for the usual one again.
+    /// The node switches to the alternative durations (`true`) or back to the default ones.
     Ask(u8, bool),
     Campaign(u8),
     Abdicate(u8),
-    /// A leader gives its lease up and leads on until it has handed over.
+    /// The leader releases its lease, but stays leader until the handover completes.
     HandOver(u8),
-    /// A leader's Raft steps down by itself.
+    /// Raft steps down on its own.
     StepDown(u8),
     Crash(u8),
-    /// The same, and a guard relinquishes.
+    /// The agent crashes, and its guard sends RELINQUISH.
     Guarded(u8),
-    /// The machine learns its Raft's view.
+    /// The lease state machine receives its node's current Raft view.
     Tell(u8),
-    /// A leader orders another director to campaign at once.
+    /// The leader orders the other director to campaign immediately.
     Transfer(u8),
-    /// The packet in that slot.
     Lose(u8),
     Deliver(u8),
 }
 
 impl Packet {
     pub(super) fn has_seq(&self) -> bool {
-        matches!(self.kind, Kind::Hold | Kind::Relinquish)
+        matches!(self.kind, PacketKind::Hold | PacketKind::Relinquish)
     }
 }
