@@ -57,7 +57,7 @@ use crate::fleet::status_report_store::StatusReports;
 use crate::fleet::timeouts::Timeouts;
 use crate::health::AllowedPrograms;
 use crate::health::track::results::Tracked;
-use crate::lease::{self, Demotion, LeaseThreadConfig, Order};
+use crate::lease::{self, Demotion, LeaseCommand, LeaseThreadConfig};
 use crate::metrics::endpoint::Endpoint;
 use crate::node::identity::Identity;
 use crate::node::listening_sockets::Listeners;
@@ -374,7 +374,7 @@ impl Parts {
                 "timed out giving up this node's vote; the other voter may have no quorum"
             );
         }
-        fleet.lease.inputs.order(Order::Stop);
+        fleet.lease.inputs.send_command(LeaseCommand::Stop);
         let let_go = join("the lease thread", self.lease).await.is_some();
         self.shutdown.cancel();
         let drained = async { while self.tasks.join_next().await.is_some() {} };
@@ -387,7 +387,7 @@ impl Parts {
         // Only after a clean end of the lease thread: otherwise the guard has to remove what that thread may have left.
         if let Some(guard) = self.guard.filter(|_| let_go) {
             // It waits for the process to exit.
-            drop(tokio::task::spawn_blocking(move || guard.done()).await);
+            drop(tokio::task::spawn_blocking(move || guard.shut_down()).await);
         }
         outcome.unwrap_or(Ok(())).map_err(AppError::from)
     }
@@ -422,7 +422,8 @@ async fn start_guard(config: &Config) -> Result<Option<Guard>, AppError> {
     let run_dir = config.run_dir.clone();
     let old = run_dir.clone();
     let waited =
-        tokio::task::spawn_blocking(move || crash_guard::wait_for_old(&old, OLD_GUARD)).await;
+        tokio::task::spawn_blocking(move || crash_guard::wait_for_previous_guard(&old, OLD_GUARD))
+            .await;
     waited
         .unwrap_or_else(|error| Err(io::Error::other(error)))
         .map_err(system("wait for the previous agent's guard process"))?;
@@ -439,7 +440,7 @@ async fn tend(guard: Guard, shutdown: CancellationToken) {
             biased;
             () = shutdown.cancelled() => return,
             _ = interval.tick() => {
-                if let Err(error) = guard.tend() {
+                if let Err(error) = guard.restart_if_dead() {
                     tracing::error!(%error, "cannot start the guard process: VIPs will not be cleaned up if this agent crashes");
                 }
             }

@@ -1,10 +1,16 @@
-//! The guard: a process of its own that cleans up after a dead agent, ends a hung one first, and frees the voters for its successor.
+//! The guard: a separate process that cleans up after a crashed agent, kills a hung one, and cancels the voters'
+//! promises so that a successor can be elected.
 //!
-//! The agent tells it over a pipe what it holds *before* it puts that into the kernel, and writes into a shared page what changes with every HOLD. A
-//! holder whose lease thread has not looped for one lease length holds an expired lease. The guard then kills the agent: at once if the kernel
-//! would go on answering for a VIP, otherwise after a second. It waits until the agent's last thread has ended, however long that
-//! takes. Then it removes the VIP addresses, says goodbye to VRRP backups, frees the voters, removes the VIPs' services on a node with both roles, and
-//! exits. Nothing that it sends can make anybody a holder: see `docs/adr/0006-fences.md`. It never restarts the agent.
+//! The agent registers kernel state with the guard over a pipe *before* creating it. Values that change with every HOLD
+//! are in shared memory.
+//!
+//! If a holder's lease thread has not looped for one lease duration, its lease has expired, and the guard kills the
+//! agent: immediately if the kernel would keep answering for a VIP, otherwise after a second. The guard waits without a
+//! timeout until the agent's last thread has ended. It then removes the VIPs, sends priority-0 adverts and RELINQUISH,
+//! removes the VIPs' IPVS services on a node with both roles, and exits.
+//!
+//! No message from the guard can make a node the holder (`docs/adr/0006-fences.md`). The guard never restarts the
+//! agent.
 
 mod liveness_lock;
 mod process;
@@ -28,186 +34,186 @@ use std::time::Duration;
 
 use lvsmesh_core::plan::ServiceKey;
 
-/// The agent's end: what is held, and the pipe.
+/// The agent's handle to its guard process: the pipe, and a copy of everything registered over it.
 ///
-/// Cheap to clone. Writing is a few bytes into a pipe and never waits for the guard: a full pipe counts as a dead guard.
+/// Cheap to clone. Writes are a few bytes and never block: a full pipe counts as a dead guard.
 #[derive(Clone, Debug)]
 pub struct Guard {
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<GuardState>>,
     page: SharedMemory,
 }
 
 #[derive(Debug)]
-struct State {
+struct GuardState {
     run_dir: PathBuf,
     program: PathBuf,
-    running: Option<(Child, ChildStdin)>,
+    process: Option<(Child, ChildStdin)>,
     credentials: Option<Credentials>,
     peers: BTreeSet<SocketAddr>,
-    watching: bool,
-    routing: bool,
-    goodbyes: BTreeMap<String, Vec<Goodbye>>,
+    hang_detection_started: bool,
+    has_routing: bool,
+    priority_zero_adverts: BTreeMap<String, Vec<Goodbye>>,
     vips: BTreeSet<Vip>,
     services: BTreeSet<ServiceKey>,
-    gates: BTreeSet<u32>,
-    /// Locked: see [`liveness_lock::show_life`].
-    _life: File,
+    filtered_interfaces: BTreeSet<u32>,
+    /// Holds the liveness lock; see [`liveness_lock::acquire_liveness_lock`].
+    _liveness_lock: File,
 }
 
 impl Guard {
-    /// Starts a guard, which takes the lock below `run_dir` and waits.
+    /// Starts a guard process, which takes its lock in `run_dir` and monitors this process.
     ///
     /// `program` is run with the arguments `guard RUN_DIR`; the agent passes its own executable.
     ///
     /// # Errors
     ///
-    /// If the shared page cannot be made, the lock that shows this process's life not be taken, or the process not be started.
+    /// If the shared memory cannot be created, the liveness lock cannot be taken, or the process cannot be started.
     pub fn start(program: PathBuf, run_dir: PathBuf) -> io::Result<Self> {
         let page = SharedMemory::create(&run_dir)?;
-        let life = liveness_lock::show_life(&run_dir)?;
-        let mut state = State {
-            _life: life,
+        let liveness_file = liveness_lock::acquire_liveness_lock(&run_dir)?;
+        let mut state = GuardState {
+            _liveness_lock: liveness_file,
             run_dir,
             program,
-            running: None,
+            process: None,
             credentials: None,
             peers: BTreeSet::new(),
-            watching: false,
-            routing: false,
-            goodbyes: BTreeMap::new(),
+            hang_detection_started: false,
+            has_routing: false,
+            priority_zero_adverts: BTreeMap::new(),
             vips: BTreeSet::new(),
             services: BTreeSet::new(),
-            gates: BTreeSet::new(),
+            filtered_interfaces: BTreeSet::new(),
         };
-        state.start()?;
+        state.spawn_process()?;
         Ok(Self { state: Arc::new(Mutex::new(state)), page })
     }
 
-    /// What the guard sees at every moment.
+    /// Returns the memory page that is shared with the guard.
     #[must_use]
     pub fn page(&self) -> SharedMemory {
         self.page
     }
 
-    /// Gives the guard what it needs to free the voters in this node's name.
-    pub fn empower(&self, credentials: Credentials) {
-        let mut state = self.locked();
-        state.tell(Line::Lease(credentials.clone()));
+    /// Gives the guard the credentials that it needs to send RELINQUISH for this node.
+    pub fn set_credentials(&self, credentials: Credentials) {
+        let mut state = self.lock_state();
+        state.send_line(Line::Lease(credentials.clone()));
         state.credentials = Some(credentials);
     }
 
-    /// Says where the voters' lease sockets are.
-    pub fn peers(&self, peers: BTreeSet<SocketAddr>) {
-        let mut state = self.locked();
-        for gone in state.peers.difference(&peers).copied().collect::<Vec<_>>() {
-            state.tell(Line::Unpeer(gone));
+    /// Sets the addresses of the voters' lease sockets.
+    pub fn set_peers(&self, peers: BTreeSet<SocketAddr>) {
+        let mut state = self.lock_state();
+        for removed in state.peers.difference(&peers).copied().collect::<Vec<_>>() {
+            state.send_line(Line::Unpeer(removed));
         }
-        for new in peers.difference(&state.peers).copied().collect::<Vec<_>>() {
-            state.tell(Line::Peer(new));
+        for added in peers.difference(&state.peers).copied().collect::<Vec<_>>() {
+            state.send_line(Line::Peer(added));
         }
         state.peers = peers;
     }
 
-    /// Says that the VIPs are claimed, after the page has said so. From then on the guard checks whether the lease thread hangs.
-    pub fn watch(&self) {
-        let mut state = self.locked();
-        state.watching = true;
-        state.tell(Line::Watch);
+    /// Makes the guard start checking whether the lease thread hangs. Call it after [`SharedMemory::set_holding`].
+    pub fn start_hang_detection(&self) {
+        let mut state = self.lock_state();
+        state.hang_detection_started = true;
+        state.send_line(Line::Watch);
     }
 
-    /// From here on routes, rules or devices of VIP groups may be in the kernel.
-    pub fn routing(&self) {
-        let mut state = self.locked();
-        if !std::mem::replace(&mut state.routing, true) {
-            state.tell(Line::Routing);
+    /// Registers that routes, rules or devices of VIP groups may be in the kernel from now on.
+    pub fn register_routing(&self) {
+        let mut state = self.lock_state();
+        if !std::mem::replace(&mut state.has_routing, true) {
+            state.send_line(Line::Routing);
         }
     }
 
-    /// Says that a group is announced, with the adverts that take it back. Replaces what was said of the group before.
-    pub fn announced(&self, group: &str, goodbyes: Vec<Goodbye>) {
-        self.quiet(group);
-        let mut state = self.locked();
-        for goodbye in &goodbyes {
-            state.tell(Line::Goodbye(goodbye.clone()));
+    /// Sets the priority-0 adverts that the guard sends for a claimed group if the agent dies.
+    pub fn register_adverts(&self, group: &str, adverts: Vec<Goodbye>) {
+        self.unregister_adverts(group);
+        let mut state = self.lock_state();
+        for advert in &adverts {
+            state.send_line(Line::Goodbye(advert.clone()));
         }
-        state.goodbyes.insert(group.to_owned(), goodbyes);
+        state.priority_zero_adverts.insert(group.to_owned(), adverts);
     }
 
-    /// Says that a group is not announced any more.
-    pub fn quiet(&self, group: &str) {
-        let mut state = self.locked();
-        if state.goodbyes.remove(group).is_some() {
-            state.tell(Line::Quiet(group.to_owned()));
+    /// Unregisters the priority-0 adverts of a group that is no longer advertised.
+    pub fn unregister_adverts(&self, group: &str) {
+        let mut state = self.lock_state();
+        if state.priority_zero_adverts.remove(group).is_some() {
+            state.send_line(Line::Quiet(group.to_owned()));
         }
     }
 
-    /// Says that these addresses may be in the kernel from here on.
-    pub fn hold(&self, vips: impl IntoIterator<Item = Vip>) {
-        let mut state = self.locked();
+    /// Registers addresses that may be in the kernel from now on.
+    pub fn register_vips(&self, vips: impl IntoIterator<Item = Vip>) {
+        let mut state = self.lock_state();
         for vip in vips {
             if state.vips.insert(vip) {
-                state.tell(Line::Hold(vip));
+                state.send_line(Line::Hold(vip));
             }
         }
     }
 
-    /// Says that these addresses are no longer in the kernel.
-    pub fn drop(&self, vips: impl IntoIterator<Item = Vip>) {
-        let mut state = self.locked();
+    /// Unregisters addresses that were removed from the kernel.
+    pub fn unregister_vips(&self, vips: impl IntoIterator<Item = Vip>) {
+        let mut state = self.lock_state();
         for vip in vips {
             if state.vips.remove(&vip) {
-                state.tell(Line::Drop(vip));
+                state.send_line(Line::Drop(vip));
             }
         }
     }
 
-    /// Says that the gate is attached to that interface.
-    pub fn gate(&self, ifindex: u32) {
-        let mut state = self.locked();
-        if state.gates.insert(ifindex) {
-            state.tell(Line::Gate(ifindex));
+    /// Registers that the egress filter protects this interface.
+    pub fn register_filter(&self, ifindex: u32) {
+        let mut state = self.lock_state();
+        if state.filtered_interfaces.insert(ifindex) {
+            state.send_line(Line::Gate(ifindex));
         }
     }
 
-    /// Says that it is attached no longer.
-    pub fn ungate(&self, ifindex: u32) {
-        let mut state = self.locked();
-        if state.gates.remove(&ifindex) {
-            state.tell(Line::Ungate(ifindex));
+    /// Registers that the egress filter no longer protects this interface.
+    pub fn unregister_filter(&self, ifindex: u32) {
+        let mut state = self.lock_state();
+        if state.filtered_interfaces.remove(&ifindex) {
+            state.send_line(Line::Ungate(ifindex));
         }
     }
 
-    /// Says which services must not outlive this process: on a dual-role node those of VIPs that it holds, elsewhere none.
-    pub fn serve(&self, services: &BTreeSet<ServiceKey>) {
-        let mut state = self.locked();
+    /// Sets the IPVS services to remove if the agent dies: those of held VIPs on a node with both roles, else none.
+    pub fn set_services(&self, services: &BTreeSet<ServiceKey>) {
+        let mut state = self.lock_state();
         for key in state.services.difference(services).copied().collect::<Vec<_>>() {
-            state.tell(Line::Unserve(key));
+            state.send_line(Line::Unserve(key));
         }
         for key in services.difference(&state.services).copied().collect::<Vec<_>>() {
-            state.tell(Line::Serve(key));
+            state.send_line(Line::Serve(key));
         }
         state.services.clone_from(services);
     }
 
-    /// Starts another guard if this one has died, and tells it everything.
+    /// Restarts the guard if it has died, and sends it the complete state.
     ///
     /// # Errors
     ///
     /// If the process cannot be started; the next call tries again.
-    pub fn tend(&self) -> io::Result<()> {
-        let mut state = self.locked();
-        if let Some((child, _)) = &mut state.running {
+    pub fn restart_if_dead(&self) -> io::Result<()> {
+        let mut state = self.lock_state();
+        if let Some((child, _)) = &mut state.process {
             let Some(status) = child.try_wait()? else { return Ok(()) };
             tracing::warn!(%status, "the guard process died; restarting it");
         }
-        state.start()
+        state.spawn_process()
     }
 
-    /// Lets the guard go without cleaning up, and waits for it. For an agent that has let go of everything itself.
-    pub fn done(&self) {
-        let mut state = self.locked();
-        state.tell(Line::Done);
-        if let Some((mut child, pipe)) = state.running.take() {
+    /// Makes the guard exit without cleaning up, and waits for it. The agent must have released everything.
+    pub fn shut_down(&self) {
+        let mut state = self.lock_state();
+        state.send_line(Line::Done);
+        if let Some((mut child, pipe)) = state.process.take() {
             drop(pipe);
             if let Err(error) = child.wait() {
                 tracing::warn!(%error, "cannot wait for the guard process");
@@ -215,61 +221,62 @@ impl Guard {
         }
     }
 
-    fn locked(&self) -> MutexGuard<'_, State> {
-        // A panic in another thread leaves nothing half-done here that matters: a repeated line does no harm.
+    fn lock_state(&self) -> MutexGuard<'_, GuardState> {
+        // Poisoning is safe to ignore: a panic can at worst cause a repeated line, which is harmless.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
-    fn start(&mut self) -> io::Result<()> {
-        self.running = None;
+impl GuardState {
+    fn spawn_process(&mut self) -> io::Result<()> {
+        self.process = None;
         let mut child = Command::new(&self.program)
             .arg("guard")
             .arg(&self.run_dir)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
-            // So that ^C in a terminal, or a signal to the agent's process group, does not reach the guard.
+            // Use a separate process group, so that ^C or a signal to the agent's group does not reach the guard.
             .process_group(0)
             .spawn()?;
         let pipe = child.stdin.take().expect("it was asked for");
-        nonblocking(&pipe)?;
-        widen(&pipe);
-        self.running = Some((child, pipe));
-        self.tell(Line::Agent(std::process::id()));
+        set_nonblocking(&pipe)?;
+        enlarge_pipe(&pipe);
+        self.process = Some((child, pipe));
+        self.send_line(Line::Agent(std::process::id()));
         if let Some(credentials) = self.credentials.clone() {
-            self.tell(Line::Lease(credentials));
+            self.send_line(Line::Lease(credentials));
         }
         for peer in self.peers.clone() {
-            self.tell(Line::Peer(peer));
+            self.send_line(Line::Peer(peer));
         }
-        for ifindex in self.gates.clone() {
-            self.tell(Line::Gate(ifindex));
+        for ifindex in self.filtered_interfaces.clone() {
+            self.send_line(Line::Gate(ifindex));
         }
         for vip in self.vips.clone() {
-            self.tell(Line::Hold(vip));
+            self.send_line(Line::Hold(vip));
         }
-        for goodbye in self.goodbyes.clone().into_values().flatten() {
-            self.tell(Line::Goodbye(goodbye));
+        for advert in self.priority_zero_adverts.clone().into_values().flatten() {
+            self.send_line(Line::Goodbye(advert));
         }
-        if self.routing {
-            self.tell(Line::Routing);
+        if self.has_routing {
+            self.send_line(Line::Routing);
         }
-        if self.watching {
-            self.tell(Line::Watch);
+        if self.hang_detection_started {
+            self.send_line(Line::Watch);
         }
         for key in self.services.clone() {
-            self.tell(Line::Serve(key));
+            self.send_line(Line::Serve(key));
         }
         Ok(())
     }
 
-    /// A line is below `PIPE_BUF`, the longest being an advert of 20 IPv6 addresses in hexadecimal, so it is written whole or not at all (pipe(7)).
-    fn tell(&mut self, line: Line) {
-        let Some((child, pipe)) = &mut self.running else { return };
+    /// Writes one line to the guard. The write is atomic (pipe(7)), because even the longest line, an advert of 20 IPv6
+    /// addresses in hexadecimal, is below `PIPE_BUF`.
+    fn send_line(&mut self, line: Line) {
+        let Some((child, pipe)) = &mut self.process else { return };
         if let Err(error) = pipe.write_all(format!("{line}\n").as_bytes()) {
             tracing::warn!(%error, "the guard process is unresponsive; replacing it");
-            // A guard that does not read has an old list. `tend` starts another one.
+            // A guard that stops reading has stale state. `restart_if_dead` starts a new one.
             if let Err(error) = child.kill() {
                 tracing::debug!(%error, "cannot kill the guard process");
             }
@@ -277,7 +284,7 @@ impl State {
     }
 }
 
-fn nonblocking(pipe: &ChildStdin) -> io::Result<()> {
+fn set_nonblocking(pipe: &ChildStdin) -> io::Result<()> {
     use nix::fcntl::{FcntlArg, OFlag, fcntl};
 
     let flags = OFlag::from_bits_retain(fcntl(pipe, FcntlArg::F_GETFL)?);
@@ -285,26 +292,29 @@ fn nonblocking(pipe: &ChildStdin) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes room for the services of a large table at once: some thirty bytes each, and a full pipe counts as a dead guard. A megabyte is what
-/// every process may ask for (`/proc/sys/fs/pipe-max-size`, pipe(7)).
-fn widen(pipe: &ChildStdin) {
+/// Enlarges the pipe to fit all services of a large IPVS table (about 30 bytes each), because a full pipe counts as a
+/// dead guard. Any process may request 1 MiB (`/proc/sys/fs/pipe-max-size`, pipe(7)).
+fn enlarge_pipe(pipe: &ChildStdin) {
     use nix::fcntl::{FcntlArg, fcntl};
 
-    const ROOM: i32 = 1 << 20;
-    if let Err(error) = fcntl(pipe, FcntlArg::F_SETPIPE_SZ(ROOM)) {
+    const PIPE_CAPACITY: i32 = 1 << 20;
+    if let Err(error) = fcntl(pipe, FcntlArg::F_SETPIPE_SZ(PIPE_CAPACITY)) {
         tracing::debug!(%error, "cannot enlarge the pipe to the guard process");
     }
 }
 
-/// Waits until no guard of an earlier agent may touch the kernel any more. Blocks the thread.
+/// Blocks until the guard of a previous agent can no longer change kernel state.
 ///
 /// # Errors
 ///
-/// If the lock file cannot be opened, or the old guard still has it after `patience` (kind `TimedOut`).
-pub fn wait_for_old(run_dir: &Path, patience: Duration) -> io::Result<()> {
-    liveness_lock::take_lock(run_dir, patience).map(drop)
+/// If the lock file cannot be opened, or the old guard still holds the lock after `timeout` (kind `TimedOut`).
+pub fn wait_for_previous_guard(run_dir: &Path, timeout: Duration) -> io::Result<()> {
+    liveness_lock::acquire_guard_lock(run_dir, timeout).map(drop)
 }
 
 // Names of earlier releases.
 #[doc(hidden)]
 pub use SharedMemory as Page;
+
+#[doc(hidden)]
+pub use wait_for_previous_guard as wait_for_old;

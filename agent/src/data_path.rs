@@ -104,8 +104,14 @@ impl DataPath {
     fn configure(&self, memory: &mut Memory) {
         let state = self.fleet.serving.state();
         let drained = state.routes().drains.contains_key(&self.fleet.identity.name);
-        let mut groups: BTreeMap<String, bool> =
-            self.fleet.lease.outlook.borrow().held().map(|group| (group.clone(), true)).collect();
+        let mut groups: BTreeMap<String, bool> = self
+            .fleet
+            .lease
+            .outlook
+            .borrow()
+            .claimed_groups()
+            .map(|group| (group.clone(), true))
+            .collect();
         for (name, group) in &self.observer.routes.borrow().groups {
             if group.report.route.best() != Announcement::Withdrawn {
                 groups.insert(name.clone(), !drained);

@@ -1,17 +1,19 @@
-//! The lease thread: a plain OS thread that alone emits ARP, neighbour advertisements and adverts, and alone adds VIPs to interfaces and removes them.
+//! The lease thread: the only thread that sends ARP, neighbour advertisements and VRRP adverts, and that claims and
+//! releases VIPs. It is a plain OS thread.
 //!
-//! *In*: [`Order`]s from the rest of the agent, lease datagrams, what is heard on the VIPs' segments. *Out*: [`Tenure`] and [`LeaseStatus`], directives to
-//! Raft, packets, addresses.
+//! *Inputs*: [`LeaseCommand`]s from the rest of the agent, lease datagrams, and packets from the VIPs' segments.
+//! *Outputs*: [`Tenure`] and [`LeaseStatus`], directives to Raft, packets, and address changes.
 //!
-//! | file | what |
+//! | file | contents |
 //! |---|---|
-//! | `thread.rs`, `thread/` | the loop, and the lease machine ([`lvsmesh_core::lease`]) with its effects |
-//! | `vip_group.rs`, `vip_group/` | one VIP group: claimed or not, beside foreign masters, without a quorum |
-//! | `sockets.rs`, `interface.rs`, `arp_responder.rs` | a group's sockets, and its packets |
-//! | `address_renewal.rs`, `report_inbox.rs` | addresses on interfaces; fitness reports that have arrived |
-//! | `egress_filter.rs` | the deadline in the packet path |
-//! | `failover_timing.rs` | the moments of a failover, for its trace |
-//! | `advert_schedule.rs`, `clock.rs`, `persisted_lease_promise.rs`, `realtime.rs` | when to send; time; promises on disk; scheduling priority |
+//! | `thread.rs`, `thread/` | the event loop, and the effects of the state machine ([`lvsmesh_core::lease`]) |
+//! | `vip_group.rs`, `vip_group/` | one VIP group: claim and release, foreign masters, holding without a quorum |
+//! | `sockets.rs`, `interface.rs`, `arp_responder.rs` | a group's sockets and packets |
+//! | `address_renewal.rs`, `report_inbox.rs` | addresses on interfaces; received fitness reports |
+//! | `egress_filter.rs` | the eBPF filter that enforces the lease's expiry in the kernel |
+//! | `failover_timing.rs` | timestamps of a failover, for its trace |
+//! | `advert_schedule.rs`, `clock.rs` | send times; the clock and suspend detection |
+//! | `persisted_lease_promise.rs`, `realtime.rs` | the promise record; CPU priority |
 
 mod address_renewal;
 mod advert_mismatch;
@@ -37,16 +39,22 @@ mod thread;
 mod vip_group;
 
 pub use advert_mismatch::Reason;
-pub use commands::{LeaseInputs, LeaseReceiver, Order, WithoutQuorum, queue};
+pub use commands::{LeaseCommand, LeaseInputs, LeaseReceiver, WithoutQuorum, queue};
 pub use config::{LeaseStartError, LeaseThreadConfig};
 pub use counters::Counters;
-pub use egress_filter::remove_gates;
+pub use egress_filter::remove_egress_filters;
 pub use failover_timing::Takeover;
 pub use handle::LeaseHandle;
-pub use realtime::{Demotion, Favoured};
-pub use status::{Foreign, LeaseStatus, Tenure, Ungated, Unleased};
+pub use realtime::{Demotion, RealTimeHandle};
+pub use status::{FilterFault, Foreign, LeaseStatus, Tenure, Unleased};
 pub use thread::spawn;
 
 // Names of earlier releases.
 #[doc(hidden)]
 pub use {crate::transport::lease_hmac::LeaseKey, LeaseStatus as Outlook};
+
+#[doc(hidden)]
+pub use {
+    FilterFault as Ungated, LeaseCommand as Order, RealTimeHandle as Favoured,
+    remove_egress_filters as remove_gates,
+};

@@ -38,7 +38,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 use crate::crash_guard::Guard;
-use crate::lease::{LeaseHandle, Order, Tenure};
+use crate::lease::{LeaseCommand, LeaseHandle, Tenure};
 use crate::node::owned_kernel_objects::{OwnedError, OwnerRecord};
 use crate::raft::Applied;
 use crate::telemetry::propagate::set_parent;
@@ -247,7 +247,7 @@ fn heed<K: Kernel>(
             // The lease thread takes an address out of `attached` before it removes it, so this one was removed by someone else.
             if interface != "lo" && lease.outlook.borrow().attached.contains(address) {
                 rounds.drift(format!("VIP {address} was removed from {interface}"));
-                lease.inputs.order(Order::Refresh);
+                lease.inputs.send_command(LeaseCommand::Refresh);
             }
             rounds.concerns(*address)
         }

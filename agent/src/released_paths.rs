@@ -1,4 +1,6 @@
-//! Module paths of earlier releases. Nothing in this repository uses them.
+//! Names and paths of earlier releases. Nothing in this repository uses them.
+
+mod methods;
 
 pub use {
     crate::controllers::election_priority as standing,

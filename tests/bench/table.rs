@@ -24,7 +24,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use lvsmesh_agent::lease::{Favoured, LeaseHandle, LeaseStatus, Tenure, queue};
+use lvsmesh_agent::lease::{LeaseHandle, LeaseStatus, RealTimeHandle, Tenure, queue};
 use lvsmesh_agent::node::owned_kernel_objects::OwnerRecord;
 use lvsmesh_agent::raft::Applied;
 use lvsmesh_agent::reconcile::{self, NEWS, NodeReport, Reconciler};
@@ -425,7 +425,7 @@ fn run_lvsmesh(options: &Options, times: &mut Times) -> BTreeSet<u64> {
                     tenure,
                     outlook,
                     counters: Arc::default(),
-                    favoured: Favoured::default(),
+                    favoured: RealTimeHandle::default(),
                 },
                 out_of_order: mpsc::channel(1).1,
                 guard: None,

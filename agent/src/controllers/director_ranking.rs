@@ -23,7 +23,7 @@ use super::vip_handover::{self, Handover};
 use crate::fleet::fitness_report::{decode, encode};
 use crate::fleet::fleet_view::{hold, ids, node_view};
 use crate::fleet::local_service_health::FailoverState;
-use crate::lease::{Order, Tenure};
+use crate::lease::{LeaseCommand, Tenure};
 
 /// Between two status requests of a flawless holder, below cluster version 5.
 const POLL: Duration = Duration::from_secs(1);
@@ -84,11 +84,11 @@ impl Driver {
         );
         if decision.posture != self.posture {
             self.posture = decision.posture;
-            fleet.lease.inputs.order(Order::Posture(self.posture.clone()));
+            fleet.lease.inputs.send_command(LeaseCommand::Posture(self.posture.clone()));
         }
         let (receiving, since) = observer.received.borrow().clone();
         if !receiving.is_empty() {
-            fleet.lease.inputs.order(Order::Received(receiving, since));
+            fleet.lease.inputs.send_command(LeaseCommand::Received(receiving, since));
         }
         if let Some(planned) = decision.start {
             self.moves.spawn(hand_over(self.handover.clone(), planned));
@@ -116,11 +116,11 @@ impl Driver {
 
     /// The loser of a split may release the VIPs before any of its adverts has arrived here.
     fn detect_split(&mut self) {
-        let holds = self.handover.fleet.lease.outlook.borrow().held().next().is_some();
+        let holds = self.handover.fleet.lease.outlook.borrow().claimed_groups().next().is_some();
         for (id, report) in self.reports.iter().filter(|(_, it)| !holds || !it.holding) {
             let known = self.takeovers.insert(id, report.takeovers).unwrap_or(0);
             if holds && ![0, known].contains(&report.takeovers) {
-                self.handover.fleet.lease.inputs.order(Order::OtherMaster);
+                self.handover.fleet.lease.inputs.send_command(LeaseCommand::OtherMaster);
             }
         }
     }
@@ -181,7 +181,11 @@ impl Driver {
                 .missed_by(to, view)
                 .map(|it| FitnessReport { relayed: true, ..it.clone() });
             for report in relayed.chain([own.clone()]) {
-                self.handover.fleet.lease.inputs.order(Order::Report(to, report.encode_to_vec()));
+                self.handover
+                    .fleet
+                    .lease
+                    .inputs
+                    .send_command(LeaseCommand::Report(to, report.encode_to_vec()));
             }
         }
     }

@@ -14,7 +14,7 @@ use lvsmesh_core::state::State;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::lease::{LeaseHandle, LeaseInputs, LeaseStatus, Order, WithoutQuorum};
+use crate::lease::{LeaseCommand, LeaseHandle, LeaseInputs, LeaseStatus, WithoutQuorum};
 use crate::raft::{RaftHandle, RaftStatus};
 use crate::reconcile::NodeReport;
 
@@ -86,20 +86,20 @@ async fn follow(
         let before = told.as_ref();
         // Peers and VIPs first, and last the permission to hold them.
         if !introduced.as_ref().is_some_and(|known| known.has_same_members(&applied)) {
-            addresses(&applied, own).into_iter().for_each(|order| lease.order(order));
+            addresses(&applied, own).into_iter().for_each(|order| lease.send_command(order));
         }
         introduced = Some(applied);
         if before.is_none_or(|before| before.directors != next.directors) {
-            lease.order(Order::Directors(next.directors.clone()));
+            lease.send_command(LeaseCommand::Directors(next.directors.clone()));
         }
         if before.is_none_or(|before| before.without != next.without) {
-            lease.order(Order::WithoutQuorum(next.without.clone()));
+            lease.send_command(LeaseCommand::WithoutQuorum(next.without.clone()));
         }
         if before.is_none_or(|before| before.vips != next.vips) {
-            lease.order(Order::Vips(next.vips.clone()));
+            lease.send_command(LeaseCommand::Vips(next.vips.clone()));
         }
         if before.map_or(!next.down.is_empty(), |before| before.down != next.down) {
-            lease.order(Order::Down(next.down.clone()));
+            lease.send_command(LeaseCommand::Down(next.down.clone()));
         }
         if before.is_none_or(|before| before.priority != next.priority) {
             set_priority(next.priority);
@@ -163,12 +163,12 @@ fn view(state: &State, own: NodeId, report: &NodeReport, voters: &BTreeSet<NodeI
 }
 
 /// Where the other nodes are. Not a part of [`View`], which is rebuilt for every log entry, because it grows with the fleet.
-fn addresses(state: &State, own: NodeId) -> [Order; 2] {
+fn addresses(state: &State, own: NodeId) -> [LeaseCommand; 2] {
     // A removed node counts until Raft's configuration no longer has it.
     let peers = state.departed().chain(state.members()).filter(|member| member.id != own);
     [
-        Order::Peers(peers.map(|member| (member.id, member.lease)).collect()),
-        Order::Members(
+        LeaseCommand::Peers(peers.map(|member| (member.id, member.lease)).collect()),
+        LeaseCommand::Members(
             state.members().flat_map(|member| member.addresses.iter().copied()).collect(),
         ),
     ]
@@ -221,7 +221,9 @@ mod tests {
         let fleet = TestFleet::new();
         let director = view(&fleet.state, LVS_1, &report(None), &voters());
         assert_eq!(director.vips, [vip()]);
-        let [Order::Peers(peers), Order::Members(members)] = addresses(&fleet.state, LVS_1) else {
+        let [LeaseCommand::Peers(peers), LeaseCommand::Members(members)] =
+            addresses(&fleet.state, LVS_1)
+        else {
             panic!("other orders")
         };
         assert_eq!(peers.keys().copied().collect::<Vec<_>>(), [LVS_2, WEB_1]);
@@ -246,16 +248,16 @@ mod tests {
                 priorities.borrow_mut().push(priority);
             });
         let steps = async {
-            let heard = || -> Vec<Order> { orders.queue.try_iter().collect() };
+            let heard = || -> Vec<LeaseCommand> { orders.queue.try_iter().collect() };
             tokio::task::yield_now().await;
             let first = heard();
             let [
-                Order::Peers(_),
-                Order::Members(_),
-                Order::Directors(_),
-                Order::WithoutQuorum(without),
-                Order::Vips(_),
-                Order::Input(Input::Standing(standing)),
+                LeaseCommand::Peers(_),
+                LeaseCommand::Members(_),
+                LeaseCommand::Directors(_),
+                LeaseCommand::WithoutQuorum(without),
+                LeaseCommand::Vips(_),
+                LeaseCommand::Input(Input::Standing(standing)),
             ] = first.as_slice()
             else {
                 panic!("{first:?}");
@@ -280,14 +282,14 @@ mod tests {
             tokio::task::yield_now().await;
             let second = heard();
             assert!(
-                matches!(second.as_slice(), [Order::Vips(vips)] if vips.is_empty()),
+                matches!(second.as_slice(), [LeaseCommand::Vips(vips)] if vips.is_empty()),
                 "{second:?}"
             );
 
             reports.send_replace(report(Some("no carrier")));
             tokio::task::yield_now().await;
             let third = heard();
-            let [Order::Input(Input::Standing(standing))] = third.as_slice() else {
+            let [LeaseCommand::Input(Input::Standing(standing))] = third.as_slice() else {
                 panic!("{third:?}");
             };
             assert!(!standing.eligible);

@@ -213,7 +213,7 @@ pub async fn before_stop(handover: &Handover, deadline: Instant) {
     };
     let Some(successor) = successor else { return };
     tracing::info!(to = successor.name, "handing over leadership before stopping");
-    let held = handover.fleet.lease.outlook.borrow().held().next().is_some();
+    let held = handover.fleet.lease.outlook.borrow().claimed_groups().next().is_some();
     let why = format!("the agent of {} was stopped", handover.fleet.identity.name);
     let machine = begin(&handover.fleet, successor.id, Route::Direct).without_disk_test();
     let handover = async {

@@ -1,4 +1,4 @@
-//! Two locks below the run directory: one says that a guard may still touch the kernel, the other that the agent lives.
+//! Two lock files: the guard holds one while it may change kernel state, and the agent the other while it is alive.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -9,15 +9,15 @@ use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, Flock, FlockArg, fcntl};
 use nix::libc;
 
-/// Name of the lock file below the run directory. A guard holds it for as long as it may still touch the kernel.
+/// File name of the guard's lock in the run directory. A guard holds it for as long as it may change kernel state.
 pub const LOCK: &str = "guard.lock";
 
-/// Name of the file that the agent has locked for as long as it lives.
-const LIFE: &str = "agent.alive";
+/// File name of the lock that the agent holds while it is alive.
+const LIVENESS_FILE: &str = "agent.alive";
 
-/// Takes the guard's lock, waiting for another holder for at most `patience`. `flock(2)` has no timeout, hence the short naps.
-pub(super) fn take_lock(run_dir: &Path, patience: Duration) -> io::Result<Flock<File>> {
-    const NAP: Duration = Duration::from_millis(20);
+/// Takes the guard's lock, waiting at most `timeout`. It polls, because `flock(2)` has no timeout.
+pub(super) fn acquire_guard_lock(run_dir: &Path, timeout: Duration) -> io::Result<Flock<File>> {
+    const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
     let mut file =
         OpenOptions::new().create(true).truncate(false).write(true).open(run_dir.join(LOCK))?;
@@ -25,38 +25,41 @@ pub(super) fn take_lock(run_dir: &Path, patience: Duration) -> io::Result<Flock<
     loop {
         match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
             Ok(lock) => return Ok(lock),
-            Err((again, Errno::EWOULDBLOCK | Errno::EINTR)) if started.elapsed() < patience => {
-                file = again;
+            Err((unlocked_file, Errno::EWOULDBLOCK | Errno::EINTR))
+                if started.elapsed() < timeout =>
+            {
+                file = unlocked_file;
             }
             Err((_, Errno::EWOULDBLOCK)) => {
                 return Err(io::Error::new(
                     ErrorKind::TimedOut,
-                    format!("another guard process still holds the lock after {patience:?}"),
+                    format!("another guard process still holds the lock after {timeout:?}"),
                 ));
             }
             Err((_, error)) => return Err(error.into()),
         }
-        std::thread::sleep(NAP);
+        std::thread::sleep(RETRY_INTERVAL);
     }
 }
 
-/// Shows that this process lives, until its last thread can do nothing any more or the file is closed.
+/// Takes the lock that shows that this process is alive. It is held until the process dies or the file is closed.
 ///
-/// This is a record lock (`F_SETLK`, fcntl(2)), which the kernel takes back while it closes the files of a process (`filp_flush`, fs/open.c), when no thread
-/// of it can call anything any more. The end of the process, which a pidfd shows, is later by what closing costs: for each packet
-/// socket a grace period of RCU (`packet_release`, net/packet/af_packet.c), some 15 ms at 250 ticks a second, and every VIP group has three. Such a
-/// lock is the process's, so the file must not be opened and closed by it anywhere else.
-pub(super) fn show_life(run_dir: &Path) -> io::Result<File> {
-    let file = life(run_dir)?;
-    fcntl(&file, FcntlArg::F_SETLK(&whole_file()))?;
+/// This is a record lock (`F_SETLK`, fcntl(2)). The kernel releases it while closing the process's files (`filp_flush`,
+/// fs/open.c), when no thread can make a system call any more. A pidfd reports the exit later, because closing each
+/// packet socket takes an RCU grace period (`packet_release`, net/packet/af_packet.c): about 15 ms at 250 Hz, and each
+/// VIP group has three. A record lock belongs to the process, so the process must not open and close this file anywhere
+/// else.
+pub(super) fn acquire_liveness_lock(run_dir: &Path) -> io::Result<File> {
+    let file = open_liveness_file(run_dir)?;
+    fcntl(&file, FcntlArg::F_SETLK(&whole_file_write_lock()))?;
     Ok(file)
 }
 
-/// Waits until the process that [shows that it lives](show_life) has ended. Blocks the thread, without limit. Then the caller has the lock.
-pub(super) fn outlive(run_dir: &Path) -> io::Result<File> {
-    let file = life(run_dir)?;
+/// Blocks until the holder of the [liveness lock](acquire_liveness_lock) has died, and then holds the lock.
+pub(super) fn wait_for_liveness_lock(run_dir: &Path) -> io::Result<File> {
+    let file = open_liveness_file(run_dir)?;
     loop {
-        match fcntl(&file, FcntlArg::F_SETLKW(&whole_file())) {
+        match fcntl(&file, FcntlArg::F_SETLKW(&whole_file_write_lock())) {
             Ok(_) => return Ok(file),
             Err(Errno::EINTR) => {}
             Err(error) => return Err(error.into()),
@@ -64,12 +67,12 @@ pub(super) fn outlive(run_dir: &Path) -> io::Result<File> {
     }
 }
 
-fn life(run_dir: &Path) -> io::Result<File> {
-    OpenOptions::new().create(true).truncate(false).write(true).open(run_dir.join(LIFE))
+fn open_liveness_file(run_dir: &Path) -> io::Result<File> {
+    OpenOptions::new().create(true).truncate(false).write(true).open(run_dir.join(LIVENESS_FILE))
 }
 
-fn whole_file() -> libc::flock {
-    // Small constants, whose types differ between the kernel's interfaces.
+fn whole_file_write_lock() -> libc::flock {
+    // `libc` declares these small constants as `c_int`, but the `flock` fields are `c_short`.
     let short = |constant: i32| libc::c_short::try_from(constant).unwrap_or_default();
     libc::flock {
         l_type: short(libc::F_WRLCK),
@@ -85,12 +88,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lock_has_one_owner_and_is_free_when_it_ends() {
+    fn guard_lock_is_exclusive_and_released_on_drop() {
         let directory = tempfile::tempdir().unwrap();
-        let first = take_lock(directory.path(), Duration::ZERO).unwrap();
-        let second = take_lock(directory.path(), Duration::from_millis(30)).unwrap_err();
+        let first = acquire_guard_lock(directory.path(), Duration::ZERO).unwrap();
+        let second = acquire_guard_lock(directory.path(), Duration::from_millis(30)).unwrap_err();
         assert_eq!(second.kind(), ErrorKind::TimedOut);
         drop(first);
-        take_lock(directory.path(), Duration::ZERO).unwrap();
+        acquire_guard_lock(directory.path(), Duration::ZERO).unwrap();
     }
 }

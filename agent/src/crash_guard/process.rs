@@ -1,4 +1,4 @@
-//! The guard's own side: reads lines and looks at the page until the agent is gone, then cleans up and frees the voters.
+//! The guard process: reads the pipe and the shared memory until the agent dies, then cleans up and sends RELINQUISH.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -24,264 +24,267 @@ use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
 use lvsmesh_kernel::{Errno, Kernel, KernelError, Linux, chain};
 use nix::sys::signal::{SigSet, Signal};
 
-use super::liveness_lock::{LOCK, outlive, take_lock};
+use super::liveness_lock::{LOCK, acquire_guard_lock, wait_for_liveness_lock};
 use super::protocol::{Credentials, Goodbye};
-use super::shared_memory::{HangDetector, LOOKS, SharedMemory};
+use super::shared_memory::{CHECKS_UNTIL_HUNG, HangDetector, SharedMemory};
 use super::{Line, Vip};
 use crate::transport::lease_hmac::Authenticator;
 
-/// How long a new guard waits for an old one, which has only to clean up.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a new guard waits for its predecessor to finish cleaning up.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How often the voters are told, because datagrams may get lost.
-const TIMES: usize = 3;
+/// Number of times that RELINQUISH is sent, because datagrams may be lost.
+const RELINQUISH_SEND_COUNT: usize = 3;
 
-/// Between two of these datagrams.
-const PAUSE: Duration = Duration::from_millis(2);
+const RELINQUISH_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Why a guard could not do its work.
+/// An error that makes the guard process fail.
 #[derive(Debug, thiserror::Error)]
 pub enum GuardFault {
-    /// The lock.
     #[error("cannot lock {LOCK}")]
     Lock(#[source] io::Error),
-    /// What the agent tells it.
     #[error("cannot open the pipe from the agent")]
     Pipe(#[source] io::Error),
-    /// The page that it shares with the agent.
     #[error("cannot open the memory shared with the agent")]
     Page(#[source] io::Error),
-    /// The socket that removes addresses.
+    /// The netlink socket for removing addresses cannot be opened.
     #[error("cannot open a netlink socket")]
     Socket(#[source] Errno),
-    /// Waiting for the agent.
     #[error("cannot wait for the agent")]
     Wait(#[source] Errno),
-    /// Something is still in the kernel.
+    /// This number of kernel objects could not be removed.
     #[error("cannot remove {0} kernel objects (such as VIPs or routes) left by the crashed agent")]
     Left(usize),
 }
 
-/// Runs the guard until the agent is gone. Call it before any thread is started, because signals are blocked for each thread.
+/// Runs the guard until the agent has exited. Call it before starting any thread, because the signal mask is per
+/// thread.
 ///
 /// # Errors
 ///
-/// If it cannot start, or cannot remove everything.
+/// If the guard cannot start, or cannot remove all of the agent's kernel state.
 pub fn main(run_dir: &Path) -> Result<(), GuardFault> {
-    let mut deaf = SigSet::empty();
+    let mut blocked_signals = SigSet::empty();
     // systemd's watchdog sends SIGABRT to the agent's whole control group, and that is when the guard is needed.
     for signal in [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGABRT] {
-        deaf.add(signal);
+        blocked_signals.add(signal);
     }
-    if let Err(error) = deaf.thread_block() {
+    if let Err(error) = blocked_signals.thread_block() {
         tracing::warn!(%error, "the guard cannot block signals");
     }
-    // So that the kernel, when it is out of memory, does not kill the guard before the agent.
+    // Keep the OOM killer from killing the guard before the agent.
     if let Err(error) = fs::write("/proc/self/oom_score_adj", "-1000") {
         tracing::debug!(%error, "the guard cannot protect itself from the OOM killer");
     }
-    // Its work is urgent when the agent dies.
+    // The guard must run promptly when the agent dies.
     if let Err(error) = favour() {
         tracing::debug!(%error, "cannot raise the CPU priority of the guard process");
     }
-    // Held until this process has ended, and not only until this function returns: the next agent waits for it.
-    let _lock = ManuallyDrop::new(take_lock(run_dir, PATIENCE).map_err(GuardFault::Lock)?);
+    // Hold the lock until the process exits, not only until this function returns, because the next agent waits for it.
+    let _lock =
+        ManuallyDrop::new(acquire_guard_lock(run_dir, LOCK_TIMEOUT).map_err(GuardFault::Lock)?);
     let page = SharedMemory::open(run_dir).map_err(GuardFault::Page)?;
     let mut routes = RouteSocket::open().map_err(GuardFault::Socket)?;
 
     let mut watcher = Watcher { run_dir: Some(run_dir.to_owned()), ..Watcher::default() };
-    // Unbuffered, so that everything that was taken out of the pipe is acted upon.
+    // Read unbuffered, so that no line waits in a buffer while the pipe polls as empty.
     let pipe = io::stdin().as_fd().try_clone_to_owned().map_err(GuardFault::Pipe)?;
-    if watcher.outlive(&mut File::from(pipe), &page, &mut routes)? == Outcome::Released {
+    if watcher.wait_for_agent_exit(&mut File::from(pipe), &page, &mut routes)? == AgentExit::Clean {
         return Ok(());
     }
-    let Watcher { held, agent, .. } = watcher;
+    let Watcher { registered, agent, .. } = watcher;
     tracing::warn!(
-        vips = held.vips.len(),
-        services = held.services.len(),
+        vips = registered.vips.len(),
+        services = registered.services.len(),
         "the agent died; removing its VIPs"
     );
-    let mut left = remove_vips(&held, &mut routes);
-    say_goodbye(&held);
-    // Not while a VIP is left: the kernel still answers for it.
-    if left == 0 {
-        relinquish(&held, &page);
+    let mut not_removed = remove_vips(&registered, &mut routes);
+    send_priority_zero_adverts(&registered);
+    // Send no RELINQUISH while a VIP remains, because the kernel still answers for it.
+    if not_removed == 0 {
+        send_relinquish(&registered, &page);
     }
-    left += remove_services(&held.services);
-    if held.routing {
-        left += remove_routing();
+    not_removed += remove_services(&registered.services);
+    if registered.has_routing {
+        not_removed += remove_routing();
     }
-    if left == 0 {
-        remove_gates(&held, &mut routes);
+    if not_removed == 0 {
+        remove_egress_filters(&registered, &mut routes);
     }
     if let Some(agent) = agent {
-        // The agent's sockets may still be closing. The next agent waits for this guard, and then finds their ports free.
-        let mut ended = [PollFd::new(agent.as_fd(), PollFlags::POLLIN)];
-        poll::until(&mut ended, None).map_err(GuardFault::Wait)?;
+        // The agent's sockets may still be closing. Wait for its exit, so that the next agent, which waits for this
+        // guard, finds the ports free.
+        let mut exit_fds = [PollFd::new(agent.as_fd(), PollFlags::POLLIN)];
+        poll::until(&mut exit_fds, None).map_err(GuardFault::Wait)?;
     }
-    if left == 0 { Ok(()) } else { Err(GuardFault::Left(left)) }
+    if not_removed == 0 { Ok(()) } else { Err(GuardFault::Left(not_removed)) }
 }
 
-/// How the agent ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outcome {
-    /// On purpose, and cleanly.
-    Released,
-    /// Otherwise.
+enum AgentExit {
+    /// The agent shut down on purpose and cleaned up.
+    Clean,
     Died,
 }
 
-/// What the agent held when it was last heard.
+/// The state that the agent has registered with the guard.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Held {
+struct RegisteredState {
     credentials: Option<Credentials>,
     peers: BTreeSet<SocketAddr>,
     vips: BTreeSet<Vip>,
-    goodbyes: BTreeMap<(String, Option<IpAddr>), Goodbye>,
+    priority_zero_adverts: BTreeMap<(String, Option<IpAddr>), Goodbye>,
     services: BTreeSet<ServiceKey>,
-    gates: BTreeSet<u32>,
-    routing: bool,
+    filtered_interfaces: BTreeSet<u32>,
+    has_routing: bool,
 }
 
-impl Held {
-    /// Whether the kernel would go on answering for a VIP without the agent: one that is on an interface without a gate.
-    fn is_answered_for(&self) -> bool {
-        self.vips.iter().any(|vip| !self.gates.contains(&vip.ifindex))
+impl RegisteredState {
+    /// Whether a VIP's interface has no egress filter, so that the kernel would answer for it without the agent.
+    fn has_unfiltered_vip(&self) -> bool {
+        self.vips.iter().any(|vip| !self.filtered_interfaces.contains(&vip.ifindex))
     }
 }
 
-/// Follows one agent.
+/// Monitors one agent process.
 #[derive(Debug, Default)]
 struct Watcher {
-    held: Held,
+    registered: RegisteredState,
     agent: Option<ProcessHandle>,
-    /// The guard has killed the agent.
-    killed: bool,
-    standstill: HangDetector,
-    /// The beginning of a line whose end has not come yet.
-    rest: Vec<u8>,
-    /// Where the agent's lock shows that it lives.
+    has_killed_agent: bool,
+    hang_detector: HangDetector,
+    /// The start of a line whose newline has not been read yet.
+    partial_line: Vec<u8>,
+    /// The directory of the agent's liveness lock.
     run_dir: Option<PathBuf>,
-    /// Readable when the agent can do nothing any more, which is before its process has ended.
-    life: Option<UnixStream>,
+    /// Becomes readable when the agent's liveness lock is released, which happens before its process has fully exited.
+    liveness_stream: Option<UnixStream>,
 }
 
 impl Watcher {
-    /// Waits until the agent is gone or says that it is done.
+    /// Waits until the agent dies or reports a clean shutdown, and kills it if it hangs.
     ///
-    /// The pipe ends when the agent's last thread has let go of its file descriptors, but also when an agent that lives replaces its guard. So it
-    /// is the process itself whose end is waited for, or the moment when none of its threads can do anything any more, for as long as it takes: an agent that
-    /// cannot be killed, because it waits for a device in the kernel, may go on there, and nobody is told that it has stopped.
-    fn outlive(
+    /// EOF on the pipe does not prove a crash, because a live agent also closes the pipe when it replaces its guard. So
+    /// this waits for the process to exit or to lose its liveness lock. There is no timeout: an unkillable agent that
+    /// is blocked on a device may still act in the kernel, so the voters must not be told that it has stopped.
+    fn wait_for_agent_exit(
         &mut self,
         pipe: &mut (impl Read + AsFd),
         page: &SharedMemory,
         routes: &mut RouteSocket,
-    ) -> Result<Outcome, GuardFault> {
-        let mut ended = false;
-        let mut look_at: Option<Mono> = None;
+    ) -> Result<AgentExit, GuardFault> {
+        let mut pipe_closed = false;
+        let mut next_check_at: Option<Mono> = None;
         loop {
-            let looking = page.holding() && self.agent.is_some() && !self.killed;
-            let interval =
-                page.lease().filter(|_| looking).map(|lease| self.patience(lease) / LOOKS);
-            // An interval that has become shorter counts from now on.
-            look_at = interval.map(|interval| {
+            let checks_for_hang =
+                page.is_holding() && self.agent.is_some() && !self.has_killed_agent;
+            let interval = page
+                .lease_duration()
+                .filter(|_| checks_for_hang)
+                .map(|lease| self.hang_timeout(lease) / CHECKS_UNTIL_HUNG);
+            // A shortened interval takes effect immediately.
+            next_check_at = interval.map(|interval| {
                 let next = raw_now().after(interval);
-                look_at.map_or(next, |at| at.min(next))
+                next_check_at.map_or(next, |at| at.min(next))
             });
-            let (mut readable, mut gone) = (false, false);
+            let (mut readable, mut agent_died) = (false, false);
             {
                 let mut fds = Vec::with_capacity(3);
-                if !ended {
+                if !pipe_closed {
                     fds.push(PollFd::new(pipe.as_fd(), PollFlags::POLLIN));
                 }
                 if let Some(agent) = &self.agent {
                     fds.push(PollFd::new(agent.as_fd(), PollFlags::POLLIN));
                 }
-                if let Some(life) = &self.life {
-                    fds.push(PollFd::new(life.as_fd(), PollFlags::POLLIN));
+                if let Some(liveness_stream) = &self.liveness_stream {
+                    fds.push(PollFd::new(liveness_stream.as_fd(), PollFlags::POLLIN));
                 }
-                poll::until(&mut fds, look_at).map_err(GuardFault::Wait)?;
+                poll::until(&mut fds, next_check_at).map_err(GuardFault::Wait)?;
                 let ready = |fd: Option<&PollFd<'_>>| fd.is_some_and(|fd| fd.any() == Some(true));
                 let mut fds = fds.iter();
-                if !ended {
+                if !pipe_closed {
                     readable = ready(fds.next());
                 }
-                gone |= fds.any(|fd| ready(Some(fd)));
+                agent_died |= fds.any(|fd| ready(Some(fd)));
             }
             if readable {
-                match self.read(pipe) {
-                    Some(Outcome::Released) => return Ok(Outcome::Released),
-                    Some(Outcome::Died) => ended = true,
+                match self.read_lines(pipe) {
+                    Some(AgentExit::Clean) => return Ok(AgentExit::Clean),
+                    Some(AgentExit::Died) => pipe_closed = true,
                     None => {}
                 }
             }
-            if gone {
-                // What it said last, if there is more of it than was just read. The end of the pipe may be a while off.
-                while !ended && has_more(pipe)? {
-                    match self.read(pipe) {
-                        Some(Outcome::Released) => return Ok(Outcome::Released),
-                        Some(Outcome::Died) => ended = true,
+            if agent_died {
+                // Drain the agent's last lines. Do not wait for EOF, which may come much later.
+                while !pipe_closed && is_readable(pipe)? {
+                    match self.read_lines(pipe) {
+                        Some(AgentExit::Clean) => return Ok(AgentExit::Clean),
+                        Some(AgentExit::Died) => pipe_closed = true,
                         None => {}
                     }
                 }
-                return Ok(Outcome::Died);
+                return Ok(AgentExit::Died);
             }
-            if ended && self.agent.is_none() {
-                // It died before its guard had looked at it.
-                return Ok(Outcome::Died);
+            if pipe_closed && self.agent.is_none() {
+                // The agent died before the guard had opened a handle to its process.
+                return Ok(AgentExit::Died);
             }
-            if look_at.is_some_and(|at| at <= raw_now()) {
-                look_at = None;
-                if self.standstill.look(page) {
-                    self.kill(routes);
+            if next_check_at.is_some_and(|at| at <= raw_now()) {
+                next_check_at = None;
+                if self.hang_detector.check(page) {
+                    self.kill_hung_agent(routes);
                 }
             }
         }
     }
 
-    /// How long the agent may stand still. An address in the kernel is answered for whether the agent lives or not, and must not be for longer than a lease of that
-    /// length. Without one, or behind a gate, a standing agent is silent when its lease is over: there is time to tell one that hangs from one that waits for the processor.
-    fn patience(&self, lease: Duration) -> Duration {
-        /// Longer than a busy machine keeps a thread of nice -20 waiting.
-        const SILENT: Duration = Duration::from_secs(1);
-        if self.held.is_answered_for() { lease } else { lease.max(SILENT) }
+    /// Returns how long the lease thread may stall before the agent is killed. The kernel answers for an unfiltered
+    /// address whatever the agent does, and must not do so for longer than `lease`. Otherwise a stalled agent emits
+    /// nothing after its lease expires, so there is time to distinguish a hang from CPU starvation.
+    fn hang_timeout(&self, lease: Duration) -> Duration {
+        /// Longer than a busy machine delays a thread at nice -20.
+        const MIN_FENCED_HANG_TIMEOUT: Duration = Duration::from_secs(1);
+        if self.registered.has_unfiltered_vip() {
+            lease
+        } else {
+            lease.max(MIN_FENCED_HANG_TIMEOUT)
+        }
     }
 
-    /// Ends an agent that stands still. Its addresses go at once, before those who promised are free to elect another, and once more when it has
-    /// ended: what it was about to do in the kernel may still happen.
-    fn kill(&mut self, routes: &mut RouteSocket) {
+    /// Kills a hung agent and removes its addresses immediately, before the voters' promises expire. They are removed
+    /// again after it has exited, because a pending system call may still add them.
+    fn kill_hung_agent(&mut self, routes: &mut RouteSocket) {
         let Some(agent) = &self.agent else { return };
         tracing::error!(
-            answers_without_it = self.held.is_answered_for(),
+            answers_without_it = self.registered.has_unfiltered_vip(),
             "the agent holds the VIPs and its lease thread is stalled; killing the agent"
         );
         if let Err(error) = agent.kill() {
             tracing::error!(%error, "cannot kill the agent");
         }
-        self.killed = true;
-        remove_vips(&self.held, routes);
+        self.has_killed_agent = true;
+        remove_vips(&self.registered, routes);
     }
 
-    /// Reads what there is. `Died`: the pipe has ended.
-    fn read(&mut self, pipe: &mut impl Read) -> Option<Outcome> {
+    /// Reads the pipe and applies all complete lines. Returns `Died` at EOF or on an error, `Clean` after `Done`.
+    fn read_lines(&mut self, pipe: &mut impl Read) -> Option<AgentExit> {
         let mut buffer = [0; 4096];
         let length = match pipe.read(&mut buffer) {
-            Ok(0) => return Some(Outcome::Died),
+            Ok(0) => return Some(AgentExit::Died),
             Ok(length) => length,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return None,
             Err(error) => {
                 tracing::warn!(%error, "cannot read from the agent");
-                return Some(Outcome::Died);
+                return Some(AgentExit::Died);
             }
         };
-        self.rest.extend_from_slice(&buffer[..length]);
-        while let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') {
-            let line: Vec<u8> = self.rest.drain(..=end).collect();
+        self.partial_line.extend_from_slice(&buffer[..length]);
+        while let Some(end) = self.partial_line.iter().position(|byte| *byte == b'\n') {
+            let line: Vec<u8> = self.partial_line.drain(..=end).collect();
             let text = std::str::from_utf8(&line[..end]).unwrap_or_default();
             match text.parse() {
-                Ok(Line::Done) => return Some(Outcome::Released),
-                Ok(line) => self.heed(line),
+                Ok(Line::Done) => return Some(AgentExit::Clean),
+                Ok(line) => self.apply_line(line),
                 Err(_) => {
                     tracing::warn!("the guard process received an invalid message");
                 }
@@ -290,85 +293,86 @@ impl Watcher {
         None
     }
 
-    fn heed(&mut self, line: Line) {
-        let held = &mut self.held;
+    fn apply_line(&mut self, line: Line) {
+        let registered = &mut self.registered;
         match line {
             Line::Agent(pid) => self.agent = open_parent(pid),
             Line::Lease(credentials) => {
                 if credentials.realtime {
-                    ask_for_realtime();
+                    request_realtime();
                 }
-                if let (None, Some(run_dir)) = (&self.life, &self.run_dir) {
-                    self.life = follow(run_dir.clone(), credentials.realtime);
+                if let (None, Some(run_dir)) = (&self.liveness_stream, &self.run_dir) {
+                    self.liveness_stream =
+                        spawn_liveness_watcher(run_dir.clone(), credentials.realtime);
                 }
-                held.credentials = Some(credentials);
+                registered.credentials = Some(credentials);
             }
             Line::Peer(address) => {
-                held.peers.insert(address);
+                registered.peers.insert(address);
             }
             Line::Unpeer(address) => {
-                held.peers.remove(&address);
+                registered.peers.remove(&address);
             }
             Line::Hold(vip) => {
-                held.vips.insert(vip);
+                registered.vips.insert(vip);
             }
             Line::Drop(vip) => {
-                held.vips.remove(&vip);
+                registered.vips.remove(&vip);
             }
             Line::Gate(ifindex) => {
-                held.gates.insert(ifindex);
+                registered.filtered_interfaces.insert(ifindex);
             }
             Line::Ungate(ifindex) => {
-                held.gates.remove(&ifindex);
+                registered.filtered_interfaces.remove(&ifindex);
             }
-            Line::Goodbye(goodbye) => {
-                held.goodbyes.insert((goodbye.group.clone(), goodbye.to), goodbye);
+            Line::Goodbye(advert) => {
+                registered.priority_zero_adverts.insert((advert.group.clone(), advert.to), advert);
             }
             Line::Quiet(group) => {
-                held.goodbyes.retain(|(name, _), _| *name != group);
+                registered.priority_zero_adverts.retain(|(name, _), _| *name != group);
             }
             Line::Serve(key) => {
-                held.services.insert(key);
+                registered.services.insert(key);
             }
             Line::Unserve(key) => {
-                held.services.remove(&key);
+                registered.services.remove(&key);
             }
-            Line::Routing => held.routing = true,
-            // That there was a line is all that it takes.
+            Line::Routing => registered.has_routing = true,
+            // `Watch` only needs to wake the loop, and the caller handles `Done`.
             Line::Watch | Line::Done => {}
         }
     }
 }
 
-/// Whether there is something to read, or the end.
-fn has_more(pipe: &impl AsFd) -> Result<bool, GuardFault> {
+fn is_readable(pipe: &impl AsFd) -> Result<bool, GuardFault> {
     let mut fds = [PollFd::new(pipe.as_fd(), PollFlags::POLLIN)];
     poll::until(&mut fds, Some(raw_now())).map(|ready| ready > 0).map_err(GuardFault::Wait)
 }
 
-/// Starts a thread that waits for the end of the agent's life; the stream ends with it. Without one, there is still the end of the process.
-fn follow(run_dir: PathBuf, realtime: bool) -> Option<UnixStream> {
-    let (seen, said) = UnixStream::pair()
+/// Starts a thread that waits for the agent's liveness lock, and returns a stream that reaches EOF when the agent dies.
+/// On failure, the guard relies on the pidfd alone.
+fn spawn_liveness_watcher(run_dir: PathBuf, realtime: bool) -> Option<UnixStream> {
+    let (reader, writer) = UnixStream::pair()
         .map_err(|error| tracing::warn!(%error, "the guard process cannot watch the agent's lock file; it detects a crash only once the agent process has fully exited"))
         .ok()?;
     let wait = move || {
         if realtime {
-            ask_for_realtime();
+            request_realtime();
         }
-        match outlive(&run_dir) {
-            // The lock stays this process's.
-            Ok(life) => std::mem::forget(life),
+        match wait_for_liveness_lock(&run_dir) {
+            // Keep the lock until this process exits.
+            Ok(lock_file) => std::mem::forget(lock_file),
             Err(error) => {
                 tracing::warn!(%error, "the guard process cannot watch the agent's lock file; it detects a crash only once the agent process has fully exited");
-                // Nobody is to take this for the agent's end.
-                std::mem::forget(said);
+                // Leak the writer, because closing it would signal that the agent has died.
+                std::mem::forget(writer);
                 return;
             }
         }
-        drop(said);
+        drop(writer);
     };
     match std::thread::Builder::new().name("life".to_owned()).spawn(wait) {
-        Ok(_) => Some(seen),
+        Ok(_) => Some(reader),
         Err(error) => {
             tracing::warn!(%error, "the guard process cannot watch the agent's lock file; it detects a crash only once the agent process has fully exited");
             None
@@ -376,8 +380,8 @@ fn follow(run_dir: PathBuf, realtime: bool) -> Option<UnixStream> {
     }
 }
 
-/// The parent, if it is still the process with that number: a number can be given to another once its process has ended, but this one's parent is then
-/// another, too.
+/// Opens a handle to `pid` if that is still this process's parent. This rules out PID reuse, because the guard is
+/// reparented when the agent exits.
 fn open_parent(pid: u32) -> Option<ProcessHandle> {
     let handle = ProcessHandle::open(pid);
     if u32::try_from(nix::unistd::getppid().as_raw()) != Ok(pid) {
@@ -392,13 +396,13 @@ fn open_parent(pid: u32) -> Option<ProcessHandle> {
     }
 }
 
-/// As the lease thread, whose standstill it has to notice while others want the processor.
-fn ask_for_realtime() {
-    const PRIORITY: i32 = 10;
-    /// Cleaning up a large table computes for longer than a lease thread's turn.
-    const LIMIT: Duration = Duration::from_secs(5);
+/// Requests the lease thread's real-time priority, so that the guard can detect a hang under CPU load.
+fn request_realtime() {
+    const REALTIME_PRIORITY: i32 = 10;
+    /// Higher than the lease thread's limit, because removing a large IPVS table takes more CPU time.
+    const CPU_LIMIT: Duration = Duration::from_secs(5);
 
-    if let Err(error) = real_time(PRIORITY, LIMIT, LIMIT) {
+    if let Err(error) = real_time(REALTIME_PRIORITY, CPU_LIMIT, CPU_LIMIT) {
         tracing::warn!(%error, "cannot set real-time priority for the guard process");
     }
     if let Err(error) = lock_memory() {
@@ -406,31 +410,33 @@ fn ask_for_realtime() {
     }
 }
 
-/// Removes the addresses, which are what attracts traffic. Returns how many are left.
-fn remove_vips(held: &Held, routes: &mut RouteSocket) -> usize {
-    let mut left = 0;
-    for &Vip { ifindex, address } in &held.vips {
+/// Removes the registered VIPs, because they attract traffic. Returns how many could not be removed.
+fn remove_vips(registered: &RegisteredState, routes: &mut RouteSocket) -> usize {
+    let mut not_removed = 0;
+    for &Vip { ifindex, address } in &registered.vips {
         let mut prepared = PreparedAddress::new(ifindex, address, Duration::from_secs(1));
         if let Err(error) = routes.release(&mut prepared) {
-            left += 1;
+            not_removed += 1;
             tracing::error!(%address, ifindex, %error, "the guard could not remove a VIP");
         }
     }
-    left
+    not_removed
 }
 
-/// Takes the gates away, when there is nothing left that they would have to keep in: whoever puts a VIP on this machine by hand is to be heard.
-fn remove_gates(held: &Held, routes: &mut RouteSocket) {
-    for &ifindex in &held.gates {
+/// Removes the egress filters once there is nothing left to fence, so that a VIP that an operator adds manually works.
+fn remove_egress_filters(registered: &RegisteredState, routes: &mut RouteSocket) {
+    for &ifindex in &registered.filtered_interfaces {
         if let Err(error) = Program::detach(routes, ifindex) {
             tracing::error!(ifindex, %error, "the guard could not remove an eBPF filter");
         }
     }
 }
 
-/// Tells VRRP backups that are no members that nobody announces the VIPs any more.
-fn say_goodbye(held: &Held) {
-    for Goodbye { group, interface, ifindex, source, to, advert } in held.goodbyes.values() {
+/// Sends priority-0 adverts, so that VRRP backups outside the fleet can take over immediately.
+fn send_priority_zero_adverts(registered: &RegisteredState) {
+    for Goodbye { group, interface, ifindex, source, to, advert } in
+        registered.priority_zero_adverts.values()
+    {
         let sent = match *source {
             IpAddr::V4(source) => {
                 VrrpSocket::open(interface, *ifindex, Some(source)).map(|socket| match *to {
@@ -459,16 +465,17 @@ fn say_goodbye(held: &Held) {
     }
 }
 
-/// Frees the voters from what they promised the agent, up to the last HOLD that it can have sent. Of a tenure that is over already this says
-/// nothing new, and of the next agent's it cannot speak: no run leads the term of an earlier one.
-fn relinquish(held: &Held, page: &SharedMemory) {
-    let (Some(credentials), Some((term, last_seq))) = (&held.credentials, page.tenure()) else {
+/// Sends RELINQUISH for all HOLDs that the agent can have sent. This is a no-op for a tenure that has already ended. It
+/// cannot affect the next agent's tenure, because no run leads a term of an earlier run.
+fn send_relinquish(registered: &RegisteredState, page: &SharedMemory) {
+    let (Some(credentials), Some((term, last_seq))) = (&registered.credentials, page.tenure())
+    else {
         return;
     };
     let Credentials { own, fleet, key, .. } = credentials;
-    // For people who read packets, as the agent's.
+    // The incarnation is informational, for reading packet captures.
     let incarnation = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, nanos);
-    let seal = Authenticator::new(fleet, *own, incarnation, std::slice::from_ref(key));
+    let authenticator = Authenticator::new(fleet, *own, incarnation, std::slice::from_ref(key));
     let message = Message::Relinquish {
         group: 0,
         epoch: term,
@@ -478,14 +485,14 @@ fn relinquish(held: &Held, page: &SharedMemory) {
         by: RelinquishSender::Guard,
     };
     let mut buffer = [0; MAX_LEN];
-    let Some(length) = seal.write(&message, &mut buffer) else { return };
+    let Some(length) = authenticator.write(&message, &mut buffer) else { return };
     let v4 = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0));
     let v6 = UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0));
-    for time in 0..TIMES {
-        if time > 0 {
-            std::thread::sleep(PAUSE);
+    for attempt in 0..RELINQUISH_SEND_COUNT {
+        if attempt > 0 {
+            std::thread::sleep(RELINQUISH_INTERVAL);
         }
-        for peer in &held.peers {
+        for peer in &registered.peers {
             let socket = if peer.is_ipv4() { &v4 } else { &v6 };
             let sent = match socket {
                 Ok(socket) => socket.send_to(&buffer[..length], peer).map(drop),
@@ -499,35 +506,35 @@ fn relinquish(held: &Held, page: &SharedMemory) {
     tracing::warn!(
         term,
         last_seq,
-        voters = held.peers.len(),
+        voters = registered.peers.len(),
         "released the lease of the crashed agent"
     );
 }
 
-/// Returns how many routes, rules and devices are left.
+/// Removes the VIP groups' routes, rules and devices. Returns how many could not be removed.
 fn remove_routing() -> usize {
-    let left = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+    let errors = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime.block_on(lvsmesh_kernel::routing::withdraw()),
         Err(error) => vec![error.to_string()],
     };
-    for error in &left {
+    for error in &errors {
         tracing::error!(error, "the guard could not remove a route, rule or device");
     }
-    left.len()
+    errors.len()
 }
 
-/// Returns how many services are left.
+/// Removes the IPVS services. Returns how many could not be removed.
 fn remove_services(services: &BTreeSet<ServiceKey>) -> usize {
     if services.is_empty() {
         return 0;
     }
-    try_to_remove(services).unwrap_or_else(|error| {
+    try_remove_services(services).unwrap_or_else(|error| {
         tracing::error!(error = %chain(&error), "the guard could not reach IPVS");
         services.len()
     })
 }
 
-fn try_to_remove(services: &BTreeSet<ServiceKey>) -> Result<usize, KernelError> {
+fn try_remove_services(services: &BTreeSet<ServiceKey>) -> Result<usize, KernelError> {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -539,18 +546,18 @@ fn try_to_remove(services: &BTreeSet<ServiceKey>) -> Result<usize, KernelError> 
         let mut kernel = Linux::open()?;
         let removals: Vec<Action> =
             services.iter().map(|key| TableAction::RemoveService(*key).into()).collect();
-        let mut left = 0;
+        let mut not_removed = 0;
         for outcome in kernel.perform_all(&removals.iter().collect::<Vec<_>>()).await {
             match outcome {
-                // ESRCH: there is none, which is the aim.
+                // ESRCH is a success: the service does not exist.
                 Err(error) if error.errno() != Some(Errno::ESRCH) => {
-                    left += 1;
+                    not_removed += 1;
                     tracing::error!(error = %chain(&error), "the guard process could not remove an IPVS service");
                 }
                 Ok(()) | Err(_) => {}
             }
         }
-        Ok(left)
+        Ok(not_removed)
     })
 }
 
@@ -562,8 +569,8 @@ mod tests {
         Vip { ifindex: 3, address: IpAddr::from([192, 0, 2, last]) }
     }
 
-    /// What is understood of these bytes, read in small pieces.
-    fn told(text: &str) -> (Held, Option<Outcome>) {
+    /// Feeds `text` to a watcher in pieces of five bytes. Returns the registered state and the agent's exit.
+    fn read_in_pieces(text: &str) -> (RegisteredState, Option<AgentExit>) {
         struct Pieces<'a>(&'a [u8]);
         impl Read for Pieces<'_> {
             fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
@@ -574,60 +581,65 @@ mod tests {
         let mut watcher = Watcher::default();
         let mut pipe = Pieces(text.as_bytes());
         let outcome = loop {
-            if let Some(outcome) = watcher.read(&mut pipe) {
+            if let Some(outcome) = watcher.read_lines(&mut pipe) {
                 break outcome;
             }
         };
-        (watcher.held, Some(outcome))
+        (watcher.registered, Some(outcome))
     }
 
     #[test]
-    fn a_standing_agent_has_a_lease_where_its_kernel_answers_and_otherwise_a_second() {
+    fn hang_timeout_is_one_lease_with_an_unfiltered_vip_else_at_least_a_second() {
         let (lease, longer) = (Duration::from_millis(44), Duration::from_millis(1790));
         let mut watcher = Watcher::default();
-        assert_eq!(watcher.patience(lease), Duration::from_secs(1));
-        assert_eq!(watcher.patience(longer), longer);
-        watcher.held.vips.insert(vip(1));
-        assert_eq!(watcher.patience(lease), lease);
-        watcher.heed(Line::Gate(3));
-        assert_eq!(watcher.patience(lease), Duration::from_secs(1), "the gate is silent");
-        watcher.held.vips.insert(Vip { ifindex: 4, ..vip(2) });
-        assert_eq!(watcher.patience(lease), lease, "on the other interface it answers");
-        watcher.heed(Line::Gate(4));
-        watcher.heed(Line::Ungate(3));
-        assert_eq!(watcher.patience(lease), lease);
+        assert_eq!(watcher.hang_timeout(lease), Duration::from_secs(1));
+        assert_eq!(watcher.hang_timeout(longer), longer);
+        watcher.registered.vips.insert(vip(1));
+        assert_eq!(watcher.hang_timeout(lease), lease);
+        watcher.apply_line(Line::Gate(3));
+        assert_eq!(watcher.hang_timeout(lease), Duration::from_secs(1), "the gate is silent");
+        watcher.registered.vips.insert(Vip { ifindex: 4, ..vip(2) });
+        assert_eq!(watcher.hang_timeout(lease), lease, "on the other interface it answers");
+        watcher.apply_line(Line::Gate(4));
+        watcher.apply_line(Line::Ungate(3));
+        assert_eq!(watcher.hang_timeout(lease), lease);
     }
 
     #[test]
-    fn what_is_held_at_the_end_is_what_was_held_and_not_dropped() {
-        let (held, outcome) = told(
+    fn registered_state_reflects_all_additions_and_removals() {
+        let (registered, outcome) = read_in_pieces(
             "hold 3 192.0.2.1\nhold 3 192.0.2.2\nserve mark 4 7\ndrop 3 192.0.2.1\nserve mark 4 8\nunserve mark 4 7\n\
              peer 192.0.2.9:7401\npeer 192.0.2.8:7401\nunpeer 192.0.2.9:7401\n\
              goodbye a eth0 3 192.0.2.3 all 21\ngoodbye b eth0 3 192.0.2.3 all 22\n\
              goodbye a eth0 3 192.0.2.3 192.0.2.4 23\nquiet a\n\
              goodbye c eth0 3 192.0.2.3 192.0.2.4 24\ngoodbye c eth0 3 192.0.2.3 192.0.2.5 25\nwatch\n",
         );
-        assert_eq!(outcome, Some(Outcome::Died));
-        assert_eq!(held.vips, BTreeSet::from([vip(2)]));
-        assert_eq!(held.services, BTreeSet::from([ServiceKey::Mark { ipv6: false, mark: 8 }]));
-        assert_eq!(held.peers, BTreeSet::from(["192.0.2.8:7401".parse().unwrap()]));
-        let adverts: Vec<_> = held.goodbyes.values().map(|goodbye| &goodbye.advert[..]).collect();
+        assert_eq!(outcome, Some(AgentExit::Died));
+        assert_eq!(registered.vips, BTreeSet::from([vip(2)]));
+        assert_eq!(
+            registered.services,
+            BTreeSet::from([ServiceKey::Mark { ipv6: false, mark: 8 }])
+        );
+        assert_eq!(registered.peers, BTreeSet::from(["192.0.2.8:7401".parse().unwrap()]));
+        let adverts: Vec<_> =
+            registered.priority_zero_adverts.values().map(|goodbye| &goodbye.advert[..]).collect();
         assert_eq!(adverts, [[0x22], [0x24], [0x25]], "one group each, or to each router");
     }
 
     #[test]
-    fn an_agent_that_ends_on_purpose_leaves_nothing_to_do() {
-        assert_eq!(told("hold 3 192.0.2.1\ndone\n").1, Some(Outcome::Released));
+    fn done_line_reports_a_clean_exit() {
+        assert_eq!(read_in_pieces("hold 3 192.0.2.1\ndone\n").1, Some(AgentExit::Clean));
     }
 
     #[test]
-    fn what_is_not_understood_is_passed_over() {
-        let (held, _) = told("hold 3 192.0.2.1\nfly\n\nhold 3 192.0.2.2\nhold 3 192.0");
-        assert_eq!(held.vips, BTreeSet::from([vip(1), vip(2)]));
+    fn invalid_and_incomplete_lines_are_skipped() {
+        let (registered, _) =
+            read_in_pieces("hold 3 192.0.2.1\nfly\n\nhold 3 192.0.2.2\nhold 3 192.0");
+        assert_eq!(registered.vips, BTreeSet::from([vip(1), vip(2)]));
     }
 
     #[test]
-    fn only_the_parent_is_followed() {
+    fn only_the_parent_process_can_be_monitored() {
         let parent = u32::try_from(nix::unistd::getppid().as_raw()).unwrap();
         assert!(open_parent(parent).is_some());
         assert!(open_parent(std::process::id()).is_none());

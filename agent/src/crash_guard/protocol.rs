@@ -1,4 +1,4 @@
-//! What the agent tells its guard: one line a change, text, so that `strace` shows it.
+//! The pipe protocol from the agent to its guard: one line for each change, in text so that `strace` shows it.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -12,74 +12,72 @@ use crate::transport::lease_hmac::LeaseKey;
 /// A VIP address on an interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Vip {
-    /// Index of the interface.
     pub ifindex: u32,
-    /// The address, /32 or /128.
+    /// The address, configured as /32 or /128.
     pub address: IpAddr,
 }
 
-/// What it takes to speak for this node to the voters: to release, which is all that a guard ever says.
+/// The identity and key with which the guard sends RELINQUISH, its only message, on behalf of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credentials {
-    /// This node.
+    /// This node's ID.
     pub own: NodeId,
     /// The fleet's name.
     pub fleet: String,
-    /// The fleet's key.
+    /// The HMAC key for signing lease datagrams.
     pub key: LeaseKey,
-    /// The guard may have real-time priority, as the lease thread has.
+    /// Whether the guard requests real-time priority, like the lease thread.
     pub realtime: bool,
 }
 
-/// The last advert of a VIP group: "I give up", to one of those who get its adverts.
+/// A VIP group's priority-0 advert for one destination, which the guard sends if the agent dies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Goodbye {
-    /// Name of the group.
+    /// Name of the VIP group.
     pub group: String,
-    /// Name of its interface.
+    /// Name of the group's interface.
     pub interface: String,
-    /// Index of its interface.
     pub ifindex: u32,
-    /// Whose address it comes from.
+    /// Source address of the advert.
     pub source: IpAddr,
-    /// The router that it goes to; `None`: every router on the segment.
+    /// The unicast destination, or `None` for multicast.
     pub to: Option<IpAddr>,
-    /// The VRRP message.
+    /// The encoded VRRP message.
     pub advert: Vec<u8>,
 }
 
-/// One line.
+/// A message from the agent to its guard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Line {
-    /// The agent's process number: the guard's parent.
+    /// The PID of the agent, which is the guard's parent.
     Agent(u32),
-    /// How to speak for this node. The key is in the pipe, and in the memory of two processes, and nowhere else.
+    /// The credentials for RELINQUISH. The key is passed only through the pipe and the memory of the two processes.
     Lease(Credentials),
-    /// A voter's lease socket is there.
+    /// Adds the address of a voter's lease socket.
     Peer(SocketAddr),
-    /// It is no longer.
+    /// Removes the address of a voter's lease socket.
     Unpeer(SocketAddr),
-    /// The agent holds from here on: look whether it stands still.
+    /// The agent now holds the VIPs: start checking whether it hangs.
     Watch,
-    /// From here on this address may be in the kernel.
+    /// This address may be in the kernel from now on.
     Hold(Vip),
-    /// It is no longer.
+    /// This address was removed from the kernel.
     Drop(Vip),
-    /// What says that this machine has something leaves that interface under the lease alone: the kernel sees to it, also without the agent.
+    /// The egress filter on this interface drops VIP announcements after the lease expires, even without the agent.
     Gate(u32),
-    /// It does no longer.
+    /// The egress filter no longer protects this interface.
     Ungate(u32),
-    /// From here on this group is announced there, and is to be taken back like this.
+    /// The group is now advertised. Send this priority-0 advert if the agent dies.
     Goodbye(Goodbye),
-    /// It is not announced any more, anywhere.
+    /// This group is no longer advertised to any destination.
     Quiet(String),
-    /// From here on this service of a VIP that is held may be in the kernel.
+    /// This IPVS service of a held VIP may be in the kernel from now on.
     Serve(ServiceKey),
-    /// It is no longer, or it may stay after the agent's death.
+    /// This IPVS service was removed, or may remain after the agent dies.
     Unserve(ServiceKey),
-    /// From here on routes, rules or devices of VIP groups may be in the kernel.
+    /// Routes, rules or devices of VIP groups may be in the kernel from now on.
     Routing,
-    /// The agent ends on purpose and has cleaned up itself.
+    /// The agent is shutting down and has cleaned up itself.
     Done,
 }
 
@@ -89,7 +87,7 @@ impl fmt::Display for Line {
             Self::Agent(pid) => write!(f, "agent {pid}"),
             Self::Lease(Credentials { own, fleet, key, realtime }) => {
                 write!(f, "lease {} {} {} ", own.0, u8::from(*realtime), key.id)?;
-                hex(f, &key.secret)?;
+                write_hex(f, &key.secret)?;
                 write!(f, " {fleet}")
             }
             Self::Peer(address) => write!(f, "peer {address}"),
@@ -101,7 +99,7 @@ impl fmt::Display for Line {
                     Some(router) => write!(f, "{router} ")?,
                     None => f.write_str("all ")?,
                 }
-                hex(f, advert)
+                write_hex(f, advert)
             }
             Self::Gate(ifindex) => write!(f, "gate {ifindex}"),
             Self::Ungate(ifindex) => write!(f, "ungate {ifindex}"),
@@ -110,11 +108,11 @@ impl fmt::Display for Line {
             Self::Drop(Vip { ifindex, address }) => write!(f, "drop {ifindex} {address}"),
             Self::Serve(key) => {
                 f.write_str("serve ")?;
-                service(f, key)
+                write_service_key(f, key)
             }
             Self::Unserve(key) => {
                 f.write_str("unserve ")?;
-                service(f, key)
+                write_service_key(f, key)
             }
             Self::Routing => f.write_str("routing"),
             Self::Done => f.write_str("done"),
@@ -122,11 +120,11 @@ impl fmt::Display for Line {
     }
 }
 
-fn hex(f: &mut fmt::Formatter<'_>, bytes: &[u8]) -> fmt::Result {
+fn write_hex(f: &mut fmt::Formatter<'_>, bytes: &[u8]) -> fmt::Result {
     bytes.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
 }
 
-fn unhex(text: &str) -> Result<Vec<u8>, Unreadable> {
+fn parse_hex(text: &str) -> Result<Vec<u8>, Unreadable> {
     let (pairs, rest) = text.as_bytes().as_chunks::<2>();
     if pairs.is_empty() || !rest.is_empty() {
         return Err(Unreadable);
@@ -138,7 +136,7 @@ fn unhex(text: &str) -> Result<Vec<u8>, Unreadable> {
     pairs.iter().map(byte).collect()
 }
 
-fn service(f: &mut fmt::Formatter<'_>, key: &ServiceKey) -> fmt::Result {
+fn write_service_key(f: &mut fmt::Formatter<'_>, key: &ServiceKey) -> fmt::Result {
     match *key {
         ServiceKey::Address { protocol, address, port } => {
             write!(f, "{} {address} {port}", protocol.number())
@@ -147,7 +145,7 @@ fn service(f: &mut fmt::Formatter<'_>, key: &ServiceKey) -> fmt::Result {
     }
 }
 
-/// A line that is none.
+/// The error for a line that cannot be parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unreadable;
 
@@ -155,98 +153,111 @@ impl FromStr for Line {
     type Err = Unreadable;
 
     fn from_str(text: &str) -> Result<Self, Unreadable> {
-        let mut words = text.split(' ');
-        let line = match words.next() {
-            Some("agent") => Self::Agent(word(&mut words)?),
-            Some("lease") => Self::Lease(credentials(&mut words)?),
-            Some("peer") => Self::Peer(word(&mut words)?),
-            Some("unpeer") => Self::Unpeer(word(&mut words)?),
+        let mut fields = text.split(' ');
+        let line = match fields.next() {
+            Some("agent") => Self::Agent(parse_field(&mut fields)?),
+            Some("lease") => Self::Lease(parse_credentials(&mut fields)?),
+            Some("peer") => Self::Peer(parse_field(&mut fields)?),
+            Some("unpeer") => Self::Unpeer(parse_field(&mut fields)?),
             Some("watch") => Self::Watch,
-            Some("gate") => Self::Gate(word(&mut words)?),
-            Some("ungate") => Self::Ungate(word(&mut words)?),
-            Some("goodbye") => Self::Goodbye(goodbye(&mut words)?),
-            Some("quiet") => Self::Quiet(name(&mut words)?),
-            Some("hold") => Self::Hold(vip(&mut words)?),
-            Some("drop") => Self::Drop(vip(&mut words)?),
-            Some("serve") => Self::Serve(key(&mut words)?),
-            Some("unserve") => Self::Unserve(key(&mut words)?),
+            Some("gate") => Self::Gate(parse_field(&mut fields)?),
+            Some("ungate") => Self::Ungate(parse_field(&mut fields)?),
+            Some("goodbye") => Self::Goodbye(parse_priority_zero_advert(&mut fields)?),
+            Some("quiet") => Self::Quiet(parse_name(&mut fields)?),
+            Some("hold") => Self::Hold(parse_vip(&mut fields)?),
+            Some("drop") => Self::Drop(parse_vip(&mut fields)?),
+            Some("serve") => Self::Serve(parse_service_key(&mut fields)?),
+            Some("unserve") => Self::Unserve(parse_service_key(&mut fields)?),
             Some("routing") => Self::Routing,
             Some("done") => Self::Done,
             _ => return Err(Unreadable),
         };
-        if words.next().is_some() { Err(Unreadable) } else { Ok(line) }
+        if fields.next().is_some() { Err(Unreadable) } else { Ok(line) }
     }
 }
 
-fn vip<'a>(words: &mut impl Iterator<Item = &'a str>) -> Result<Vip, Unreadable> {
-    Ok(Vip { ifindex: word(words)?, address: word(words)? })
+fn parse_vip<'a>(fields: &mut impl Iterator<Item = &'a str>) -> Result<Vip, Unreadable> {
+    Ok(Vip { ifindex: parse_field(fields)?, address: parse_field(fields)? })
 }
 
-fn credentials<'a>(words: &mut impl Iterator<Item = &'a str>) -> Result<Credentials, Unreadable> {
-    let own = NodeId(word(words)?);
+fn parse_credentials<'a>(
+    fields: &mut impl Iterator<Item = &'a str>,
+) -> Result<Credentials, Unreadable> {
+    let own = NodeId(parse_field(fields)?);
     let flag = |text: &str| match text {
         "0" => Some(false),
         "1" => Some(true),
         _ => None,
     };
-    let first = words.next().ok_or(Unreadable)?;
+    let first = fields.next().ok_or(Unreadable)?;
     let realtime = match flag(first) {
         Some(realtime) => realtime,
-        // An agent of before says first how long its lease is. Its guard may be of after it, if the program was replaced and its own guard died.
-        None if first.parse::<u64>().is_ok() => words.next().and_then(flag).ok_or(Unreadable)?,
+        // An older agent sends its lease duration first. It can have a newer guard if the binary was replaced and its
+        // original guard died.
+        None if first.parse::<u64>().is_ok() => fields.next().and_then(flag).ok_or(Unreadable)?,
         None => return Err(Unreadable),
     };
-    let id = word(words)?;
-    let secret = unhex(words.next().ok_or(Unreadable)?)?.try_into().map_err(|_| Unreadable)?;
-    let fleet = name(words)?;
+    let id = parse_field(fields)?;
+    let secret = parse_hex(fields.next().ok_or(Unreadable)?)?.try_into().map_err(|_| Unreadable)?;
+    let fleet = parse_name(fields)?;
     Ok(Credentials { own, fleet, key: LeaseKey { id, secret }, realtime })
 }
 
-fn goodbye<'a>(words: &mut impl Iterator<Item = &'a str>) -> Result<Goodbye, Unreadable> {
+fn parse_priority_zero_advert<'a>(
+    fields: &mut impl Iterator<Item = &'a str>,
+) -> Result<Goodbye, Unreadable> {
     Ok(Goodbye {
-        group: name(words)?,
-        interface: name(words)?,
-        ifindex: word(words)?,
-        source: word(words)?,
-        to: match words.next() {
+        group: parse_name(fields)?,
+        interface: parse_name(fields)?,
+        ifindex: parse_field(fields)?,
+        source: parse_field(fields)?,
+        to: match fields.next() {
             Some("all") => None,
             router => Some(router.and_then(|text| text.parse().ok()).ok_or(Unreadable)?),
         },
-        advert: unhex(words.next().ok_or(Unreadable)?)?,
+        advert: parse_hex(fields.next().ok_or(Unreadable)?)?,
     })
 }
 
-fn name<'a>(words: &mut impl Iterator<Item = &'a str>) -> Result<String, Unreadable> {
-    words.next().filter(|name| !name.is_empty()).map(str::to_owned).ok_or(Unreadable)
+fn parse_name<'a>(fields: &mut impl Iterator<Item = &'a str>) -> Result<String, Unreadable> {
+    fields.next().filter(|name| !name.is_empty()).map(str::to_owned).ok_or(Unreadable)
 }
 
-fn key<'a>(words: &mut impl Iterator<Item = &'a str>) -> Result<ServiceKey, Unreadable> {
-    let protocol = match words.next() {
+fn parse_service_key<'a>(
+    fields: &mut impl Iterator<Item = &'a str>,
+) -> Result<ServiceKey, Unreadable> {
+    let protocol = match fields.next() {
         Some("6") => Protocol::Tcp,
         Some("17") => Protocol::Udp,
         Some("132") => Protocol::Sctp,
         Some("mark") => {
-            let ipv6 = match words.next() {
+            let ipv6 = match fields.next() {
                 Some("4") => false,
                 Some("6") => true,
                 _ => return Err(Unreadable),
             };
-            return Ok(ServiceKey::Mark { ipv6, mark: word(words)? });
+            return Ok(ServiceKey::Mark { ipv6, mark: parse_field(fields)? });
         }
         _ => return Err(Unreadable),
     };
-    Ok(ServiceKey::Address { protocol, address: word::<IpAddr>(words)?, port: word(words)? })
+    Ok(ServiceKey::Address {
+        protocol,
+        address: parse_field::<IpAddr>(fields)?,
+        port: parse_field(fields)?,
+    })
 }
 
-fn word<'a, T: FromStr>(words: &mut impl Iterator<Item = &'a str>) -> Result<T, Unreadable> {
-    words.next().and_then(|word| word.parse().ok()).ok_or(Unreadable)
+fn parse_field<'a, T: FromStr>(
+    fields: &mut impl Iterator<Item = &'a str>,
+) -> Result<T, Unreadable> {
+    fields.next().and_then(|field| field.parse().ok()).ok_or(Unreadable)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn lines() -> Vec<(&'static str, Line)> {
+    fn sample_lines() -> Vec<(&'static str, Line)> {
         let vip = |address: &str| Vip { ifindex: 3, address: address.parse().unwrap() };
         let (v4, v6) = (vip("192.168.3.100"), vip("2001:db8::100"));
         let address = |protocol, address: &str, port| ServiceKey::Address {
@@ -268,7 +279,7 @@ mod tests {
             to: None,
             advert: vec![0x31, 0xff, 0],
         };
-        let to_one = Goodbye {
+        let unicast_goodbye = Goodbye {
             group: "mail".into(),
             source: "192.0.2.1".parse().unwrap(),
             to: Some("192.0.2.9".parse().unwrap()),
@@ -283,7 +294,7 @@ mod tests {
             ("unpeer [2001:db8::2]:7401", Line::Unpeer("[2001:db8::2]:7401".parse().unwrap())),
             ("watch", Line::Watch),
             ("goodbye web eth0.5 3 fe80::1 all 31ff00", Line::Goodbye(goodbye)),
-            ("goodbye mail eth0.5 3 192.0.2.1 192.0.2.9 31ff00", Line::Goodbye(to_one)),
+            ("goodbye mail eth0.5 3 192.0.2.1 192.0.2.9 31ff00", Line::Goodbye(unicast_goodbye)),
             ("quiet web", Line::Quiet("web".into())),
             ("hold 3 192.168.3.100", Line::Hold(v4)),
             ("drop 3 192.168.3.100", Line::Drop(v4)),
@@ -299,16 +310,16 @@ mod tests {
     }
 
     #[test]
-    fn every_line_reads_as_it_was_written() {
-        for (text, line) in lines() {
+    fn every_line_round_trips() {
+        for (text, line) in sample_lines() {
             assert_eq!(line.to_string(), text);
             assert_eq!(text.parse(), Ok(line));
         }
     }
 
     #[test]
-    fn a_cut_or_a_longer_line_is_none() {
-        for (text, _) in lines() {
+    fn line_with_a_missing_or_extra_field_is_rejected() {
+        for (text, _) in sample_lines() {
             let longer = format!("{text} 1");
             assert_eq!(longer.parse::<Line>(), Err(Unreadable), "{longer}");
             if text.contains(' ') {
@@ -320,12 +331,12 @@ mod tests {
     }
 
     #[test]
-    fn the_line_of_an_agent_that_says_how_long_its_lease_is_is_understood() {
+    fn legacy_lease_line_with_a_duration_is_accepted() {
         let rest = "1 7 0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a blue";
         let parsed = |line: String| line.parse::<Line>();
-        let present = parsed(format!("lease 2 {rest}"));
-        assert!(present.is_ok());
-        assert_eq!(parsed(format!("lease 2 170 {rest}")), present);
+        let current = parsed(format!("lease 2 {rest}"));
+        assert!(current.is_ok());
+        assert_eq!(parsed(format!("lease 2 170 {rest}")), current);
         assert!(parsed(format!("lease 2 170 170 {rest}")).is_err());
     }
 }

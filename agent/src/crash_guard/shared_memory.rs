@@ -1,4 +1,4 @@
-//! Memory that guard and agent share, for what changes all the time. It outlives the agent, and writing to it costs the lease thread no system call.
+//! Memory shared by agent and guard for fast-changing values. It outlives the agent, and writes need no system call.
 
 use std::io;
 use std::path::Path;
@@ -6,100 +6,100 @@ use std::time::Duration;
 
 use lvsmesh_kernel::raw::SharedWords;
 
-/// Name of the file below the run directory.
-const FILE: &str = "guard.page";
+const SHARED_MEMORY_FILE: &str = "guard.page";
 
-const TERM: usize = 0;
-const LAST_SEQ: usize = 1;
-const HOLDING: usize = 2;
-const TURNS: usize = 3;
-const LEASE: usize = 4;
+const TERM_INDEX: usize = 0;
+const LAST_SEQ_INDEX: usize = 1;
+const HOLDING_INDEX: usize = 2;
+const ITERATIONS_INDEX: usize = 3;
+const LEASE_DURATION_INDEX: usize = 4;
 
-/// The shared memory.
+/// The memory page in which the lease thread publishes its tenure and liveness to the guard.
 #[derive(Clone, Copy, Debug)]
 pub struct SharedMemory(SharedWords);
 
 impl SharedMemory {
-    /// Makes a new one. Called by the agent, when no older guard is left.
+    /// Creates the shared memory. The agent calls this once no older guard is running.
     pub(super) fn create(run_dir: &Path) -> io::Result<Self> {
-        SharedWords::create(&run_dir.join(FILE)).map(Self)
+        SharedWords::create(&run_dir.join(SHARED_MEMORY_FILE)).map(Self)
     }
 
     pub(super) fn open(run_dir: &Path) -> io::Result<Self> {
-        SharedWords::open(&run_dir.join(FILE)).map(Self)
+        SharedWords::open(&run_dir.join(SHARED_MEMORY_FILE)).map(Self)
     }
 
-    /// The tenure in which HOLDs may have been sent, and the newest of them; `None`: there is nothing to relinquish. To be written before the first
-    /// HOLD of that number is sent.
+    /// Sets the term of the current tenure and the sequence number of its newest HOLD, or `None` if there is nothing to
+    /// relinquish. Call it before sending that HOLD.
     ///
-    /// An agent may die between the two words. HOLDs are counted through all terms of one run: a new number with an old term voids nothing of a
-    /// tenure that is not over, and a new term with an old number nothing at all. The number comes first, so that only the former can be.
+    /// The agent may die between the two writes. Sequence numbers increase across all terms of a run. So a new number
+    /// with an old term affects only a tenure that has ended, while a new term with an old number would cancel nothing.
+    /// The number is written first, so that only the former can occur.
     pub fn set_tenure(&self, tenure: Option<(u64, u64)>) {
         match tenure {
             Some((term, last_seq)) => {
-                self.0.set(LAST_SEQ, last_seq);
-                self.0.set(TERM, term);
+                self.0.set(LAST_SEQ_INDEX, last_seq);
+                self.0.set(TERM_INDEX, term);
             }
-            None => self.0.set(TERM, 0),
+            None => self.0.set(TERM_INDEX, 0),
         }
     }
 
-    /// Term and number, as [`set_tenure`](Self::set_tenure) left them.
+    /// Returns the term and sequence number stored by [`set_tenure`](Self::set_tenure).
     pub(super) fn tenure(&self) -> Option<(u64, u64)> {
-        let term = self.0.get(TERM);
-        (term != 0).then(|| (term, self.0.get(LAST_SEQ)))
+        let term = self.0.get(TERM_INDEX);
+        (term != 0).then(|| (term, self.0.get(LAST_SEQ_INDEX)))
     }
 
-    /// Whether the VIPs are claimed. Only then does it matter that the lease thread goes on.
+    /// Sets whether the VIPs are claimed. The guard checks for a hung lease thread only while they are.
     pub fn set_holding(&self, holding: bool) {
-        self.0.set(HOLDING, holding.into());
+        self.0.set(HOLDING_INDEX, holding.into());
     }
 
-    pub(super) fn holding(&self) -> bool {
-        self.0.get(HOLDING) != 0
+    pub(super) fn is_holding(&self) -> bool {
+        self.0.get(HOLDING_INDEX) != 0
     }
 
-    /// Sets the length of a lease: a holder that hangs for so long has lost it. To be written before a HOLD is sent.
+    /// Sets the lease duration; a holder that hangs for this long has lost its lease. Call it before sending a HOLD.
     pub fn set_lease(&self, lease: Duration) {
-        self.0.set(LEASE, u64::try_from(lease.as_nanos()).unwrap_or(u64::MAX));
+        self.0.set(LEASE_DURATION_INDEX, u64::try_from(lease.as_nanos()).unwrap_or(u64::MAX));
     }
 
-    /// The length that [`set_lease`](Self::set_lease) has set; `None` before the first.
-    pub(super) fn lease(&self) -> Option<Duration> {
-        Some(Duration::from_nanos(self.0.get(LEASE))).filter(|lease| !lease.is_zero())
+    /// Returns the duration stored by [`set_lease`](Self::set_lease), or `None` before its first call.
+    pub(super) fn lease_duration(&self) -> Option<Duration> {
+        Some(Duration::from_nanos(self.0.get(LEASE_DURATION_INDEX)))
+            .filter(|lease| !lease.is_zero())
     }
 
-    /// Counts a round of the lease thread's loop.
-    pub fn turn(&self) {
-        self.0.set(TURNS, self.0.get(TURNS).wrapping_add(1));
+    pub fn count_iteration(&self) {
+        self.0.set(ITERATIONS_INDEX, self.0.get(ITERATIONS_INDEX).wrapping_add(1));
     }
 
-    pub(super) fn turns(&self) -> u64 {
-        self.0.get(TURNS)
+    pub(super) fn iterations(&self) -> u64 {
+        self.0.get(ITERATIONS_INDEX)
     }
 }
 
 /// Detects a hung lease thread by polling the shared memory.
 #[derive(Debug, Default)]
 pub(super) struct HangDetector {
-    turns: u64,
-    looks: u32,
+    last_iterations: u64,
+    stalled_checks: u32,
 }
 
-/// After so many looks without a round of the loop in between, the lease thread hangs. Looks are counted, not time, so that a guard which did not get the
-/// processor itself draws no wrong conclusion.
-pub(super) const LOOKS: u32 = 8;
+/// Number of consecutive checks without a loop iteration after which the lease thread counts as hung. Counting checks
+/// instead of time avoids a false alarm when the guard itself is starved of CPU.
+pub(super) const CHECKS_UNTIL_HUNG: u32 = 8;
 
 impl HangDetector {
-    /// Looks once. Returns whether the lease thread hangs.
-    pub(super) fn look(&mut self, page: &SharedMemory) -> bool {
-        let turns = page.turns();
-        if turns != self.turns || !page.holding() {
-            *self = Self { turns, looks: 0 };
+    /// Performs one check. Returns whether the lease thread is hung.
+    pub(super) fn check(&mut self, page: &SharedMemory) -> bool {
+        let iterations = page.iterations();
+        if iterations != self.last_iterations || !page.is_holding() {
+            *self = Self { last_iterations: iterations, stalled_checks: 0 };
         } else {
-            self.looks += 1;
+            self.stalled_checks += 1;
         }
-        self.looks >= LOOKS
+        self.stalled_checks >= CHECKS_UNTIL_HUNG
     }
 }
 
@@ -107,12 +107,12 @@ impl HangDetector {
 mod tests {
     use super::*;
 
-    fn page() -> SharedMemory {
+    fn temp_shared_memory() -> SharedMemory {
         SharedMemory::create(tempfile::tempdir().unwrap().path()).unwrap()
     }
 
     #[test]
-    fn a_tenure_is_read_as_it_was_written_and_from_the_file() {
+    fn values_are_visible_through_a_second_mapping() {
         let directory = tempfile::tempdir().unwrap();
         let (page, other) = (
             SharedMemory::create(directory.path()).unwrap(),
@@ -121,32 +121,32 @@ mod tests {
         assert_eq!(other.tenure(), None);
         page.set_tenure(Some((7, 31)));
         page.set_holding(true);
-        assert_eq!((other.tenure(), other.holding()), (Some((7, 31)), true));
-        assert_eq!(other.lease(), None);
+        assert_eq!((other.tenure(), other.is_holding()), (Some((7, 31)), true));
+        assert_eq!(other.lease_duration(), None);
         page.set_lease(Duration::from_millis(170));
-        assert_eq!(other.lease(), Some(Duration::from_millis(170)));
+        assert_eq!(other.lease_duration(), Some(Duration::from_millis(170)));
         page.set_tenure(None);
         page.set_holding(false);
-        assert_eq!((other.tenure(), other.holding()), (None, false));
+        assert_eq!((other.tenure(), other.is_holding()), (None, false));
     }
 
     #[test]
-    fn only_a_holder_that_makes_no_turn_stands_still() {
-        let page = page();
-        let mut standstill = HangDetector::default();
+    fn hang_is_detected_only_while_holding_without_loop_iterations() {
+        let page = temp_shared_memory();
+        let mut detector = HangDetector::default();
         for _ in 0..100 {
-            assert!(!standstill.look(&page), "it holds nothing");
+            assert!(!detector.check(&page), "it holds nothing");
         }
         page.set_holding(true);
         for _ in 0..100 {
-            page.turn();
-            assert!(!standstill.look(&page), "it moves");
+            page.count_iteration();
+            assert!(!detector.check(&page), "it moves");
         }
-        for _ in 1..LOOKS {
-            assert!(!standstill.look(&page), "not for long enough");
+        for _ in 1..CHECKS_UNTIL_HUNG {
+            assert!(!detector.check(&page), "not for long enough");
         }
-        assert!(standstill.look(&page));
-        page.turn();
-        assert!(!standstill.look(&page), "it moves again");
+        assert!(detector.check(&page));
+        page.count_iteration();
+        assert!(!detector.check(&page), "it moves again");
     }
 }

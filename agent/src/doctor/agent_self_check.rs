@@ -32,7 +32,7 @@ use crate::fleet::failure_impact::Risks;
 use crate::fleet::fleet_view::{LAGGING, ids};
 use crate::fleet::handle::FleetHandle;
 use crate::fleet::local_service_health::Observer;
-use crate::lease::{LeaseStatus, Ungated};
+use crate::lease::{FilterFault, LeaseStatus};
 use crate::reconcile::NodeReport;
 use crate::tls::credentials::Credentials;
 
@@ -60,7 +60,7 @@ impl Doctor {
             needed(&purpose).into_iter().filter(|module| module == IPVS).collect();
         let mut machine = read(&self.config, ipvs, true).await;
         machine.foreign = foreign(state.document(), &outlook);
-        let gate = outlook.gate_faults.iter().find(|it| matches!(it, Ungated::Failed(_)));
+        let gate = outlook.gate_faults.iter().find(|it| matches!(it, FilterFault::Failed(_)));
         machine.process.ungated = gate.map(ToString::to_string);
         let (clocks, diverged) =
             tokio::join!(self.clocks(&state), state_consistency::compare(&self.fleet));

@@ -167,7 +167,7 @@ impl Observer {
             outlook.attached.union(&outlook.answering).map(ToString::to_string).collect();
         (holder.unleased, holder.silent) = (
             outlook.unleased.is_some(),
-            silent(state, &claimed, &Vec::from_iter(outlook.held().cloned())),
+            silent(state, &claimed, &Vec::from_iter(outlook.claimed_groups().cloned())),
         );
         let notify = self.notify.borrow().clone();
         (holder.unconfirmed, holder.failing) =

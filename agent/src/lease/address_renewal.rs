@@ -1,7 +1,8 @@
 //! Adds, renews and removes the addresses of groups with `attach: address`.
 //!
-//! Each of these calls waits for the kernel's RTNL lock, which a busy machine can hold for seconds. Where the egress
-//! filter fences an address, its lifetime only cleans up, so a thread of its own renews it, and for longer.
+//! Each of these calls waits for the kernel's RTNL lock, which a busy machine can hold for seconds. If the egress
+//! filter fences an address, its lifetime serves only for cleanup. A separate thread then renews it, with a longer
+//! lifetime.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,46 +15,50 @@ use std::time::Duration;
 use lvsmesh_kernel::Errno;
 use lvsmesh_kernel::vip_netlink_socket::{PreparedAddress, RouteSocket};
 
-/// Shorter than the 30 s after which a restarted agent removes the filters of its predecessor.
+/// Lifetime of an address behind the egress filter. It must be shorter than the 30 s after which a restarted agent
+/// removes its predecessor's filters.
 const FENCED_LIFETIME: Duration = Duration::from_secs(10);
 
 struct Renewal {
-    /// `None` once it is released. Locked during a renewal, so that none can follow the removal.
+    /// `None` once the address is released. Locked during a renewal, so that no renewal can follow the removal.
     address: Mutex<Option<PreparedAddress>>,
-    queued: AtomicBool,
-    /// Of the last attempt; 0 if it succeeded.
-    errno: AtomicI32,
+    is_queued: AtomicBool,
+    /// Result of the last renewal; 0 on success.
+    last_errno: AtomicI32,
 }
 
-pub(crate) struct Addresses {
+pub(crate) struct AddressManager {
     socket: RouteSocket,
     claimed: BTreeMap<(u32, IpAddr), Arc<Renewal>>,
-    queue: Sender<Arc<Renewal>>,
+    renewal_queue: Sender<Arc<Renewal>>,
 }
 
-fn code(result: Result<(), Errno>) -> i32 {
+fn to_raw_errno(result: Result<(), Errno>) -> i32 {
     result.err().map_or(0, |errno| errno as i32)
 }
 
-impl Addresses {
-    /// The thread ends when the result is dropped.
+impl AddressManager {
+    /// Opens the netlink sockets and starts the renewal thread, which exits when the manager is dropped.
     pub(super) fn open() -> io::Result<Self> {
-        let ((queue, due), mut socket) = (channel::<Arc<Renewal>>(), RouteSocket::open()?);
+        let ((renewal_queue, renewals), mut socket) =
+            (channel::<Arc<Renewal>>(), RouteSocket::open()?);
         std::thread::Builder::new().name("renewal".to_owned()).spawn(move || {
-            super::realtime::come_first();
-            for renewal in due {
-                renewal.queued.store(false, Ordering::Relaxed);
+            super::realtime::raise_thread_priority();
+            for renewal in renewals {
+                renewal.is_queued.store(false, Ordering::Relaxed);
                 if let Some(address) =
                     &mut *renewal.address.lock().unwrap_or_else(PoisonError::into_inner)
                 {
-                    renewal.errno.store(code(socket.claim(address)), Ordering::Relaxed);
+                    renewal
+                        .last_errno
+                        .store(to_raw_errno(socket.claim(address)), Ordering::Relaxed);
                 }
             }
         })?;
-        Ok(Self { socket: RouteSocket::open()?, claimed: BTreeMap::new(), queue })
+        Ok(Self { socket: RouteSocket::open()?, claimed: BTreeMap::new(), renewal_queue })
     }
 
-    /// Adds or renews an address. Renewing a `fenced` one does not wait, and returns the previous result.
+    /// Adds or renews an address. Renewing a `fenced` address does not block, and returns the previous result.
     pub(super) fn claim(
         &mut self,
         address: &mut PreparedAddress,
@@ -61,10 +66,10 @@ impl Addresses {
     ) -> Result<(), Errno> {
         let key = (address.ifindex(), address.address());
         if let Some(renewal) = self.claimed.get(&key).filter(|_| fenced)
-            && (renewal.queued.swap(true, Ordering::Relaxed)
-                || self.queue.send(Arc::clone(renewal)).is_ok())
+            && (renewal.is_queued.swap(true, Ordering::Relaxed)
+                || self.renewal_queue.send(Arc::clone(renewal)).is_ok())
         {
-            return match renewal.errno.load(Ordering::Relaxed) {
+            return match renewal.last_errno.load(Ordering::Relaxed) {
                 0 => Ok(()),
                 errno => Err(Errno::from_raw(errno)),
             };
@@ -72,7 +77,11 @@ impl Addresses {
         let result = self.socket.claim(address);
         self.claimed.entry(key).or_insert_with(|| {
             let address = Mutex::new(Some(PreparedAddress::new(key.0, key.1, FENCED_LIFETIME)));
-            Arc::new(Renewal { address, queued: false.into(), errno: code(result).into() })
+            Arc::new(Renewal {
+                address,
+                is_queued: false.into(),
+                last_errno: to_raw_errno(result).into(),
+            })
         });
         result
     }

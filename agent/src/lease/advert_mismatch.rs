@@ -1,4 +1,4 @@
-//! Adverts that do not fit a group's configuration: counted by reason, and shown until none has come for a while.
+//! Tracks VRRP adverts that are invalid or do not match a group's configuration, by sender and reason.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,25 +7,22 @@ use std::time::Duration;
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::Mismatch;
 
-/// What is wrong with an advert.
+/// Why a received VRRP advert is invalid or does not match the group's configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Reason {
-    /// It cannot be read: length, version, type, checksum.
+    /// The length, version, type or checksum is invalid.
     Malformed,
-    /// It came through a router, or was forged behind one.
+    /// The TTL is not 255, so the advert was routed or forged off-link.
     Ttl,
-    /// Another VRRP version.
     Version,
-    /// Another password, one where there is none, none where there is one.
+    /// The password differs, or only one side has one.
     Authentication,
-    /// Another interval, in version 2.
+    /// The advert interval differs (version 2 only).
     Interval,
-    /// Another list of addresses.
     Addresses,
 }
 
 impl Reason {
-    /// All of them.
     pub const ALL: [Self; 6] = [
         Self::Malformed,
         Self::Ttl,
@@ -35,7 +32,7 @@ impl Reason {
         Self::Addresses,
     ];
 
-    /// The metric's label.
+    /// Returns the metric label for this reason.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -60,56 +57,71 @@ impl From<Mismatch> for Reason {
     }
 }
 
-/// One is shown until it has not been seen again for so long.
-const SHOWN: Duration = Duration::from_secs(60);
-/// Senders and reasons that are shown at most: whoever forges more is counted all the same.
-const MOST: usize = 16;
+/// How long a mismatch is reported after its last occurrence.
+const MISMATCH_RETENTION: Duration = Duration::from_secs(60);
+/// Maximum number of reported (sender, reason) pairs. Further mismatches, such as forged ones, are only counted.
+const MAX_MISMATCHES: usize = 16;
 
-/// The odd adverts that one group has heard.
+/// The recent advert mismatches of one VIP group.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Mismatches {
-    seen: BTreeMap<(IpAddr, Reason), MismatchRecord>,
+    records: BTreeMap<(IpAddr, Reason), MismatchRecord>,
 }
 
 #[derive(Clone, Debug)]
 struct MismatchRecord {
-    /// Of the first, so that the line stays the same while they come.
-    text: String,
-    last: Mono,
+    /// Description of the first occurrence, so that the warning stays stable while the mismatch repeats.
+    description: String,
+    last_seen_at: Mono,
 }
 
 impl Mismatches {
-    /// Notes one. Returns whether it is new, and has to be logged.
-    pub(super) fn note(&mut self, now: Mono, source: IpAddr, reason: Reason, text: &str) -> bool {
-        self.seen.retain(|_, oddity| now.since(oddity.last) < SHOWN);
-        if let Some(known) = self.seen.get_mut(&(source, reason)) {
-            known.last = now;
+    /// Records a mismatch. Returns whether it is new and should be logged.
+    pub(super) fn record(
+        &mut self,
+        now: Mono,
+        source: IpAddr,
+        reason: Reason,
+        description: &str,
+    ) -> bool {
+        self.records.retain(|_, record| now.since(record.last_seen_at) < MISMATCH_RETENTION);
+        if let Some(existing) = self.records.get_mut(&(source, reason)) {
+            existing.last_seen_at = now;
             return false;
         }
-        if self.seen.len() >= MOST {
+        if self.records.len() >= MAX_MISMATCHES {
             return false;
         }
-        self.seen.insert((source, reason), MismatchRecord { text: text.to_owned(), last: now });
+        self.records.insert(
+            (source, reason),
+            MismatchRecord { description: description.to_owned(), last_seen_at: now },
+        );
         true
     }
 
-    /// What is wrong with a router's adverts, as text.
-    pub(super) fn of(&self, source: IpAddr) -> Option<&str> {
-        let of = self.seen.iter().find(|((other, _), _)| *other == source);
-        of.map(|(_, oddity)| oddity.text.as_str())
+    /// Returns the description of a mismatch in the adverts from `source`.
+    pub(super) fn description_for(&self, source: IpAddr) -> Option<&str> {
+        let entry = self.records.iter().find(|((other, _), _)| *other == source);
+        entry.map(|(_, record)| record.description.as_str())
     }
 
-    /// One line for each that is still shown.
-    pub(super) fn lines(&self, now: Mono, group: &str) -> impl Iterator<Item = String> {
-        let shown = self.seen.iter().filter(move |(_, oddity)| now.since(oddity.last) < SHOWN);
-        shown.map(move |((source, reason), oddity)| {
-            let fate = match reason {
+    /// Returns one warning for each recent mismatch.
+    pub(super) fn warnings(&self, now: Mono, group: &str) -> impl Iterator<Item = String> {
+        let recent = self
+            .records
+            .iter()
+            .filter(move |(_, record)| now.since(record.last_seen_at) < MISMATCH_RETENTION);
+        recent.map(move |((source, reason), record)| {
+            let consequence = match reason {
                 Reason::Malformed | Reason::Ttl => "are dropped",
                 Reason::Version | Reason::Authentication | Reason::Interval | Reason::Addresses => {
                     "do not match this group's configuration"
                 }
             };
-            format!("vips/{group}: VRRP adverts from {source} {fate}: {}", oddity.text)
+            format!(
+                "vips/{group}: VRRP adverts from {source} {consequence}: {}",
+                record.description
+            )
         })
     }
 }
@@ -119,32 +131,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_sender_and_reason_is_shown_once_and_for_a_minute() {
+    fn mismatch_is_reported_once_per_sender_and_reason_for_a_minute() {
         let at = |seconds| Mono(1).after(Duration::from_secs(seconds));
-        let (one, other) = (IpAddr::from([192, 0, 2, 1]), IpAddr::from([192, 0, 2, 2]));
-        let mut oddities = Mismatches::default();
-        assert!(oddities.note(at(0), one, Reason::Ttl, "TTL 254 instead of 255"));
-        assert!(!oddities.note(at(1), one, Reason::Ttl, "TTL 253 instead of 255"));
-        assert!(oddities.note(at(2), other, Reason::Addresses, "addresses A instead of B"));
-        let lines = |oddities: &Mismatches, now| oddities.lines(now, "web").collect::<Vec<_>>();
+        let (first, second) = (IpAddr::from([192, 0, 2, 1]), IpAddr::from([192, 0, 2, 2]));
+        let mut mismatches = Mismatches::default();
+        assert!(mismatches.record(at(0), first, Reason::Ttl, "TTL 254 instead of 255"));
+        assert!(!mismatches.record(at(1), first, Reason::Ttl, "TTL 253 instead of 255"));
+        assert!(mismatches.record(at(2), second, Reason::Addresses, "addresses A instead of B"));
+        let warnings =
+            |mismatches: &Mismatches, now| mismatches.warnings(now, "web").collect::<Vec<_>>();
         assert_eq!(
-            lines(&oddities, at(3)),
+            warnings(&mismatches, at(3)),
             [
                 "vips/web: VRRP adverts from 192.0.2.1 are dropped: TTL 254 instead of 255",
                 "vips/web: VRRP adverts from 192.0.2.2 do not match this group's configuration: addresses A instead of B",
             ]
         );
-        assert_eq!(oddities.of(other), Some("addresses A instead of B"));
-        assert_eq!(lines(&oddities, at(61)).len(), 1);
-        assert!(oddities.note(at(70), one, Reason::Ttl, "TTL 1 instead of 255"), "a new one");
+        assert_eq!(mismatches.description_for(second), Some("addresses A instead of B"));
+        assert_eq!(warnings(&mismatches, at(61)).len(), 1);
+        assert!(mismatches.record(at(70), first, Reason::Ttl, "TTL 1 instead of 255"), "a new one");
     }
 
     #[test]
-    fn a_flood_of_senders_is_not_remembered() {
-        let mut oddities = Mismatches::default();
+    fn number_of_recorded_senders_is_bounded() {
+        let mut mismatches = Mismatches::default();
         for last in 0..=255 {
-            oddities.note(Mono(1), IpAddr::from([192, 0, 2, last]), Reason::Malformed, "");
+            mismatches.record(Mono(1), IpAddr::from([192, 0, 2, last]), Reason::Malformed, "");
         }
-        assert_eq!(oddities.lines(Mono(1), "web").count(), MOST);
+        assert_eq!(mismatches.warnings(Mono(1), "web").count(), MAX_MISMATCHES);
     }
 }

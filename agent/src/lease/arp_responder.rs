@@ -1,8 +1,9 @@
-//! Answers ARP requests and neighbour solicitations for a group's VIPs. The kernel has them on `lo`, and does not answer for them.
+//! Answers ARP requests and neighbour solicitations for a group's VIPs (`attach: responder`). The VIPs are on `lo`, so
+//! the kernel does not answer for them.
 //!
-//! While the group is not claimed, the sockets receive nothing. Each answer has the hardware address that the interface has at that moment. It is made
-//! before the lease is checked, so that nothing happens between that check and the `send`. A thread that is stopped in between sends this one answer late,
-//! and no other.
+//! The sockets receive nothing while the group is not claimed. Each reply carries the interface's current MAC address.
+//! It is built before the lease check, so that nothing happens between that check and `send`. A thread that is
+//! suspended in between sends only that one reply late.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -16,30 +17,30 @@ use lvsmesh_kernel::{Errno, KernelError};
 
 use super::interface::Interface;
 
-/// The longest question that is read whole: Ethernet and IPv6 headers, a solicitation, and options, of which real ones have one of 8 bytes.
-const LONGEST: usize = 256;
+/// Receive buffer size: Ethernet and IPv6 headers, a solicitation, and its options (in practice one, of 8 bytes).
+const MAX_REQUEST_LEN: usize = 256;
 
-/// An answer, ready to be sent.
-pub(super) enum Answer {
+/// An encoded ARP reply or neighbour advertisement.
+pub(super) enum Reply {
     Arp([u8; arp::FRAME_LEN]),
     Ndp([u8; ndp::FRAME_LEN]),
 }
 
-/// One group's sockets for questions: one for each family of its VIPs.
+/// The ARP and NDP request sockets of one group, one for each address family of its VIPs.
 #[derive(Debug)]
 pub(super) struct Responder {
     arp: Option<QuestionSocket>,
     ndp: Option<QuestionSocket>,
-    /// The interface forwards IPv6.
-    router: bool,
-    /// The group's VIPs. The kernel may also pass questions for other addresses.
+    /// Whether the interface forwards IPv6, which sets the router flag in neighbour advertisements.
+    is_router: bool,
+    /// The group's VIPs. The socket filter may also pass requests for other addresses.
     vips: BTreeSet<IpAddr>,
-    /// What answers have in place of the interface's hardware address.
+    /// If set, replies carry this address instead of the interface's MAC address.
     virtual_mac: Option<arp::Mac>,
 }
 
 impl Responder {
-    /// Opens the sockets if the agent is to answer for this group's VIPs; else `None`.
+    /// Opens the sockets, or returns `None` unless the group has `attach: responder`.
     pub(super) fn open(vip: &Vip, interface: &Interface) -> Result<Option<Self>, KernelError> {
         match vip.attach {
             Attach::Address | Attach::Routed => return Ok(None),
@@ -52,72 +53,78 @@ impl Responder {
                 IpAddr::V6(address) => v6.push(address),
             }
         }
-        let groups = v6.iter().copied().map(ndp::solicited_node).collect();
+        let multicast_groups = v6.iter().copied().map(ndp::solicited_node).collect();
         let arp = (!v4.is_empty()).then(|| QuestionSocket::arp(interface.index, &v4));
-        let ndp = (!v6.is_empty()).then(|| QuestionSocket::ndp(interface.index, &v6, &groups));
+        let ndp =
+            (!v6.is_empty()).then(|| QuestionSocket::ndp(interface.index, &v6, &multicast_groups));
         let (arp, ndp) = (arp.transpose()?, ndp.transpose()?);
         let vips = vip.addresses.iter().copied().collect();
-        Ok(Some(Self { arp, ndp, router: interface.router, vips, virtual_mac: vip.virtual_mac() }))
+        Ok(Some(Self {
+            arp,
+            ndp,
+            is_router: interface.is_router,
+            vips,
+            virtual_mac: vip.virtual_mac(),
+        }))
     }
 
-    fn each(&self) -> impl Iterator<Item = &QuestionSocket> {
+    fn request_sockets(&self) -> impl Iterator<Item = &QuestionSocket> {
         self.arp.iter().chain(&self.ndp)
     }
 
-    pub(super) fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        self.each().map(QuestionSocket::as_fd)
+    pub(super) fn socket_fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        self.request_sockets().map(QuestionSocket::as_fd)
     }
 
-    /// Starts to receive questions.
-    pub(super) fn listen(&self) -> Result<(), Errno> {
-        self.each().try_for_each(QuestionSocket::listen)
+    pub(super) fn start_receiving(&self) -> Result<(), Errno> {
+        self.request_sockets().try_for_each(QuestionSocket::listen)
     }
 
-    /// Stops to receive questions, and drops those that wait. An error of one socket does not spare the others.
-    pub(super) fn ignore(&self) -> Result<(), Errno> {
-        self.each().map(QuestionSocket::ignore).fold(Ok(()), Result::and)
+    /// Stops receiving requests and discards the queued ones. An error on one socket does not skip the other.
+    pub(super) fn stop_receiving(&self) -> Result<(), Errno> {
+        self.request_sockets().map(QuestionSocket::ignore).fold(Ok(()), Result::and)
     }
 
-    /// The answer to the next question that deserves one; `None` when there are no more, or when `budget` questions were looked at.
-    pub(super) fn next(
+    /// Returns the reply to the next request for a served VIP, or `None` if none is queued or `budget` is used up.
+    pub(super) fn next_reply(
         &self,
         budget: &mut usize,
         conflicts: &AddressConflicts,
-    ) -> Result<Option<Answer>, Errno> {
-        let serves = |vip: IpAddr| self.vips.contains(&vip) && !conflicts.contains(vip);
-        let mut buffer = [0; LONGEST];
-        while let Some(left) = budget.checked_sub(1) {
-            *budget = left;
+    ) -> Result<Option<Reply>, Errno> {
+        let is_served = |vip: IpAddr| self.vips.contains(&vip) && !conflicts.contains(vip);
+        let mut buffer = [0; MAX_REQUEST_LEN];
+        while let Some(remaining) = budget.checked_sub(1) {
+            *budget = remaining;
             if let Some(socket) = &self.arp
                 && let Some(frame) = socket.receive(&mut buffer)?
             {
-                let asked = arp::Packet::decode(frame).ok();
-                let asked = asked.filter(|asked| serves(asked.target.into()));
-                let Some(asked) = asked else { continue };
+                let request = arp::Packet::decode(frame).ok();
+                let request = request.filter(|request| is_served(request.target.into()));
+                let Some(request) = request else { continue };
                 let Some(mac) = socket.hardware_address()? else { continue };
-                if let Some(answer) = asked.answer(self.virtual_mac.unwrap_or(mac)) {
-                    return Ok(Some(Answer::Arp(answer)));
+                if let Some(reply) = request.answer(self.virtual_mac.unwrap_or(mac)) {
+                    return Ok(Some(Reply::Arp(reply)));
                 }
                 continue;
             }
             let Some(socket) = &self.ndp else { return Ok(None) };
             let Some(frame) = socket.receive(&mut buffer)? else { return Ok(None) };
-            let asked = ndp::Solicitation::decode(frame).ok();
-            let asked = asked.filter(|asked| serves(asked.target.into()));
-            let Some(asked) = asked else { continue };
+            let request = ndp::Solicitation::decode(frame).ok();
+            let request = request.filter(|request| is_served(request.target.into()));
+            let Some(request) = request else { continue };
             if let Some(mac) = socket.hardware_address()? {
-                return Ok(Some(Answer::Ndp(
-                    asked.answer(self.virtual_mac.unwrap_or(mac), self.router),
+                return Ok(Some(Reply::Ndp(
+                    request.answer(self.virtual_mac.unwrap_or(mac), self.is_router),
                 )));
             }
         }
         Ok(None)
     }
 
-    pub(super) fn send(&self, answer: &Answer) -> Result<(), Errno> {
-        let (socket, frame) = match answer {
-            Answer::Arp(frame) => (&self.arp, frame.as_slice()),
-            Answer::Ndp(frame) => (&self.ndp, frame.as_slice()),
+    pub(super) fn send(&self, reply: &Reply) -> Result<(), Errno> {
+        let (socket, frame) = match reply {
+            Reply::Arp(frame) => (&self.arp, frame.as_slice()),
+            Reply::Ndp(frame) => (&self.ndp, frame.as_slice()),
         };
         socket.as_ref().map_or(Ok(()), |socket| socket.send(frame))
     }

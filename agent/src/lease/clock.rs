@@ -1,4 +1,4 @@
-//! The lease thread's clocks.
+//! The lease thread's clock, with suspend detection.
 
 use std::io;
 use std::time::Duration;
@@ -7,52 +7,53 @@ use lvsmesh_core::time::Mono;
 use lvsmesh_kernel::clock::raw_now;
 use nix::time::{ClockId, clock_gettime};
 
-/// More than this between `CLOCK_BOOTTIME` and `CLOCK_MONOTONIC` is a suspend; their readings a few instructions apart are not.
-const SUSPENDED: Duration = Duration::from_millis(1);
+/// Growth of `CLOCK_BOOTTIME - CLOCK_MONOTONIC` that counts as a suspend, rather than as jitter between readings.
+const SUSPEND_THRESHOLD: Duration = Duration::from_millis(1);
 
-/// `CLOCK_MONOTONIC_RAW`, and the clocks that show when the machine was suspended.
+/// Reads `CLOCK_MONOTONIC_RAW`, and detects suspends, during which that clock stops.
 #[derive(Debug)]
 pub(super) struct Clock {
-    newest: Mono,
-    /// The machine had been suspended for at most this long when this was last checked.
-    offset: Duration,
+    last_reading: Mono,
+    /// Upper bound of the machine's total suspend time at the last check.
+    max_suspend_time: Duration,
 }
 
 impl Clock {
     pub(super) fn new() -> io::Result<Self> {
-        let mut clock = Self { newest: Mono(0), offset: Duration::ZERO };
-        clock.offset = suspended()?.1;
-        clock.newest = raw_now();
+        let mut clock = Self { last_reading: Mono(0), max_suspend_time: Duration::ZERO };
+        clock.max_suspend_time = suspend_time_bounds()?.1;
+        clock.last_reading = raw_now();
         Ok(clock)
     }
 
-    /// Now.
     #[expect(clippy::unused_self, reason = "whoever has a clock has looked at it once")]
     pub(super) fn now(&self) -> Mono {
         raw_now()
     }
 
-    /// Whether [`jumped`](Self::jumped) will report a suspend when it is called next.
+    /// Whether the machine was suspended since the last [`take_jump`](Self::take_jump). Does not reset the detection.
     pub(super) fn was_suspended(&self) -> bool {
-        suspended().map_or(true, |(least, _)| least > self.offset + SUSPENDED)
+        suspend_time_bounds().map_or(true, |(lower_bound, _)| {
+            lower_bound > self.max_suspend_time + SUSPEND_THRESHOLD
+        })
     }
 
-    /// Whether the machine was suspended, or the clock went back, since this was last asked.
-    pub(super) fn jumped(&mut self) -> bool {
+    /// Returns whether the machine was suspended or the clock went backwards since the last call.
+    pub(super) fn take_jump(&mut self) -> bool {
         let now = self.now();
-        let back = now < self.newest;
-        self.newest = now;
-        let Ok((least, most)) = suspended() else { return true };
-        let jumped = back || least > self.offset + SUSPENDED;
-        // The smallest upper bound of a run of readings is the sharpest.
-        self.offset = if jumped { most } else { self.offset.min(most) };
+        let went_backwards = now < self.last_reading;
+        self.last_reading = now;
+        let Ok((lower_bound, upper_bound)) = suspend_time_bounds() else { return true };
+        let jumped = went_backwards || lower_bound > self.max_suspend_time + SUSPEND_THRESHOLD;
+        // Without a jump, keep the tightest upper bound.
+        self.max_suspend_time =
+            if jumped { upper_bound } else { self.max_suspend_time.min(upper_bound) };
         jumped
     }
 }
 
-/// Bounds of how long the machine has been suspended since boot. The truth is between them, however long the thread was kept from running
-/// between the readings.
-fn suspended() -> io::Result<(Duration, Duration)> {
+/// Returns lower and upper bounds of the suspend time since boot, valid even if the thread is preempted meanwhile.
+fn suspend_time_bounds() -> io::Result<(Duration, Duration)> {
     let before = Duration::from(clock_gettime(ClockId::CLOCK_MONOTONIC)?);
     let boot = Duration::from(clock_gettime(ClockId::CLOCK_BOOTTIME)?);
     let after = Duration::from(clock_gettime(ClockId::CLOCK_MONOTONIC)?);
@@ -64,12 +65,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clock_does_not_go_back_and_a_running_machine_is_not_suspended() {
+    fn clock_is_monotonic_and_reports_no_false_suspend() {
         let mut clock = Clock::new().unwrap();
         let mut last = clock.now();
         for _ in 0..10_000 {
             assert!(!clock.was_suspended());
-            assert!(!clock.jumped());
+            assert!(!clock.take_jump());
             let now = clock.now();
             assert!(now >= last);
             last = now;
@@ -77,10 +78,10 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_went_back_is_noticed_once() {
+    fn backward_jump_is_reported_once() {
         let mut clock = Clock::new().unwrap();
-        clock.newest = clock.now().after(Duration::from_secs(3600));
-        assert!(clock.jumped());
-        assert!(!clock.jumped());
+        clock.last_reading = clock.now().after(Duration::from_secs(3600));
+        assert!(clock.take_jump());
+        assert!(!clock.take_jump());
     }
 }

@@ -1,4 +1,4 @@
-//! The lease thread's queue.
+//! The lease thread's command queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -14,80 +14,79 @@ use nix::sys::eventfd::{EfdFlags, EventFd};
 
 use crate::transport::lease_hmac::LeaseKey;
 
-/// What this node may do without a quorum, and who else may.
+/// The parameters for holding VIPs without a quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WithoutQuorum {
-    /// The fleet's policy, with `auto` resolved.
+    /// The fleet's `no_quorum` policy, with `auto` resolved.
     pub policy: Policy,
-    /// This node's position among the directors, the most preferred first.
+    /// This node's position among the directors; 0 is the most preferred.
     pub rank: u8,
-    /// The other directors that vote.
+    /// The other voting directors.
     pub directors: BTreeSet<NodeId>,
 }
 
-/// What can be put into the lease thread's queue.
+/// A command to the lease thread.
 #[derive(Clone, Debug)]
-pub enum Order {
-    /// An input of the lease machine.
+pub enum LeaseCommand {
+    /// An input for the lease state machine.
     Input(Input),
     /// The VIP groups to hold under a lease, from the applied state.
     Vips(Vec<Vip>),
-    /// The sockets of changed VIP groups are open.
+    /// The sockets of new or changed VIP groups have been opened.
     Opened,
-    /// The interfaces of the VIP groups were read.
+    /// The interface poller has a new result.
     InterfacesPolled,
-    /// The keys of lease datagrams that count, the one first that seals.
+    /// The accepted HMAC keys for lease datagrams. The first one signs.
     Keys(Vec<LeaseKey>),
-    /// Where the lease sockets of the members listen.
+    /// The address of each member's lease socket.
     Peers(BTreeMap<NodeId, SocketAddr>),
-    /// The members' addresses. Adverts from these are not foreign.
+    /// The members' IP addresses. Adverts from these addresses are not foreign.
     Members(BTreeSet<IpAddr>),
-    /// The addresses of each other director, for adverts by unicast.
+    /// The addresses of each other director, for unicast adverts.
     Directors(Vec<BTreeSet<IpAddr>>),
-    /// What this node may do without a quorum.
+    /// New parameters for holding VIPs without a quorum.
     WithoutQuorum(WithoutQuorum),
-    /// VIP groups that this node cannot serve at the moment. It takes none of them without a lease.
+    /// The VIP groups that this node cannot currently serve. It does not claim them without a lease.
     Down(BTreeSet<String>),
-    /// The kernel now keeps the lease's end on that interface, or cannot.
+    /// The result of attaching the egress filter to an interface.
     Gate {
-        /// Index of the interface.
         ifindex: u32,
-        /// Why not, in one line.
+        /// On failure, a one-line reason.
         outcome: Result<(), String>,
     },
-    /// Someone removed a VIP from its interface. If this node holds, it puts all of them back at once.
+    /// Another program removed a VIP from its interface. A holder restores all its VIPs immediately.
     Refresh,
-    /// Show the other voters that the way to their lease port is open.
+    /// Send a probe to the other voters, so that they can verify that their lease port is reachable.
     Probe,
-    /// Send an encoded fitness report to that voter.
+    /// Send an encoded fitness report to this voter.
     Report(NodeId, Vec<u8>),
-    /// What the failover controller has decided.
+    /// The takeover policy that the failover controller has chosen.
     Posture(Posture),
-    /// The interfaces of these VIP groups have received frames since that time.
+    /// The interfaces of these VIP groups have received frames since this time.
     Received(BTreeSet<String>, Mono),
-    /// Another director has held VIPs at the same time as this one.
+    /// Another director held VIPs at the same time as this node.
     OtherMaster,
-    /// Release the VIPs and end the thread.
+    /// Release the VIPs and stop the thread.
     Stop,
 }
 
-/// The sending end. The queue needs no bound: only the raft thread and a few tasks send, and the lease thread empties it at every wake-up.
+/// The sending end of the lease thread's command queue. The queue is unbounded, because only the Raft thread and a few
+/// tasks send, and the lease thread drains it at every wake-up.
 #[derive(Clone, Debug)]
 pub struct LeaseInputs {
-    queue: mpsc::Sender<Order>,
+    queue: mpsc::Sender<LeaseCommand>,
     wake: Arc<EventFd>,
 }
 
-/// The lease thread's end.
+/// The receiving end of the lease thread's command queue.
 #[derive(Debug)]
 pub struct LeaseReceiver {
-    /// What was sent.
-    pub queue: mpsc::Receiver<Order>,
-    /// Readable when something was sent; a non-blocking read resets it.
+    pub queue: mpsc::Receiver<LeaseCommand>,
+    /// Becomes readable when a command is sent. A non-blocking read resets it.
     pub wake: Arc<EventFd>,
 }
 
-/// Makes the queue, before the lease thread is started.
+/// Creates the command queue. Call it before starting the lease thread.
 ///
 /// # Errors
 ///
@@ -102,15 +101,15 @@ pub fn queue() -> std::io::Result<(LeaseInputs, LeaseReceiver)> {
 }
 
 impl LeaseInputs {
-    /// Queues an input of the lease machine and wakes the thread. Never blocks; does nothing once the thread has ended.
+    /// Queues an input for the lease state machine, like [`Self::send_command`].
     pub fn send(&self, input: Input) {
-        self.order(Order::Input(input));
+        self.send_command(LeaseCommand::Input(input));
     }
 
-    /// Queues any order and wakes the thread. Never blocks; does nothing once the thread has ended.
-    pub fn order(&self, order: Order) {
+    /// Queues a command and wakes the thread. Never blocks, and does nothing after the thread has exited.
+    pub fn send_command(&self, order: LeaseCommand) {
         if self.queue.send(order).is_ok() {
-            // Only a counter overflow (2^64 - 2 unread wake-ups) can fail it, and then the thread is awake.
+            // Fails only on counter overflow (2^64 - 2 unread wake-ups), and then the thread is already awake.
             let _ = self.wake.write(1);
         }
     }

@@ -1,4 +1,4 @@
-//! What the lease thread starts with, and why it may not start.
+//! Configuration and startup errors of the lease thread.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -10,49 +10,47 @@ use super::commands::LeaseInputs;
 use crate::crash_guard::Guard;
 use crate::transport::lease_hmac::LeaseKey;
 
-/// What the lease thread needs to start.
 #[derive(Debug)]
 pub struct LeaseThreadConfig {
-    /// This node.
+    /// This node's ID.
     pub own: NodeId,
     /// The fleet's name.
     pub fleet: String,
-    /// Raft's durable term when the agent started.
+    /// Raft's persisted term when the agent started.
     pub term: u64,
-    /// Where its UDP socket listens.
+    /// Local address of the lease's UDP socket.
     pub listen: SocketAddr,
-    /// The fleet's keys, the one first that seals.
+    /// The accepted HMAC keys for lease datagrams. The first one signs.
     pub keys: Vec<LeaseKey>,
-    /// From the section `beat`.
+    /// Timers from the `beat` section of `agent.toml`.
     pub timing: Timing,
-    /// Where the promise record lives; must exist and must not outlive a boot (`/run/lvsmesh`).
+    /// Directory of the promise record (`/run/lvsmesh`). It must exist, and must not survive a reboot.
     pub run_dir: PathBuf,
-    /// This node may have voted before. Without a promise record of this boot, the thread then promises nothing until every earlier promise has ended.
+    /// Whether this node may have voted before. If so, and there is no promise record from this boot, it neither votes
+    /// nor campaigns until any earlier promise must have expired.
     pub voted_before: bool,
-    /// Ask for `SCHED_RR` and locked memory. Without the permission the thread logs that, and runs without them.
+    /// Whether to request `SCHED_RR` and locked memory. Without permission, the thread warns and runs without them.
     pub realtime: bool,
-    /// Have the kernel drop packets that claim a VIP after the lease's end, where it can.
+    /// Whether to use the eBPF egress filter, where available. It drops VIP announcements after the lease expires.
     pub gate: bool,
-    /// Cleans up after this process. `None` only on nodes that never hold.
+    /// The guard process, which cleans up after a crash. `None` only on nodes that never hold the VIPs.
     pub guard: Option<Guard>,
-    /// The sending end of the queue that the thread reads.
+    /// The sending end of the thread's own command queue.
     pub inputs: LeaseInputs,
 }
 
 /// Why the lease thread could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum LeaseStartError {
-    /// The UDP socket.
     #[error("cannot open the lease socket on {address}")]
     Bind {
-        /// `listen.lease`.
+        /// The value of `listen.lease`.
         address: SocketAddr,
         source: std::io::Error,
     },
-    /// The promise record.
     #[error("cannot open the lease promise file {}", path.display())]
     Promise { path: PathBuf, source: std::io::Error },
-    /// Clocks, netlink socket or thread.
+    /// A clock, the netlink socket or a thread is unavailable.
     #[error("cannot start the lease thread: {what}")]
     System { what: &'static str, source: std::io::Error },
 }

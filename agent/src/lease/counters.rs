@@ -1,4 +1,4 @@
-//! What the lease thread counts; read by the metrics page.
+//! Counters and gauges of the lease thread, for the metrics endpoint.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,154 +11,146 @@ use lvsmesh_core::time::{Mono, nanos};
 use super::advert_mismatch::Reason;
 use crate::telemetry::peak_gauge::Peak;
 
-/// Counts since the agent started. The lease thread writes, anyone reads.
+/// Statistics of the lease thread since the agent started. Any thread may read them.
 #[derive(Debug, Default)]
 pub struct Counters {
-    /// Lease datagrams sent.
     pub datagrams_sent: Counter,
-    /// Lease datagrams of members received.
+    /// Lease datagrams received from members.
     pub datagrams_received: Counter,
-    /// Datagrams dropped because their code was wrong or their key unknown.
+    /// Datagrams dropped because of a wrong MAC or an unknown key.
     pub auth_failures: Counter,
-    /// Datagrams dropped because they could not be read.
+    /// Datagrams dropped because they could not be decoded.
     pub malformed: Counter,
-    /// Adverts sent.
     pub adverts_sent: Counter,
     /// Gratuitous ARP frames and unsolicited neighbour advertisements sent.
     pub garps_sent: Counter,
-    /// ARP requests and neighbour solicitations answered.
+    /// Replies sent to ARP requests and neighbour solicitations.
     pub answers_sent: Counter,
-    /// Adverts heard from routers that are not members.
+    /// Adverts received from routers that are not members.
     pub foreign_adverts: Counter,
-    odd_adverts: [Counter; Reason::ALL.len()],
-    /// ARP and neighbour advertisements in which another machine said that it has a VIP.
+    mismatched_adverts: [Counter; Reason::ALL.len()],
+    /// ARP packets and neighbour advertisements in which another host claimed a VIP.
     pub sightings: Counter,
     /// VIP addresses added or refreshed.
     pub address_refreshes: Counter,
-    /// Claims.
+    /// Times that this node claimed VIPs, with or without a lease.
     pub claims: Counter,
-    /// Groups that were taken without a lease.
+    /// VIP groups taken over without a lease.
     pub takeovers: Counter,
-    /// Releases.
+    /// Times that this node released VIPs.
     pub releases: Counter,
-    /// Times that a lease had run out and was renewed before anybody else had one.
+    /// Times that the lease expired and was renewed before another node had one.
     pub lapses: Counter,
-    /// Times that the thread has gone through its loop: at least one a second.
+    /// Iterations of the thread's loop; at least one a second.
     pub turns: Counter,
-    /// Promises to others that ended early because the holder, or its guard, said that it had stopped.
+    /// Promises that a RELINQUISH from the holder or its guard cancelled early.
     pub promises_voided: Counter,
-    /// Of these, the ones that a dead agent's guard ended.
+    /// Promises cancelled by the guard of a dead agent; a subset of `promises_voided`.
     pub promises_voided_by_guards: Counter,
-    /// Emissions that the lease clock forbade at the last moment.
+    /// Emissions suppressed by the lease check immediately before sending.
     pub withheld: Counter,
-    /// Packets that the kernel has stopped after the lease's end.
+    /// Packets that the egress filter dropped after the lease expired.
     pub stopped: Total,
-    /// Emissions that the kernel refused.
+    /// Emissions that failed with a kernel error.
     pub emission_errors: Counter,
-    /// Times that the thread lost its real-time priority because it ran for too long without a pause.
+    /// Times that the thread lost its real-time priority because it exceeded its CPU time limit.
     pub demotions: Counter,
-    /// When the lease ends; no count.
-    pub(super) lease_until: Moment,
-    /// The length of the promises that are asked for; no count.
+    /// Expiry time of the current lease.
+    pub(super) lease_until: TimeGauge,
+    /// The currently requested promise duration.
     pub promise: Length,
-    /// How much later than it asked for the thread was woken.
+    /// Wake-up latency of the thread: how long after its deadline it ran.
     pub lag: Peak,
-    /// Whose probes have arrived.
-    pub(crate) probes: Senders,
-    /// Fitness reports that have arrived.
+    pub(crate) probe_senders: ProbeSenders,
     pub(crate) reports: super::report_inbox::ReportInbox,
 }
 
 impl Counters {
-    /// Adverts heard that are not as they should be, by what is wrong with them.
+    /// Returns the counter of received adverts that were invalid or mismatched for `reason`.
     #[must_use]
     pub fn odd_adverts(&self, reason: Reason) -> &Counter {
-        &self.odd_adverts[reason as usize]
+        &self.mismatched_adverts[reason as usize]
     }
 }
 
-/// A moment that the lease thread moves; 0 means never.
+/// A timestamp that the lease thread updates; 0 if unset.
 #[derive(Debug, Default)]
-pub(super) struct Moment(AtomicU64);
+pub(super) struct TimeGauge(AtomicU64);
 
-impl Moment {
-    /// Moves it.
-    pub(super) fn set(&self, to: Option<Mono>) {
-        // Relaxed: it is shown, nothing is decided by it.
-        self.0.store(to.map_or(0, |mono| mono.0), Ordering::Relaxed);
+impl TimeGauge {
+    pub(super) fn set(&self, value: Option<Mono>) {
+        // Relaxed ordering suffices, because the value is only displayed.
+        self.0.store(value.map_or(0, |mono| mono.0), Ordering::Relaxed);
     }
 
-    /// Where it is.
     pub(super) fn get(&self) -> Mono {
         Mono(self.0.load(Ordering::Relaxed))
     }
 }
 
-/// A count that somebody else keeps.
+/// A copy of a counter that is maintained elsewhere.
 #[derive(Debug, Default)]
 pub struct Total(AtomicU64);
 
 impl Total {
-    pub(super) fn set(&self, to: u64) {
-        // Relaxed: it is shown, nothing is decided by it.
-        self.0.store(to, Ordering::Relaxed);
+    pub(super) fn set(&self, value: u64) {
+        // Relaxed ordering suffices, because the value is only displayed.
+        self.0.store(value, Ordering::Relaxed);
     }
 
-    /// The count when it was last looked at.
+    /// Returns the most recently copied value.
     #[must_use]
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// A length of time that the lease thread changes.
+/// A gauge for a duration that the lease thread updates.
 #[derive(Debug, Default)]
 pub struct Length(AtomicU64);
 
 impl Length {
-    pub(super) fn set(&self, to: Duration) {
-        // Relaxed: it is shown, nothing is decided by it.
-        self.0.store(nanos(to), Ordering::Relaxed);
+    pub(super) fn set(&self, value: Duration) {
+        // Relaxed ordering suffices, because the value is only displayed.
+        self.0.store(nanos(value), Ordering::Relaxed);
     }
 
-    /// How long; 0 before the thread's first step.
+    /// Returns the duration, which is zero before the thread's first step.
     #[must_use]
     pub fn get(&self) -> Duration {
         Duration::from_nanos(self.0.load(Ordering::Relaxed))
     }
 }
 
-/// One count.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
 impl Counter {
-    /// Counts one.
+    /// Increments the counter by one.
     pub fn add(&self) {
-        // Relaxed: each count stands for itself.
+        // Relaxed ordering suffices, because the counters are independent.
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The count.
     #[must_use]
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// Nodes that were heard from.
+/// The nodes from which a connectivity probe has arrived.
 #[derive(Debug, Default)]
-pub(crate) struct Senders(Mutex<BTreeSet<NodeId>>);
+pub(crate) struct ProbeSenders(Mutex<BTreeSet<NodeId>>);
 
-impl Senders {
-    /// The lease thread never waits: this is then as if the datagram were lost.
-    pub(super) fn note(&self, sender: NodeId) {
+impl ProbeSenders {
+    /// Records a sender without blocking the lease thread. If the lock is taken, the probe counts as lost.
+    pub(super) fn record(&self, sender: NodeId) {
         if let Ok(mut senders) = self.0.try_lock() {
             senders.insert(sender);
         }
     }
 
-    /// Those since the last call.
+    /// Returns and clears the senders recorded since the last call.
     pub(crate) fn take(&self) -> BTreeSet<NodeId> {
         std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }

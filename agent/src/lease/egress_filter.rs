@@ -1,10 +1,12 @@
-//! The gate: a program in the kernel that drops packets which claim a VIP after the lease's end, even if this thread hangs.
+//! Manages the eBPF egress filter, which drops VIP announcements after the lease expires, even if the lease thread
+//! hangs (ADR 0006).
 //!
-//! A group is *armed* while it is claimed: then the gate has its addresses and the end of the lease, which moves with each renewal. Addresses that are not
-//! claimed are not guarded, so that another program on this machine may have them.
+//! A group is *armed* while it is claimed: the filter then has its addresses and a deadline, which moves with each
+//! renewal. Unclaimed addresses are not filtered, so that another program on this machine may use them.
 //!
-//! The program is attached to the groups' interfaces before any claim, so that a claim costs only a few updates of a map. A thread of its own attaches it,
-//! because the kernel may have to load modules, and the lease thread must not wait for that.
+//! The program is attached to the groups' interfaces in advance, so that a claim costs only a few map updates. A
+//! separate thread attaches it, because the kernel may have to load modules and the lease thread must not wait for
+//! that.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,16 +19,16 @@ use lvsmesh_kernel::egress_filter::{Gate, Guarded, Program, Slot};
 use lvsmesh_kernel::vip_netlink_socket::RouteSocket;
 use lvsmesh_kernel::{Errno, chain};
 
-use super::commands::{LeaseInputs, Order};
+use super::commands::{LeaseCommand, LeaseInputs};
 use super::realtime;
-use super::status::Ungated;
+use super::status::FilterFault;
 use crate::crash_guard::Guard;
 
-/// A claimed group behind the gate.
+/// A group's state in the egress filter: its deadline slot, and the addresses and VRID that the slot covers.
 #[derive(Debug)]
-pub(super) struct Armed {
+pub(super) struct ArmedFilter {
     slot: Slot,
-    things: BTreeSet<Guarded>,
+    entries: BTreeSet<Guarded>,
 }
 
 /// A job for the thread that attaches the filter.
@@ -34,101 +36,102 @@ pub(super) struct Armed {
 enum FilterJob {
     Attach(u32),
     Detach(u32),
-    /// Remove gates that an earlier run has left, except on these interfaces.
-    Sweep(BTreeSet<u32>),
+    /// Detach the filters of an earlier run from all interfaces except these.
+    DetachStale(BTreeSet<u32>),
 }
 
-/// The gate, and the interfaces that it is attached to.
+/// The egress filter, and the interfaces that it is attached to.
 #[derive(Debug)]
-pub(super) struct Gates {
-    /// `Err`: why there is none.
-    gate: Result<Gate, Ungated>,
-    errands: Option<(Sender<FilterJob>, JoinHandle<()>)>,
-    /// Interfaces that it is to be attached to.
-    wanted: BTreeSet<u32>,
+pub(super) struct FilterManager {
+    /// The loaded filter, or why there is none.
+    filter: Result<Gate, FilterFault>,
+    worker: Option<(Sender<FilterJob>, JoinHandle<()>)>,
+    /// Indexes of the interfaces that should have the filter.
+    desired: BTreeSet<u32>,
     attached: BTreeSet<u32>,
-    /// Why it is not attached to an interface.
-    faults: BTreeMap<u32, String>,
-    /// Why a group that is claimed on an interface is not armed.
-    unarmed: BTreeMap<u32, String>,
-    /// The deadline that guards each thing. A group may have taken it over from another.
-    owners: BTreeMap<Guarded, Slot>,
-    swept: bool,
+    /// By interface index: why the filter could not be attached.
+    attach_errors: BTreeMap<u32, String>,
+    /// By interface index: why a claimed group could not be armed.
+    arm_errors: BTreeMap<u32, String>,
+    /// The deadline slot of each filter entry. An entry can move from one group's slot to another's.
+    entry_slots: BTreeMap<Guarded, Slot>,
+    stale_filters_detached: bool,
 }
 
-impl Gates {
-    /// Loads the program, unless the configuration forbids it (`wanted`). Without the permission, or on a kernel that cannot run it, the agent goes on without a
-    /// gate. The outcome for each interface comes back as [`Order::Gate`].
-    pub(super) fn load(wanted: bool, inputs: &LeaseInputs) -> Self {
-        let mut gate = if wanted {
-            Gate::load().map_err(|error| Ungated::Failed(chain(&error)))
+impl FilterManager {
+    /// Loads the eBPF program if `enabled`. Without permission or kernel support, the agent runs without the filter.
+    /// The result of attaching it to each interface arrives as [`LeaseCommand::Gate`].
+    pub(super) fn load(enabled: bool, inputs: &LeaseInputs) -> Self {
+        let mut filter = if enabled {
+            Gate::load().map_err(|error| FilterFault::Failed(chain(&error)))
         } else {
-            Err(Ungated::Disabled)
+            Err(FilterFault::Disabled)
         };
-        // Needed without a gate too: an earlier run may have left one, which lets nothing pass.
-        let program = gate.as_ref().ok().map(Gate::program);
-        let errands = match run_errands(program, inputs.clone()) {
-            Ok(errands) => Some(errands),
+        // The worker is needed even without a filter: an earlier run may have left one that drops all announcements.
+        let program = filter.as_ref().ok().map(Gate::program);
+        let worker = match spawn_worker(program, inputs.clone()) {
+            Ok(worker) => Some(worker),
             Err(error) => {
-                gate = Err(Ungated::Failed(format!("cannot start a thread: {error}")));
+                filter = Err(FilterFault::Failed(format!("cannot start a thread: {error}")));
                 None
             }
         };
-        if let (true, Err(fault)) = (wanted, &gate) {
+        if let (true, Err(fault)) = (enabled, &filter) {
             tracing::warn!(%fault, "the eBPF egress filter is not active; {GATE}");
         }
         Self {
-            gate,
-            errands,
-            owners: BTreeMap::new(),
-            unarmed: BTreeMap::new(),
-            swept: false,
-            wanted: BTreeSet::new(),
+            filter,
+            worker,
+            entry_slots: BTreeMap::new(),
+            arm_errors: BTreeMap::new(),
+            stale_filters_detached: false,
+            desired: BTreeSet::new(),
             attached: BTreeSet::new(),
-            faults: BTreeMap::new(),
+            attach_errors: BTreeMap::new(),
         }
     }
 
-    fn send(&self, context: FilterJob) {
-        if let Some((errands, _)) = &self.errands
-            && errands.send(context).is_err()
+    fn send_job(&self, job: FilterJob) {
+        if let Some((jobs, _)) = &self.worker
+            && jobs.send(job).is_err()
         {
             tracing::error!("the thread that attaches the eBPF filter has stopped");
         }
     }
 
-    /// Has the program attached to an interface, unless it is.
-    pub(super) fn prepare(&mut self, ifindex: u32) {
-        if self.wanted.insert(ifindex) {
-            self.send(self.context(ifindex));
+    /// Requests the filter for an interface, unless it was requested before.
+    pub(super) fn request_attach(&mut self, ifindex: u32) {
+        if self.desired.insert(ifindex) {
+            self.send_job(self.job_for(ifindex));
         }
     }
 
-    /// Has the program attached to an interface again, in case that someone has removed it.
-    pub(super) fn repeat(&self, ifindex: u32) {
-        if self.wanted.contains(&ifindex) {
-            self.send(self.context(ifindex));
+    /// Attaches the filter to an interface again, in case another program removed it.
+    pub(super) fn reattach(&self, ifindex: u32) {
+        if self.desired.contains(&ifindex) {
+            self.send_job(self.job_for(ifindex));
         }
     }
 
-    /// Asks the attaching thread.
-    fn context(&self, ifindex: u32) -> FilterJob {
-        if self.gate.is_ok() { FilterJob::Attach(ifindex) } else { FilterJob::Detach(ifindex) }
+    /// Returns the job for an interface: attach the filter, or detach a stale one if no filter is loaded.
+    fn job_for(&self, ifindex: u32) -> FilterJob {
+        if self.filter.is_ok() { FilterJob::Attach(ifindex) } else { FilterJob::Detach(ifindex) }
     }
 
-    /// Takes the outcome for an interface. The guard hears of it once the groups that are claimed there are [armed](Self::vouch).
-    pub(super) fn prepared(
+    /// Records the result of attaching the filter. Report a success to the guard with [`Self::confirm_to_guard`], after
+    /// arming the interface's claimed groups.
+    pub(super) fn handle_attach_result(
         &mut self,
         ifindex: u32,
         outcome: Result<(), String>,
         guard: Option<&Guard>,
     ) {
-        if !self.wanted.contains(&ifindex) {
+        if !self.desired.contains(&ifindex) {
             return;
         }
         match outcome {
             Ok(()) => {
-                self.faults.remove(&ifindex);
+                self.attach_errors.remove(&ifindex);
                 if self.attached.insert(ifindex) {
                     tracing::info!(
                         ifindex,
@@ -139,110 +142,111 @@ impl Gates {
             Err(fault) => {
                 self.attached.remove(&ifindex);
                 if let Some(guard) = guard {
-                    guard.ungate(ifindex);
+                    guard.unregister_filter(ifindex);
                 }
-                if self.faults.get(&ifindex) != Some(&fault) {
+                if self.attach_errors.get(&ifindex) != Some(&fault) {
                     tracing::warn!(ifindex, fault, "the eBPF egress filter is not active");
                 }
-                self.faults.insert(ifindex, fault);
+                self.attach_errors.insert(ifindex, fault);
             }
         }
     }
 
-    /// Tells the guard that the kernel will silence what is claimed on that interface, even without this process.
-    pub(super) fn vouch(&self, ifindex: u32, guard: Option<&Guard>) {
+    /// Reports to the guard that the filter fences this interface even without the agent, unless it has a fault.
+    pub(super) fn confirm_to_guard(&self, ifindex: u32, guard: Option<&Guard>) {
         if let Some(guard) = guard
             && self.fault(ifindex).is_none()
         {
-            guard.gate(ifindex);
+            guard.register_filter(ifindex);
         }
     }
 
-    /// Notes that a group is claimed there and not armed.
-    fn fail(&mut self, ifindex: u32, fault: String, guard: Option<&Guard>) {
+    /// Records that a claimed group on this interface could not be armed.
+    fn record_arm_error(&mut self, ifindex: u32, fault: String, guard: Option<&Guard>) {
         if let Some(guard) = guard {
-            guard.ungate(ifindex);
+            guard.unregister_filter(ifindex);
         }
-        if self.unarmed.get(&ifindex) != Some(&fault) {
+        if self.arm_errors.get(&ifindex) != Some(&fault) {
             tracing::warn!(
                 ifindex,
                 fault,
                 "a VIP group is not protected by the eBPF egress filter"
             );
         }
-        self.unarmed.insert(ifindex, fault);
+        self.arm_errors.insert(ifindex, fault);
     }
 
-    /// Detaches the program from interfaces without a group, and attaches it again to the others, in case that someone has removed it.
-    pub(super) fn renew(&mut self, used: &BTreeSet<u32>, guard: Option<&Guard>) {
-        for gone in self.wanted.difference(used).copied().collect::<Vec<_>>() {
-            self.wanted.remove(&gone);
-            self.attached.remove(&gone);
-            self.faults.remove(&gone);
+    /// Detaches the filter from interfaces not in `used`, and reattaches it to the others in case it was removed.
+    pub(super) fn sync_interfaces(&mut self, used: &BTreeSet<u32>, guard: Option<&Guard>) {
+        for unused in self.desired.difference(used).copied().collect::<Vec<_>>() {
+            self.desired.remove(&unused);
+            self.attached.remove(&unused);
+            self.attach_errors.remove(&unused);
             if let Some(guard) = guard {
-                guard.ungate(gone);
+                guard.unregister_filter(unused);
             }
-            self.send(FilterJob::Detach(gone));
+            self.send_job(FilterJob::Detach(unused));
         }
         for &ifindex in used {
-            self.wanted.insert(ifindex);
-            self.send(self.context(ifindex));
+            self.desired.insert(ifindex);
+            self.send_job(self.job_for(ifindex));
         }
     }
 
-    /// Removes, once, the gates that an earlier run has left on interfaces without a group.
-    pub(super) fn sweep(&mut self) {
-        if !std::mem::replace(&mut self.swept, true) {
-            self.send(FilterJob::Sweep(self.wanted.clone()));
+    /// Detaches an earlier run's filters from interfaces without a group. Only the first call has an effect.
+    pub(super) fn detach_stale_once(&mut self) {
+        if !std::mem::replace(&mut self.stale_filters_detached, true) {
+            self.send_job(FilterJob::DetachStale(self.desired.clone()));
         }
     }
 
-    /// Notes that there are other groups: there may be room in the map now.
-    pub(super) fn regroup(&mut self) {
-        self.unarmed.clear();
+    /// Forgets why groups could not be armed. Call it when the groups change, because the map may have room again.
+    pub(super) fn clear_arm_errors(&mut self) {
+        self.arm_errors.clear();
     }
 
-    /// Detaches the program everywhere, and waits until that is done.
-    pub(super) fn remove(&mut self, guard: Option<&Guard>) {
-        self.renew(&BTreeSet::new(), guard);
-        if let Some((errands, thread)) = self.errands.take() {
-            drop(errands);
+    /// Detaches the filter from all interfaces, and waits for the worker thread to finish.
+    pub(super) fn detach_all(&mut self, guard: Option<&Guard>) {
+        self.sync_interfaces(&BTreeSet::new(), guard);
+        if let Some((jobs, thread)) = self.worker.take() {
+            drop(jobs);
             if thread.join().is_err() {
                 tracing::error!("the thread that attaches the eBPF filter panicked");
             }
         }
     }
 
-    /// Why an interface has no gate; `None` if it has one.
-    pub(super) fn fault(&self, ifindex: u32) -> Option<Ungated> {
-        let Ok(_) = &self.gate else { return self.gate.as_ref().err().cloned() };
-        let known = self.faults.get(&ifindex).or_else(|| self.unarmed.get(&ifindex));
-        let known = known.cloned().map(Ungated::Failed);
-        known.or_else(|| (!self.attached.contains(&ifindex)).then_some(Ungated::Attaching))
+    /// Returns why the filter does not protect an interface, or `None` if it does.
+    pub(super) fn fault(&self, ifindex: u32) -> Option<FilterFault> {
+        let Ok(_) = &self.filter else { return self.filter.as_ref().err().cloned() };
+        let error = self.attach_errors.get(&ifindex).or_else(|| self.arm_errors.get(&ifindex));
+        let error = error.cloned().map(FilterFault::Failed);
+        error.or_else(|| (!self.attached.contains(&ifindex)).then_some(FilterFault::Attaching))
     }
 
-    /// Arms a group, in place of what it had before. `until`: the deadline; `None`: it has passed. Returns `None` if there is no gate.
+    /// Arms a group with `entries`, replacing its `previous` ones. `until` is the deadline, or `None` if it has passed.
+    /// Returns `None` if the filter is not attached or has no room.
     pub(super) fn arm(
         &mut self,
-        before: Option<Armed>,
+        previous: Option<ArmedFilter>,
         until: Option<Mono>,
         ifindex: u32,
-        things: BTreeSet<Guarded>,
+        entries: BTreeSet<Guarded>,
         guard: Option<&Guard>,
-    ) -> Option<Armed> {
+    ) -> Option<ArmedFilter> {
         if !self.attached.contains(&ifindex) {
-            if let Some(before) = before {
-                self.disarm(before);
+            if let Some(previous) = previous {
+                self.disarm(previous);
             }
             return None;
         }
-        let gate = self.gate.as_mut().ok()?;
-        let mut armed = match before {
-            Some(before) => before,
-            None => match gate.take() {
-                Some(slot) => Armed { slot, things: BTreeSet::new() },
+        let filter = self.filter.as_mut().ok()?;
+        let mut armed = match previous {
+            Some(previous) => previous,
+            None => match filter.take() {
+                Some(slot) => ArmedFilter { slot, entries: BTreeSet::new() },
                 None => {
-                    self.fail(
+                    self.record_arm_error(
                         ifindex,
                         "all 256 slots of the eBPF filter are in use".to_owned(),
                         guard,
@@ -252,122 +256,129 @@ impl Gates {
             },
         };
         if let Some(until) = until {
-            gate.open_until(&armed.slot, until);
+            filter.open_until(&armed.slot, until);
         }
-        let gone: Vec<_> = armed.things.difference(&things).copied().collect();
-        armed.things = things;
+        let removed: Vec<_> = armed.entries.difference(&entries).copied().collect();
+        armed.entries = entries;
         let mut fault = None;
-        for thing in &armed.things {
-            match gate.guard(&armed.slot, *thing) {
-                Ok(()) => drop(self.owners.insert(*thing, armed.slot)),
+        for entry in &armed.entries {
+            match filter.guard(&armed.slot, *entry) {
+                Ok(()) => drop(self.entry_slots.insert(*entry, armed.slot)),
                 Err(errno) => fault = Some(errno),
             }
         }
-        self.release(armed.slot, gone);
+        self.remove_entries(armed.slot, removed);
         let Some(errno) = fault else { return Some(armed) };
         self.disarm(armed);
-        self.fail(ifindex, format!("cannot add an address to the eBPF filter: {errno}"), guard);
+        self.record_arm_error(
+            ifindex,
+            format!("cannot add an address to the eBPF filter: {errno}"),
+            guard,
+        );
         None
     }
 
-    /// Stops guarding what that deadline still guards.
-    fn release(&mut self, slot: Slot, things: impl IntoIterator<Item = Guarded>) {
-        let Ok(gate) = &self.gate else { return };
-        for thing in things {
-            if self.owners.get(&thing) != Some(&slot) {
+    /// Removes those of `entries` that still belong to `slot`.
+    fn remove_entries(&mut self, slot: Slot, entries: impl IntoIterator<Item = Guarded>) {
+        let Ok(filter) = &self.filter else { return };
+        for entry in entries {
+            if self.entry_slots.get(&entry) != Some(&slot) {
                 continue;
             }
-            self.owners.remove(&thing);
-            if let Err(error) = gate.release(thing) {
-                tracing::warn!(%thing, %error, "cannot remove an address from the eBPF filter");
+            self.entry_slots.remove(&entry);
+            if let Err(error) = filter.release(entry) {
+                tracing::warn!(thing = %entry, %error, "cannot remove an address from the eBPF filter");
             }
         }
     }
 
-    /// What a group is armed with that takes the place of another: its own if it has that already, else the other one's.
-    pub(super) fn succeed(&mut self, own: Option<Armed>, other: Option<Armed>) -> Option<Armed> {
-        let Some(kept) = own else { return other };
-        if let Some(gone) = other {
-            self.disarm(gone);
+    /// Returns the filter state for a group that replaces another: its `own` if it has one, else the `predecessor`'s.
+    /// The unused one is disarmed.
+    pub(super) fn inherit(
+        &mut self,
+        own: Option<ArmedFilter>,
+        predecessor: Option<ArmedFilter>,
+    ) -> Option<ArmedFilter> {
+        let Some(kept) = own else { return predecessor };
+        if let Some(unused) = predecessor {
+            self.disarm(unused);
         }
         Some(kept)
     }
 
-    /// Moves a group's deadline.
-    pub(super) fn open(&self, armed: &Armed, until: Mono) {
-        if let Ok(gate) = &self.gate {
-            gate.open_until(&armed.slot, until);
+    /// Lets a group's announcements pass until `until`.
+    pub(super) fn set_deadline(&self, armed: &ArmedFilter, until: Mono) {
+        if let Ok(filter) = &self.filter {
+            filter.open_until(&armed.slot, until);
         }
     }
 
-    /// A group's deadline has passed.
-    pub(super) fn close(&self, armed: &Armed) {
-        if let Ok(gate) = &self.gate {
-            gate.close(&armed.slot);
+    /// Drops a group's announcements from now on.
+    pub(super) fn expire_deadline(&self, armed: &ArmedFilter) {
+        if let Ok(filter) = &self.filter {
+            filter.close(&armed.slot);
         }
     }
 
-    /// Disarms a group that claims nothing any more and has left nothing in the kernel.
-    pub(super) fn disarm(&mut self, armed: Armed) {
-        self.release(armed.slot, armed.things);
-        if let Ok(gate) = &mut self.gate {
-            gate.put_back(armed.slot);
+    /// Removes a group from the filter. Call it only when the group is released and has nothing left in the kernel.
+    pub(super) fn disarm(&mut self, armed: ArmedFilter) {
+        self.remove_entries(armed.slot, armed.entries);
+        if let Ok(filter) = &mut self.filter {
+            filter.put_back(armed.slot);
         }
     }
 
-    /// How many packets it has stopped.
-    pub(super) fn stopped(&self) -> u64 {
-        self.gate.as_ref().map_or(0, Gate::stopped)
+    pub(super) fn dropped_packets(&self) -> u64 {
+        self.filter.as_ref().map_or(0, Gate::stopped)
     }
 }
 
-/// Removes gates from all interfaces of this machine, whoever has left them.
+/// Removes the egress filter from all interfaces of this machine, whichever run attached it.
 ///
 /// # Errors
 ///
-/// If an interface keeps one: the last one's reason.
-pub fn remove_gates() -> std::io::Result<()> {
+/// The last error, if a filter cannot be removed.
+pub fn remove_egress_filters() -> std::io::Result<()> {
     let mut routes = RouteSocket::open()?;
-    sweep(&mut routes, &BTreeSet::new()).map_err(Into::into)
+    detach_except(&mut routes, &BTreeSet::new()).map_err(Into::into)
 }
 
-fn sweep(routes: &mut RouteSocket, used: &BTreeSet<u32>) -> Result<(), Errno> {
+fn detach_except(routes: &mut RouteSocket, keep: &BTreeSet<u32>) -> Result<(), Errno> {
     let links = nix::net::if_::if_nameindex()?;
     let mut outcome = Ok(());
-    // An error with one interface does not spare the others.
-    for ifindex in links.iter().map(|link| link.index()).filter(|index| !used.contains(index)) {
+    // An error on one interface does not skip the others.
+    for ifindex in links.iter().map(|link| link.index()).filter(|index| !keep.contains(index)) {
         outcome = Program::detach(routes, ifindex).and(outcome);
     }
     outcome
 }
 
-/// Starts the attaching thread. It ends when the sender of its errands is dropped.
-fn run_errands(
+/// Starts the thread that attaches and detaches the filter. It exits when the returned sender is dropped.
+fn spawn_worker(
     program: Option<Arc<Program>>,
     inputs: LeaseInputs,
 ) -> std::io::Result<(Sender<FilterJob>, JoinHandle<()>)> {
-    let (sender, errands) = mpsc::channel();
+    let (sender, jobs) = mpsc::channel();
     let mut routes = RouteSocket::open()?;
     let run = move || {
-        // While this thread works it holds the kernel's lock on network settings (RTNL), for which the lease thread may have to wait. So this thread needs the
-        // same priority.
-        realtime::come_first();
+        // The lease thread may wait for the RTNL lock that this thread holds, so both need the same priority.
+        realtime::raise_thread_priority();
         let detach = |routes: &mut RouteSocket, ifindex| {
             if let Err(error) = Program::detach(routes, ifindex) {
                 tracing::warn!(ifindex, %error, "cannot detach the eBPF filter");
             }
         };
-        for context in errands {
-            match context {
+        for job in jobs {
+            match job {
                 FilterJob::Attach(ifindex) => {
                     let Some(program) = &program else { continue };
                     let outcome = program.attach(&mut routes, ifindex);
                     let outcome = outcome.map_err(|error| chain(&error).to_string());
-                    inputs.order(Order::Gate { ifindex, outcome });
+                    inputs.send_command(LeaseCommand::Gate { ifindex, outcome });
                 }
                 FilterJob::Detach(ifindex) => detach(&mut routes, ifindex),
-                FilterJob::Sweep(used) => {
-                    if let Err(error) = sweep(&mut routes, &used) {
+                FilterJob::DetachStale(used) => {
+                    if let Err(error) = detach_except(&mut routes, &used) {
                         tracing::warn!(%error, "cannot detach the eBPF filter of a previous run");
                     }
                 }

@@ -1,79 +1,80 @@
-//! When each step of a failover happened, as the new holder saw it.
+//! Timestamps of the steps of a failover, as observed by the new holder.
 //!
-//! The lease thread only notes moments here. Another task makes a trace of them afterwards.
+//! The lease thread only records them. Another task turns them into a trace afterwards.
 
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::time::Mono;
 
-/// One failover to this node. The moments are in their order.
+/// The timestamps of one failover to this node, in chronological order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Takeover {
-    /// The holder before.
+    /// The previous holder.
     pub from: NodeId,
-    /// It, or its guard, said that it had stopped. Otherwise it fell silent.
+    /// Whether the previous holder or its guard sent RELINQUISH. Otherwise its heartbeats just stopped.
     pub released: bool,
-    /// Its last beat arrived.
+    /// When the previous holder's last heartbeat arrived.
     pub beat: Mono,
-    /// This node's promise to it ended.
+    /// When this node's promise to the previous holder ended.
     pub free: Mono,
-    /// This node was elected, and had its lease.
+    /// When this node had won both the election and the lease.
     pub won: Mono,
-    /// Its forwarding table was in place.
+    /// When this node's IPVS table was programmed and it claimed the VIPs.
     pub claimed: Mono,
-    /// The last gratuitous ARP or neighbour advertisement of the claim left.
+    /// When the claim's last gratuitous ARP or neighbour advertisement was sent.
     pub announced: Mono,
 }
 
-/// Gathers the moments of the next one.
+/// Collects the timestamps of the next failover.
 #[derive(Debug, Default)]
-pub(super) struct Stopwatch {
-    so_far: Option<Takeover>,
+pub(super) struct TakeoverRecorder {
+    takeover: Option<Takeover>,
     announcing: bool,
 }
 
-impl Stopwatch {
-    /// A holder's beat has arrived, and this node has promised until then.
-    pub(super) fn beat(&mut self, from: NodeId, now: Mono, until: Mono) {
-        let so_far = Takeover {
+impl TakeoverRecorder {
+    /// Restarts the recording at a holder's heartbeat. This node's promise expires at `majority_valid_until`.
+    pub(super) fn record_heartbeat(&mut self, from: NodeId, now: Mono, promised_until: Mono) {
+        let takeover = Takeover {
             from,
             released: false,
             beat: now,
-            free: until,
+            free: promised_until,
             won: now,
             claimed: now,
             announced: now,
         };
-        *self = Self { so_far: Some(so_far), announcing: false };
+        *self = Self { takeover: Some(takeover), announcing: false };
     }
 
-    pub(super) fn released(&mut self, now: Mono) {
-        if let Some(so_far) = &mut self.so_far {
-            (so_far.released, so_far.free) = (true, now);
+    pub(super) fn record_relinquish(&mut self, now: Mono) {
+        if let Some(takeover) = &mut self.takeover {
+            (takeover.released, takeover.free) = (true, now);
         }
     }
 
-    pub(super) fn won(&mut self, now: Mono) {
-        if let Some(so_far) = &mut self.so_far {
-            (so_far.free, so_far.won) = (so_far.free.min(now), now);
+    pub(super) fn record_lease_won(&mut self, now: Mono) {
+        if let Some(takeover) = &mut self.takeover {
+            (takeover.free, takeover.won) = (takeover.free.min(now), now);
         }
     }
 
-    pub(super) fn claimed(&mut self, now: Mono) {
-        if let Some(so_far) = &mut self.so_far {
-            so_far.claimed = now;
+    pub(super) fn record_claim(&mut self, now: Mono) {
+        if let Some(takeover) = &mut self.takeover {
+            takeover.claimed = now;
             self.announcing = true;
         }
     }
 
-    /// Whether only [`Self::finish`] is missing.
+    /// Whether the VIPs are claimed and only [`Self::finish`] remains to be called.
     pub(super) const fn is_announcing(&self) -> bool {
         self.announcing
     }
 
-    /// The announcements are over; the last one left then.
-    pub(super) fn finish(&mut self, last: Option<Mono>) -> Option<Takeover> {
-        let so_far = std::mem::take(self).so_far?;
-        let announced = last.map_or(so_far.claimed, |last| last.max(so_far.claimed));
-        Some(Takeover { announced, ..so_far })
+    /// Ends the recording after the last announcement, and returns the failover's timestamps.
+    pub(super) fn finish(&mut self, last_announced_at: Option<Mono>) -> Option<Takeover> {
+        let takeover = std::mem::take(self).takeover?;
+        let announced = last_announced_at
+            .map_or(takeover.claimed, |last_announced_at| last_announced_at.max(takeover.claimed));
+        Some(Takeover { announced, ..takeover })
     }
 }

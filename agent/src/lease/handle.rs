@@ -1,4 +1,4 @@
-//! What the rest of the agent uses of the lease thread.
+//! The lease thread's interface to the rest of the agent.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,28 +9,26 @@ use tokio::sync::watch;
 use super::commands::LeaseInputs;
 use super::counters::Counters;
 use super::failover_timing::Takeover;
-use super::realtime::Favoured;
+use super::realtime::RealTimeHandle;
 use super::status::{LeaseStatus, Tenure};
 
-/// What the rest of the agent sees of the lease thread.
+/// A handle for sending commands to the lease thread and watching its state.
 #[derive(Clone, Debug)]
 pub struct LeaseHandle {
-    /// The way into the thread.
     pub inputs: LeaseInputs,
-    /// Whether this node holds, or is about to.
+    /// Whether this node holds the VIPs, or is preparing to.
     pub tenure: watch::Receiver<Tenure>,
-    /// Faults, and foreign masters.
+    /// The status of the VIP groups: claims, faults and foreign masters.
     pub outlook: watch::Receiver<LeaseStatus>,
-    /// The last failover to this node.
+    /// Timestamps of the last failover to this node.
     pub takeover: watch::Receiver<Option<Takeover>>,
-    /// Counters since the agent started.
     pub counters: Arc<Counters>,
-    /// The thread, once it has real-time priority.
-    pub favoured: Favoured,
+    /// Set once the thread has real-time priority.
+    pub favoured: RealTimeHandle,
 }
 
 impl LeaseHandle {
-    /// How long the lease still runs; zero without one. Only for display, since the lease may be renewed or given up at any moment.
+    /// Returns the time left on the lease, or zero without one. For display only: it can change at any time.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.counters.lease_until.get().remaining(raw_now())

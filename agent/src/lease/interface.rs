@@ -1,4 +1,4 @@
-//! The interface of a VIP group, as it is found when the group is opened.
+//! Looks up the network interface of a VIP group.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -13,25 +13,26 @@ use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::sysctl;
 use nix::errno::Errno;
 
-/// An interface as a group needs it.
+/// The properties of a network interface that a VIP group depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Interface {
     pub(super) index: u32,
     pub(super) mac: Mac,
-    /// Its first IPv4 address that is no VIP, or for a group whose adverts go over IPv6 its first link-local one, or with unicast peers its
-    /// first other one: adverts come from it.
+    /// Source address of adverts: the interface's first IPv4 address that is not a VIP. For IPv6 adverts it is the
+    /// first link-local address, or with unicast peers the first that is not link-local.
     pub(super) source: IpAddr,
-    /// Of that address; `None` if the interface is unnumbered and the address is another one's.
+    /// Netmask of `source`. `None` if the interface is unnumbered and `source` belongs to another interface.
     pub(super) netmask: Option<IpAddr>,
-    /// It forwards IPv6, which neighbour advertisements have to say. Not looked at for a group without IPv6 addresses.
-    pub(super) router: bool,
-    /// Machines that must answer before this node takes the VIPs without a lease: those of the document, or the interface's gateways. Empty under other policies.
+    /// Whether the interface forwards IPv6 (the NDP router flag). Always false for a group without IPv6 addresses.
+    pub(super) is_router: bool,
+    /// Hosts that are probed before this node takes the VIPs without a lease: the configured arbiters, or else the
+    /// interface's gateways. Empty under the strict policy.
     pub(super) arbiters: Vec<IpAddr>,
 }
 
 impl Interface {
-    /// Whether an address is in the network of the one that adverts come from.
-    pub(super) fn is_near(&self, address: IpAddr) -> bool {
+    /// Whether `address` is in the subnet of the adverts' source address.
+    pub(super) fn is_in_subnet(&self, address: IpAddr) -> bool {
         match (self.source, self.netmask, address) {
             (IpAddr::V4(source), Some(IpAddr::V4(mask)), IpAddr::V4(address)) => {
                 source & mask == address & mask
@@ -44,34 +45,34 @@ impl Interface {
     }
 }
 
-/// Why a group has no interface.
+/// Why a group's interface cannot be resolved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Unresolved {
+pub(super) enum ResolveError {
     #[error("{0}")]
     Unusable(String),
-    /// The lookup itself failed, as it does without free descriptors. Open sockets still work.
+    /// The lookup itself failed, for example without free file descriptors. Open sockets still work.
     #[error("{0}")]
-    Unknown(String),
+    LookupFailed(String),
 }
 
-impl From<String> for Unresolved {
+impl From<String> for ResolveError {
     fn from(fault: String) -> Self {
         Self::Unusable(fault)
     }
 }
 
-/// Looks the group's interface up. `vips`: all VIPs of the fleet, which do not count as an interface's own addresses.
-pub(super) fn resolve(
+/// Looks up the group's interface. The fleet's VIPs (`all_vips`) do not count as the interface's own addresses.
+pub(super) fn resolve_interface(
     vip: &Vip,
-    vips: &BTreeSet<IpAddr>,
+    all_vips: &BTreeSet<IpAddr>,
     policy: Policy,
-) -> Result<Interface, Unresolved> {
+) -> Result<Interface, ResolveError> {
     let (group, name) = (&vip.name, vip.interface.as_str());
     let found = look_up(name).map_err(|error| {
         if error.raw_os_error() == Some(Errno::ENODEV as i32) {
-            Unresolved::Unusable(format!("vips/{group}: this machine has no interface {name}"))
+            ResolveError::Unusable(format!("vips/{group}: this machine has no interface {name}"))
         } else {
-            Unresolved::Unknown(format!(
+            ResolveError::LookupFailed(format!(
                 "vips/{group}: cannot list the addresses of {name}: {error}"
             ))
         }
@@ -79,15 +80,20 @@ pub(super) fn resolve(
     let (index, mac) = (found.index, found.mac);
     let over_ipv6 = vip.is_ipv6_only();
     let link_local = vip.vrrp.peers == Peers::Multicast;
-    let suits = |address: IpAddr| match address {
+    let is_valid_source = |address: IpAddr| match address {
         IpAddr::V4(_) => !over_ipv6,
         IpAddr::V6(address) => over_ipv6 && address.is_unicast_link_local() == link_local,
     };
-    let source =
-        found.addresses.iter().find(|own| suits(own.addr()) && !vips.contains(&own.addr()));
+    let source = found
+        .addresses
+        .iter()
+        .find(|own| is_valid_source(own.addr()) && !all_vips.contains(&own.addr()));
     let source = source.map(|own| (own.addr(), Some(own.netmask())));
-    let source = source
-        .or_else(|| (vip.unnumbered && !over_ipv6).then(|| borrowed(vips))?.map(|own| (own, None)));
+    let source = source.or_else(|| {
+        (vip.unnumbered && !over_ipv6)
+            .then(|| borrow_source_address(all_vips))?
+            .map(|own| (own, None))
+    });
     let mac = mac.ok_or_else(|| format!("vips/{group}: interface {name} has no MAC address"))?;
     let kind = match (over_ipv6, link_local) {
         (false, _) => "IPv4",
@@ -97,24 +103,24 @@ pub(super) fn resolve(
     let (source, netmask) = source.ok_or_else(|| {
         format!("vips/{group}: interface {name} has no {kind} address of its own")
     })?;
-    let router = vip.addresses.iter().any(IpAddr::is_ipv6) && forwards(name);
+    let is_router = vip.addresses.iter().any(IpAddr::is_ipv6) && forwards_ipv6(name);
     let arbiters = match policy {
         Policy::Strict => Vec::new(),
         Policy::Sticky | Policy::Vrrp if vip.arbiters.is_empty() => gateways(name),
         Policy::Sticky | Policy::Vrrp => vip.arbiters.clone(),
     };
-    Ok(Interface { index, mac, source, netmask, router, arbiters })
+    Ok(Interface { index, mac, source, netmask, is_router, arbiters })
 }
 
-/// This machine's first IPv4 address that others can use, for the adverts on an interface that has none.
-fn borrowed(vips: &BTreeSet<IpAddr>) -> Option<IpAddr> {
+/// Returns this machine's first usable IPv4 address, as the advert source for an unnumbered interface.
+fn borrow_source_address(vips: &BTreeSet<IpAddr>) -> Option<IpAddr> {
     let all = nix::ifaddrs::getifaddrs().ok()?;
     all.filter_map(|it| Some(IpAddr::V4(it.address?.as_sockaddr_in()?.ip())))
         .find(|own| !own.is_loopback() && *own != DUMMY && !vips.contains(own))
 }
 
-/// Whether the interface forwards IPv6 (`forwarding`, ip-sysctl.rst). Where that cannot be read there is no IPv6.
-fn forwards(interface: &str) -> bool {
+/// Whether the interface forwards IPv6 (`forwarding` in ip-sysctl.rst). The sysctl is missing if there is no IPv6.
+fn forwards_ipv6(interface: &str) -> bool {
     let name = Sysctl(format!("net/ipv6/conf/{interface}/forwarding"));
     sysctl::read(&name).is_ok_and(|value| value.is_some_and(|value| value != 0))
 }

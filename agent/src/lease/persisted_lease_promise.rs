@@ -1,7 +1,8 @@
-//! The promise record: until when earlier runs of this agent may have promised something, and whether they may have left a VIP.
+//! The promise record, which stores for the next run until when this node is bound by promises, and whether VIPs may be
+//! left on its interfaces (ADR 0002 rule 7).
 //!
-//! It is on a tmpfs, because it has to outlive the process but not the boot. After a boot it is not known how old the last promise is. So without a record
-//! of this boot, the node promises nothing for as long as the longest promise lasts.
+//! The file is on a tmpfs, because it must survive the process but not a reboot. After a reboot the age of the last
+//! promise is unknown, so without a record from this boot, the node does not vote for the longest promise duration.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -11,110 +12,113 @@ use std::path::Path;
 use lvsmesh_core::lease::wire::fleet_hash;
 use lvsmesh_core::time::Mono;
 
-/// Name of the record below the run directory.
-pub(super) const FILE: &str = "promise";
+/// File name of the promise record in the run directory.
+pub(super) const RECORD_FILE: &str = "promise";
 
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
-/// What the record says.
+/// The contents of the promise record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Bound {
-    /// End of the last promise to another, or of the last lease, whichever is later.
+pub(super) struct PromiseState {
+    /// Expiry of the last promise to another node or of this node's last lease, whichever is later.
     pub(super) until: Mono,
-    /// VIPs may be on their interfaces.
+    /// Whether VIPs may be on their interfaces.
     pub(super) holding: bool,
 }
 
-/// The record, open.
+/// The open promise record file.
 #[derive(Debug)]
 pub(super) struct PromiseRecord {
     file: File,
-    boot: String,
-    written: Option<Bound>,
+    boot_id: String,
+    last_written: Option<PromiseState>,
 }
 
 impl PromiseRecord {
-    /// Opens the record, and reads what it says if it is of this boot and whole.
-    pub(super) fn open(run_dir: &Path) -> io::Result<(Self, Option<Bound>)> {
-        let boot = fs::read_to_string(BOOT_ID)?.trim().to_owned();
-        Self::open_for(run_dir, boot)
+    /// Opens the record. Also returns its contents if they are intact and from this boot.
+    pub(super) fn open(run_dir: &Path) -> io::Result<(Self, Option<PromiseState>)> {
+        let boot_id = fs::read_to_string(BOOT_ID_PATH)?.trim().to_owned();
+        Self::open_with_boot_id(run_dir, boot_id)
     }
 
-    fn open_for(run_dir: &Path, boot: String) -> io::Result<(Self, Option<Bound>)> {
-        let path = run_dir.join(FILE);
+    fn open_with_boot_id(
+        run_dir: &Path,
+        boot_id: String,
+    ) -> io::Result<(Self, Option<PromiseState>)> {
+        let path = run_dir.join(RECORD_FILE);
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
         let mut text = String::new();
-        // Anything else than text is no record.
+        // A file that is not valid UTF-8 counts as no record.
         let readable = io::Read::read_to_string(&mut &file, &mut text).is_ok();
-        let bound = if readable { parse(&text, &boot) } else { None };
-        Ok((Self { file, boot, written: bound }, bound))
+        let state = if readable { parse_record(&text, &boot_id) } else { None };
+        Ok((Self { file, boot_id, last_written: state }, state))
     }
 
-    /// Writes, unless this is what it says. One line of one length, in one call, into memory: some microseconds.
-    pub(super) fn keep(&mut self, bound: Bound) -> io::Result<()> {
-        if self.written != Some(bound) {
-            self.written = None;
-            match self.file.write_all_at(line(&self.boot, bound).as_bytes(), 0) {
+    /// Writes `state` if it has changed. This is a single fixed-length write to a tmpfs, and takes microseconds.
+    pub(super) fn store(&mut self, state: PromiseState) -> io::Result<()> {
+        if self.last_written != Some(state) {
+            self.last_written = None;
+            match self.file.write_all_at(format_record(&self.boot_id, state).as_bytes(), 0) {
                 // An empty record is safe: the next run waits for the longest promise.
                 Err(error) if error.kind() == io::ErrorKind::StorageFull => self.file.set_len(0)?,
                 written => written?,
             }
-            self.written = Some(bound);
+            self.last_written = Some(state);
         }
         Ok(())
     }
 }
 
-/// `BOOT UNTIL HOLDING CHECK`; of one length for one boot.
-fn line(boot: &str, bound: Bound) -> String {
-    let said = format!("{boot} {:020} {}", bound.until.0, u8::from(bound.holding));
-    format!("{said} {:016x}\n", fleet_hash(&said))
+/// Formats the record as `BOOT UNTIL HOLDING CHECKSUM`. The length is constant within one boot.
+fn format_record(boot_id: &str, state: PromiseState) -> String {
+    let body = format!("{boot_id} {:020} {}", state.until.0, u8::from(state.holding));
+    format!("{body} {:016x}\n", fleet_hash(&body))
 }
 
-fn parse(text: &str, boot: &str) -> Option<Bound> {
-    let (said, _) = text.strip_suffix('\n')?.rsplit_once(' ')?;
-    let mut words = said.split(' ');
-    let _boot = words.next()?;
-    let until = Mono(words.next()?.parse().ok()?);
-    let holding = words.next()? == "1";
-    let bound = Bound { until, holding };
-    // Another boot, a damaged line and one with a wrong check all fail here.
-    (line(boot, bound) == text).then_some(bound)
+fn parse_record(text: &str, boot_id: &str) -> Option<PromiseState> {
+    let (body, _) = text.strip_suffix('\n')?.rsplit_once(' ')?;
+    let mut fields = body.split(' ');
+    let _boot = fields.next()?;
+    let until = Mono(fields.next()?.parse().ok()?);
+    let holding = fields.next()? == "1";
+    let state = PromiseState { until, holding };
+    // Formatting it again rejects another boot ID, a damaged line and a wrong checksum.
+    (format_record(boot_id, state) == text).then_some(state)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const BOUND: Bound = Bound { until: Mono(123_456_789), holding: true };
+    const SAMPLE_STATE: PromiseState = PromiseState { until: Mono(123_456_789), holding: true };
 
-    fn open(directory: &Path, boot: &str) -> (PromiseRecord, Option<Bound>) {
-        PromiseRecord::open_for(directory, boot.to_owned()).unwrap()
+    fn open(directory: &Path, boot_id: &str) -> (PromiseRecord, Option<PromiseState>) {
+        PromiseRecord::open_with_boot_id(directory, boot_id.to_owned()).unwrap()
     }
 
     #[test]
-    fn the_next_run_reads_the_last_word() {
+    fn reopened_record_returns_the_last_stored_state() {
         let directory = tempfile::tempdir().unwrap();
         let (mut record, before) = open(directory.path(), "a");
         assert_eq!(before, None);
-        record.keep(Bound { until: Mono(u64::MAX), holding: false }).unwrap();
-        record.keep(BOUND).unwrap();
-        assert_eq!(open(directory.path(), "a").1, Some(BOUND));
+        record.store(PromiseState { until: Mono(u64::MAX), holding: false }).unwrap();
+        record.store(SAMPLE_STATE).unwrap();
+        assert_eq!(open(directory.path(), "a").1, Some(SAMPLE_STATE));
     }
 
     #[test]
-    fn another_boot_has_no_record() {
+    fn record_from_another_boot_is_ignored() {
         let directory = tempfile::tempdir().unwrap();
-        open(directory.path(), "a").0.keep(BOUND).unwrap();
+        open(directory.path(), "a").0.store(SAMPLE_STATE).unwrap();
         assert_eq!(open(directory.path(), "b").1, None);
     }
 
     #[test]
-    fn a_damaged_record_is_none() {
+    fn corrupt_or_truncated_record_is_ignored() {
         let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join(FILE);
-        open(directory.path(), "a").0.keep(BOUND).unwrap();
+        let path = directory.path().join(RECORD_FILE);
+        open(directory.path(), "a").0.store(SAMPLE_STATE).unwrap();
         let good = fs::read(&path).unwrap();
         for at in 0..good.len() {
             let mut bad = good.clone();
@@ -129,10 +133,10 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_has_a_boot_id() {
+    fn record_round_trips_with_the_real_boot_id() {
         let directory = tempfile::tempdir().unwrap();
         let (mut record, _) = PromiseRecord::open(directory.path()).unwrap();
-        record.keep(BOUND).unwrap();
-        assert_eq!(PromiseRecord::open(directory.path()).unwrap().1, Some(BOUND));
+        record.store(SAMPLE_STATE).unwrap();
+        assert_eq!(PromiseRecord::open(directory.path()).unwrap().1, Some(SAMPLE_STATE));
     }
 }

@@ -1,7 +1,8 @@
-//! The lease thread's priority: always the highest nice level, and real-time priority if `beat.realtime` asks for it.
+//! CPU priority of the lease thread: always nice -20, and real-time priority if `beat.realtime` is set.
 //!
-//! A real-time thread that never sleeps would stop the machine. When one has run for [`LIMIT`] without a pause, the kernel sends SIGXCPU, which by default
-//! ends the process. Here the thread loses its real-time priority instead, and an operator is told: from then on a busy machine may cost it the lease.
+//! A real-time thread that never sleeps would freeze the machine. After [`SOFT_CPU_LIMIT`] without sleeping, the kernel
+//! sends SIGXCPU, which by default terminates the process. The agent instead removes the thread's real-time priority
+//! and logs an error. From then on, high load may cost it the lease.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -13,31 +14,31 @@ use tokio_util::sync::CancellationToken;
 
 use super::counters::Counters;
 
-/// Above nothing but what has to be: keepalived's default is 1, kernel threads that matter are at 50 and above.
-const PRIORITY: i32 = 10;
+/// Real-time priority of the lease thread: above keepalived's default (1), below important kernel threads (50 and up).
+const REALTIME_PRIORITY: i32 = 10;
 
-/// A turn takes well under a millisecond.
-const LIMIT: Duration = Duration::from_millis(50);
+/// CPU time without sleeping after which the kernel sends SIGXCPU. A loop iteration takes well under a millisecond.
+const SOFT_CPU_LIMIT: Duration = Duration::from_millis(50);
 
-/// If the agent gets no chance to lower the priority by then, the kernel ends it.
-const LAST_RESORT: Duration = Duration::from_secs(5);
+/// CPU time without sleeping after which the kernel kills the agent, if it has not lowered the priority by then.
+const HARD_CPU_LIMIT: Duration = Duration::from_secs(5);
 
-/// The lease thread, if it has real-time priority.
-pub type Favoured = Arc<OnceLock<RealTimeThread>>;
+/// A handle to the lease thread, set once the thread has real-time priority.
+pub type RealTimeHandle = Arc<OnceLock<RealTimeThread>>;
 
-/// Puts the calling thread before other ordinary ones, which is also what is left of a real-time priority that is lost. Without the permission it runs as
-/// any other; the profile then has to leave room for that.
-pub(super) fn come_first() {
+/// Raises the calling thread to nice -20, which also remains after real-time priority is lost. Without permission the
+/// priority stays normal, and the timing profile must allow for that.
+pub(super) fn raise_thread_priority() {
     if let Err(error) = favour() {
         tracing::warn!(%error, thread = std::thread::current().name().unwrap_or_default(), "cannot raise the CPU priority of this thread; {PRIORITY_REMEDY}");
     }
 }
 
-/// Asks for real-time priority, for the calling thread, and for memory that is never swapped out.
-pub(super) fn ask(favoured: &Favoured) {
-    match real_time(PRIORITY, LIMIT, LAST_RESORT) {
-        // Only this thread sets it, once.
-        Ok(thread) => drop(favoured.set(thread)),
+/// Requests real-time priority for the calling thread, and locks the process's memory against swapping.
+pub(super) fn request_realtime(handle: &RealTimeHandle) {
+    match real_time(REALTIME_PRIORITY, SOFT_CPU_LIMIT, HARD_CPU_LIMIT) {
+        // Cannot fail: only this thread sets the handle, and only once.
+        Ok(thread) => drop(handle.set(thread)),
         Err(error) => {
             tracing::warn!(%error, "cannot set real-time priority for the lease thread; consider beat.profile = \"relaxed\"");
         }
@@ -47,44 +48,45 @@ pub(super) fn ask(favoured: &Favoured) {
     }
 }
 
-/// Receives SIGXCPU.
+/// The SIGXCPU handler that removes the lease thread's real-time priority.
 #[derive(Debug)]
 pub struct Demotion(Signal);
 
 impl Demotion {
-    /// From here on SIGXCPU does not end the process. To be called before the lease thread starts.
+    /// Installs the handler, so that SIGXCPU no longer terminates the process. Call it before starting the lease
+    /// thread.
     ///
     /// # Errors
     ///
-    /// If no handler can be had.
+    /// If the signal handler cannot be installed.
     pub fn register() -> std::io::Result<Self> {
-        // What Linux calls it on every architecture that there is an agent for.
+        // `SignalKind` has no constructor for SIGXCPU. Linux defines it on all supported architectures.
         signal(SignalKind::from_raw(nix::libc::SIGXCPU)).map(Self)
     }
 
-    /// Takes the lease thread's real-time priority away when SIGXCPU comes, until `shutdown` is cancelled.
+    /// Removes the lease thread's real-time priority when SIGXCPU arrives. Runs until `shutdown` is cancelled.
     pub async fn run(
         mut self,
-        favoured: Favoured,
+        handle: RealTimeHandle,
         counters: Arc<Counters>,
         shutdown: CancellationToken,
     ) {
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return,
-                heard = self.0.recv() => if heard.is_none() {
+                received = self.0.recv() => if received.is_none() {
                     return;
                 },
             }
-            // The kernel repeats the signal each second, and other programs may send it too.
-            let Some(thread) = favoured.get().filter(|_| counters.demotions.get() == 0) else {
+            // Demote only once: the kernel repeats the signal every second, and other programs may send it too.
+            let Some(thread) = handle.get().filter(|_| counters.demotions.get() == 0) else {
                 continue;
             };
             match thread.demote() {
                 Ok(()) => {
                     counters.demotions.add();
                     tracing::error!(
-                        limit = ?LIMIT,
+                        limit = ?SOFT_CPU_LIMIT,
                         "SIGXCPU: the lease thread exceeded its real-time CPU limit and lost real-time priority, so high load can now cause a failover. Restart the agent while it is a standby, and report this with the log"
                     );
                 }
@@ -101,23 +103,23 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn a_thread_that_never_pauses_loses_its_priority_and_the_process_lives() {
+    async fn spinning_thread_is_demoted_and_the_process_survives() {
         let demotion = Demotion::register().unwrap();
-        let (favoured, counters) = (Favoured::default(), Arc::new(Counters::default()));
+        let (favoured, counters) = (RealTimeHandle::default(), Arc::new(Counters::default()));
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         let run = tokio::spawn(demotion.run(favoured.clone(), Arc::clone(&counters), stopped));
-        let (own, count) = (favoured.clone(), Arc::clone(&counters));
-        let spins = std::thread::spawn(move || {
-            ask(&own);
-            // Without the right to real-time priority there is nothing to lose.
-            let favoured = own.get().is_some();
-            while favoured && count.demotions.get() == 0 {
+        let (thread_handle, thread_counters) = (favoured.clone(), Arc::clone(&counters));
+        let spinner = std::thread::spawn(move || {
+            request_realtime(&thread_handle);
+            // Without permission for real-time priority, no SIGXCPU would ever end the loop.
+            let favoured = thread_handle.get().is_some();
+            while favoured && thread_counters.demotions.get() == 0 {
                 std::hint::spin_loop();
             }
             favoured
         });
-        let favoured = tokio::task::spawn_blocking(|| spins.join().unwrap()).await.unwrap();
+        let favoured = tokio::task::spawn_blocking(|| spinner.join().unwrap()).await.unwrap();
         assert!(favoured, "this test needs CAP_SYS_NICE");
         assert_eq!(counters.demotions.get(), 1);
         stop.cancel();

@@ -2,16 +2,17 @@
 
 use std::sync::{Mutex, PoisonError};
 
-/// More reports than this between two ticks are dropped.
-const CAPACITY: usize = 64;
+/// Maximum number of reports queued between two controller ticks. Further reports are dropped.
+const MAX_QUEUED_REPORTS: usize = 64;
 
 #[derive(Debug, Default)]
 pub(crate) struct ReportInbox(Mutex<Vec<Vec<u8>>>);
 
 impl ReportInbox {
-    /// Never waits: a dropped report is like a lost datagram.
+    /// Queues a report without blocking. If the inbox is locked or full, the report is dropped like a lost datagram.
     pub(super) fn push(&self, report: &[u8]) {
-        if let Some(mut reports) = self.0.try_lock().ok().filter(|reports| reports.len() < CAPACITY)
+        if let Some(mut reports) =
+            self.0.try_lock().ok().filter(|reports| reports.len() < MAX_QUEUED_REPORTS)
         {
             reports.push(report.to_vec());
         }

@@ -1,4 +1,4 @@
-//! One VIP group's sockets on its segment, and its prepared packets.
+//! The sockets and pre-encoded packets of one VIP group.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -16,19 +16,19 @@ use lvsmesh_kernel::raw::{
 use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 use lvsmesh_kernel::{Errno, KernelError, chain};
 
-use super::advert_schedule::LIFETIME;
+use super::advert_schedule::ADDRESS_LIFETIME;
 use super::arp_responder::Responder;
 use super::interface::Interface;
 use crate::crash_guard;
 
-/// A socket for the family that the group's adverts go over.
+/// A VRRP socket for the address family of the group's adverts.
 #[derive(Debug)]
-pub(super) enum Wire {
+pub(super) enum AdvertSocket {
     V4(VrrpSocket),
     V6(VrrpSocketV6),
 }
 
-impl Wire {
+impl AdvertSocket {
     fn open(vip: &Vip, interface: &Interface) -> Result<Self, KernelError> {
         Ok(match interface.source {
             IpAddr::V4(source) => {
@@ -40,7 +40,7 @@ impl Wire {
         })
     }
 
-    /// To one router, or to all on the segment.
+    /// Sends an advert to one router, or by multicast if `to` is `None`.
     fn send(&self, advert: &[u8], to: Option<IpAddr>) -> Result<(), Errno> {
         match (self, to) {
             (Self::V4(socket), None) => socket.send(advert),
@@ -64,7 +64,7 @@ impl Wire {
     }
 }
 
-impl AsFd for Wire {
+impl AsFd for AdvertSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         match self {
             Self::V4(socket) => socket.as_fd(),
@@ -73,50 +73,49 @@ impl AsFd for Wire {
     }
 }
 
-/// What is heard by ARP and neighbour discovery.
+/// A relevant ARP packet or neighbour advertisement from another host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Transmission {
-    /// Another machine has a VIP.
-    Vip(ForeignClaim),
-    /// An arbiter is there.
-    Arbiter,
+pub(super) enum NeighbourEvent {
+    VipClaimed(ForeignClaim),
+    ArbiterSeen,
 }
 
-/// An advert as one router gets it: version 3's checksum covers the destination.
+/// An advert encoded for one destination, because the VRRPv3 checksum covers the destination address.
 #[derive(Clone, Debug)]
 struct AddressedAdvert {
-    /// `None`: every router on the segment.
+    /// The unicast destination, or `None` for multicast.
     to: Option<IpAddr>,
     advert: Vec<u8>,
-    goodbye: Vec<u8>,
-    /// The advert as a frame from the virtual MAC, if there is one and the advert goes to every router.
-    frame: Option<Vec<u8>>,
+    priority_zero_advert: Vec<u8>,
+    /// The advert as an Ethernet frame from the virtual MAC. Only for multicast groups that have a virtual MAC.
+    virtual_mac_frame: Option<Vec<u8>>,
 }
 
-/// Sockets and prepared packets of one group.
+/// A VIP group's access to its network segment: sockets and pre-encoded packets.
 #[derive(Debug)]
 pub(super) struct Segment {
     pub(super) interface: Interface,
-    /// The VIPs, to be put on the interface unless there is a [`responder`](Self::responder). On release they are removed in any case.
+    /// The VIPs. A claim adds them to the interface unless there is a [`responder`](Self::responder). Cleanup after an
+    /// earlier run removes them in either case.
     pub(super) addresses: Vec<PreparedAddress>,
-    /// Answers for the addresses instead of the kernel.
+    /// Answers ARP and NDP requests for the VIPs instead of the kernel.
     pub(super) responder: Option<Responder>,
-    letters: Vec<AddressedAdvert>,
-    /// The priority in adverts. A holder without a lease has another one than the group's.
+    adverts: Vec<AddressedAdvert>,
+    /// The priority that `adverts` are encoded with. Without a lease it differs from the group's configured priority.
     priority: u8,
     virtual_mac: Option<Mac>,
-    frames: FrameSender,
-    link: LinkTarget,
+    frame_sender: FrameSender,
+    link_arp: LinkTarget,
     link_v4: LinkTarget,
     link_v6: LinkTarget,
-    pub(super) vrrp: Wire,
-    /// What others say about the group's IPv4 addresses. The interface's hardware address is read at this socket, too.
-    arp: FrameListener,
-    /// And about its IPv6 addresses, if it has any.
-    neighbours: Option<FrameListener>,
+    pub(super) advert_socket: AdvertSocket,
+    /// Receives ARP from the group's IPv4 VIPs and arbiters. Also used to read the interface's MAC address.
+    arp_listener: FrameListener,
+    /// Receives neighbour advertisements for the group's IPv6 VIPs and arbiters, if there are any.
+    ndp_listener: Option<FrameListener>,
 }
 
-/// Another machine's announcement of one of the group's addresses.
+/// Another host's announcement of one of the group's VIPs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ForeignClaim {
     pub(super) address: IpAddr,
@@ -124,20 +123,21 @@ pub(super) struct ForeignClaim {
 }
 
 impl Segment {
-    /// Opens the sockets and encodes everything that will be sent. `directors`: the addresses of each other director.
+    /// Opens the sockets and encodes the adverts. `directors` has the addresses of each other director.
     pub(super) fn open(
         vip: &Vip,
         interface: Interface,
         directors: &[BTreeSet<IpAddr>],
     ) -> Result<Self, String> {
-        let failed = |error: &dyn std::error::Error| {
+        let describe_error = |error: &dyn std::error::Error| {
             format!("vips/{}: {} cannot be used: {}", vip.name, vip.interface, chain(error))
         };
-        let frames = FrameSender::open().map_err(|error| failed(&error))?;
-        let link = LinkTarget::new(interface.index).map_err(|error| failed(&error))?;
-        let link_v4 = LinkTarget::ipv4(interface.index).map_err(|error| failed(&error))?;
-        let link_v6 = LinkTarget::ipv6(interface.index).map_err(|error| failed(&error))?;
-        let vrrp = Wire::open(vip, &interface).map_err(|error| failed(&error))?;
+        let frame_sender = FrameSender::open().map_err(|error| describe_error(&error))?;
+        let link_arp = LinkTarget::new(interface.index).map_err(|error| describe_error(&error))?;
+        let link_v4 = LinkTarget::ipv4(interface.index).map_err(|error| describe_error(&error))?;
+        let link_v6 = LinkTarget::ipv6(interface.index).map_err(|error| describe_error(&error))?;
+        let advert_socket =
+            AdvertSocket::open(vip, &interface).map_err(|error| describe_error(&error))?;
         let (mut v4, mut v6) = (Vec::new(), Vec::new());
         for address in &vip.addresses {
             match address {
@@ -151,81 +151,81 @@ impl Segment {
                 IpAddr::V6(address) => v6.push(*address),
             }
         }
-        let arp = FrameListener::arp_from(interface.index, &v4).map_err(|error| failed(&error))?;
-        let neighbours = (!v6.is_empty())
+        let arp_listener = FrameListener::arp_from(interface.index, &v4)
+            .map_err(|error| describe_error(&error))?;
+        let ndp_listener = (!v6.is_empty())
             .then(|| FrameListener::neighbours(interface.index, &v6))
             .transpose()
-            .map_err(|error| failed(&error))?;
-        let responder = Responder::open(vip, &interface).map_err(|error| failed(&error))?;
-        let prepare = |vip: &IpAddr| PreparedAddress::new(interface.index, *vip, LIFETIME);
+            .map_err(|error| describe_error(&error))?;
+        let responder = Responder::open(vip, &interface).map_err(|error| describe_error(&error))?;
+        let prepare = |vip: &IpAddr| PreparedAddress::new(interface.index, *vip, ADDRESS_LIFETIME);
         let mut segment = Self {
             addresses: vip.addresses.iter().map(prepare).collect(),
             responder,
-            letters: Vec::new(),
+            adverts: Vec::new(),
             priority: vip.vrrp.priority,
             virtual_mac: vip.virtual_mac(),
             interface,
-            frames,
-            link,
+            frame_sender,
+            link_arp,
             link_v4,
             link_v6,
-            vrrp,
-            arp,
-            neighbours,
+            advert_socket,
+            arp_listener,
+            ndp_listener,
         };
-        segment.address(vip, directors);
+        segment.encode_adverts(vip, directors);
         Ok(segment)
     }
 
-    /// Encodes the adverts again, for their present destinations.
-    pub(super) fn address(&mut self, vip: &Vip, directors: &[BTreeSet<IpAddr>]) {
+    /// Encodes the adverts for their current destinations.
+    pub(super) fn encode_adverts(&mut self, vip: &Vip, directors: &[BTreeSet<IpAddr>]) {
         let advert = Advert { priority: self.priority, ..Advert::of(vip) };
         let source = self.interface.source;
-        let letter = |to: Option<IpAddr>| {
+        let advert_for = |to: Option<IpAddr>| {
             let destination = to.unwrap_or_else(|| group(source));
             let encode = |advert: &Advert| advert.encode(source, destination, vip.vrrp.checksum);
             let mac = vip.virtual_mac().filter(|_| to.is_none());
-            let frame = mac.map(|mac| frame(mac, source, &encode(&advert)));
+            let virtual_mac_frame = mac.map(|mac| frame(mac, source, &encode(&advert)));
             AddressedAdvert {
                 to,
                 advert: encode(&advert),
-                goodbye: encode(&advert.goodbye()),
-                frame,
+                priority_zero_advert: encode(&advert.goodbye()),
+                virtual_mac_frame,
             }
         };
-        self.letters = match &vip.vrrp.peers {
-            Peers::Multicast => vec![letter(None)],
+        self.adverts = match &vip.vrrp.peers {
+            Peers::Multicast => vec![advert_for(None)],
             Peers::Unicast(listed) => {
-                let routers = routers(&self.interface, directors, listed);
-                routers.into_iter().map(|router| letter(Some(router))).collect()
+                let routers = unicast_destinations(&self.interface, directors, listed);
+                routers.into_iter().map(|router| advert_for(Some(router))).collect()
             }
         };
     }
 
-    /// Sets the priority in adverts. Returns whether it has changed.
-    pub(super) fn speak_as(&mut self, vip: &Vip, priority: u8) -> bool {
+    /// Re-encodes the adverts with `priority`. Returns whether the priority changed.
+    pub(super) fn set_priority(&mut self, vip: &Vip, priority: u8) -> bool {
         if self.priority == priority {
             return false;
         }
         self.priority = priority;
         let (advert, source) = (Advert { priority, ..Advert::of(vip) }, self.interface.source);
-        for letter in &mut self.letters {
-            let destination = letter.to.unwrap_or_else(|| group(source));
-            letter.advert = advert.encode(source, destination, vip.vrrp.checksum);
-            if let (Some(old), Some(mac)) = (&mut letter.frame, self.virtual_mac) {
-                *old = frame(mac, source, &letter.advert);
+        for addressed in &mut self.adverts {
+            let destination = addressed.to.unwrap_or_else(|| group(source));
+            addressed.advert = advert.encode(source, destination, vip.vrrp.checksum);
+            if let (Some(old), Some(mac)) = (&mut addressed.virtual_mac_frame, self.virtual_mac) {
+                *old = frame(mac, source, &addressed.advert);
             }
         }
         true
     }
 
-    /// Whether there is nobody to send adverts to.
-    pub(super) fn is_alone(&self) -> bool {
-        self.letters.is_empty()
+    pub(super) fn has_no_advert_recipients(&self) -> bool {
+        self.adverts.is_empty()
     }
 
-    /// What a claim puts on the interface; the guard has to know of it.
-    pub(super) fn held(&self) -> impl Iterator<Item = crash_guard::Vip> {
+    /// Returns the addresses that a claim adds to the interface, which must be registered with the guard.
+    pub(super) fn interface_vips(&self) -> impl Iterator<Item = crash_guard::Vip> {
         let attached = if self.responder.is_none() { self.addresses.as_slice() } else { &[] };
         attached.iter().map(|prepared| crash_guard::Vip {
             ifindex: prepared.ifindex(),
@@ -233,8 +233,8 @@ impl Segment {
         })
     }
 
-    /// What the group says it has while it is claimed.
-    pub(super) fn claims(&self, vip: &Vip) -> BTreeSet<Guarded> {
+    /// Returns the egress filter entries for the group: its addresses and its virtual router.
+    pub(super) fn filter_entries(&self, vip: &Vip) -> BTreeSet<Guarded> {
         let router = Guarded::Router {
             ifindex: self.interface.index,
             vrid: vip.vrrp.vrid,
@@ -245,146 +245,164 @@ impl Segment {
         vip.addresses.iter().map(address).chain([router]).collect()
     }
 
-    /// The sockets to wait for, whether the group is claimed or not.
-    pub(super) fn sockets(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
-        let neighbours = self.neighbours.as_ref().map(AsFd::as_fd);
-        [self.vrrp.as_fd(), self.arp.as_fd()].into_iter().chain(neighbours)
+    /// Returns the sockets to poll, whether or not the group is claimed.
+    pub(super) fn socket_fds(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        let neighbours = self.ndp_listener.as_ref().map(AsFd::as_fd);
+        [self.advert_socket.as_fd(), self.arp_listener.as_fd()].into_iter().chain(neighbours)
     }
 
-    /// What the guard has to say if this process cannot, to each of those who get adverts.
-    pub(super) fn farewell(&self, vip: &Vip) -> Vec<crash_guard::Goodbye> {
-        let goodbye = |letter: &AddressedAdvert| crash_guard::Goodbye {
+    /// Returns the priority-0 adverts that the guard sends if the agent dies, one for each destination.
+    pub(super) fn priority_zero_adverts(&self, vip: &Vip) -> Vec<crash_guard::Goodbye> {
+        let to_guard_advert = |addressed: &AddressedAdvert| crash_guard::Goodbye {
             group: vip.name.clone(),
             interface: vip.interface.clone(),
             ifindex: self.interface.index,
             source: self.interface.source,
-            to: letter.to,
-            advert: letter.goodbye.clone(),
+            to: addressed.to,
+            advert: addressed.priority_zero_advert.clone(),
         };
-        self.letters.iter().map(goodbye).collect()
+        self.adverts.iter().map(to_guard_advert).collect()
     }
 
-    /// One gratuitous ARP frame or neighbour advertisement for the address at `index`, with the hardware address that the interface has now.
-    pub(super) fn announce(&self, index: usize) -> Result<(), Errno> {
+    /// Sends a gratuitous ARP or neighbour advertisement for the address at `index`, with the current MAC address.
+    pub(super) fn send_announcement(&self, index: usize) -> Result<(), Errno> {
         let Some(prepared) = self.addresses.get(index) else { return Ok(()) };
-        let mac = self.virtual_mac.unwrap_or_else(|| self.mac());
+        let mac = self.virtual_mac.unwrap_or_else(|| self.current_mac());
         match prepared.address() {
-            IpAddr::V4(vip) => self.frames.send(&self.link, &arp::gratuitous(mac, vip)),
+            IpAddr::V4(vip) => self.frame_sender.send(&self.link_arp, &arp::gratuitous(mac, vip)),
             IpAddr::V6(vip) => {
-                let frame = ndp::unsolicited(mac, vip, self.interface.router);
-                self.frames.send(&self.link_v6, &frame)
+                let frame = ndp::unsolicited(mac, vip, self.interface.is_router);
+                self.frame_sender.send(&self.link_v6, &frame)
             }
         }
     }
 
-    /// Asks who has an address, without saying that this machine has any.
-    pub(super) fn ask(&self, address: IpAddr) -> Result<(), Errno> {
+    /// Sends an ARP or NDP probe for `address`. A probe does not claim any address for this machine.
+    pub(super) fn send_probe(&self, address: IpAddr) -> Result<(), Errno> {
         match address {
-            IpAddr::V4(vip) => self.frames.send(&self.link, &arp::probe(self.mac(), vip)),
-            IpAddr::V6(vip) => self.frames.send(&self.link_v6, &ndp::probe(self.mac(), vip)),
+            IpAddr::V4(vip) => {
+                self.frame_sender.send(&self.link_arp, &arp::probe(self.current_mac(), vip))
+            }
+            IpAddr::V6(vip) => {
+                self.frame_sender.send(&self.link_v6, &ndp::probe(self.current_mac(), vip))
+            }
         }
     }
 
-    /// The interface's present hardware address; the last known one if it cannot be read.
-    fn mac(&self) -> Mac {
-        self.arp.hardware_address().ok().flatten().unwrap_or(self.interface.mac)
+    /// Returns the interface's current MAC address, or the one from when it was resolved if that cannot be read.
+    fn current_mac(&self) -> Mac {
+        self.arp_listener.hardware_address().ok().flatten().unwrap_or(self.interface.mac)
     }
 
-    /// Asks all arbiters whether they are there; the first error.
-    pub(super) fn ask_arbiters(&self) -> Result<(), Errno> {
-        self.interface.arbiters.iter().map(|arbiter| self.ask(*arbiter)).fold(Ok(()), Result::and)
+    /// Probes all arbiters. Returns the first error.
+    pub(super) fn probe_arbiters(&self) -> Result<(), Errno> {
+        self.interface
+            .arbiters
+            .iter()
+            .map(|arbiter| self.send_probe(*arbiter))
+            .fold(Ok(()), Result::and)
     }
 
-    /// Takes the next thing that another machine has said about the group's addresses, or an arbiter about its own; `None`: nothing more at the
-    /// moment. What cannot be read is passed over.
-    pub(super) fn sighted(&self, claimed: bool) -> Option<Transmission> {
+    /// Returns the next queued VIP claim by another host or packet from an arbiter. Skips malformed frames.
+    pub(super) fn next_neighbour_event(&self, claimed: bool) -> Option<NeighbourEvent> {
         // A switch port may reflect this machine's frames.
-        let is_own = |mac: Mac| mac == self.mac() || (claimed && Some(mac) == self.virtual_mac);
+        let is_own =
+            |mac: Mac| mac == self.current_mac() || (claimed && Some(mac) == self.virtual_mac);
         let mut buffer = [0; 128];
-        let is = |address: IpAddr| self.addresses.iter().any(|own| own.address() == address);
-        let vouches = |address: IpAddr| self.interface.arbiters.contains(&address);
-        while let Ok(Some(frame)) = self.arp.receive(&mut buffer) {
+        let is_vip = |address: IpAddr| self.addresses.iter().any(|own| own.address() == address);
+        let is_arbiter = |address: IpAddr| self.interface.arbiters.contains(&address);
+        while let Ok(Some(frame)) = self.arp_listener.receive(&mut buffer) {
             let Ok(packet) = arp::Packet::decode(frame) else { continue };
             let address = packet.sender.into();
             if is_own(packet.sender_mac) {
                 continue;
             }
-            if is(address) {
-                return Some(Transmission::Vip(ForeignClaim { address, mac: packet.sender_mac }));
+            if is_vip(address) {
+                return Some(NeighbourEvent::VipClaimed(ForeignClaim {
+                    address,
+                    mac: packet.sender_mac,
+                }));
             }
-            if vouches(address) {
-                return Some(Transmission::Arbiter);
+            if is_arbiter(address) {
+                return Some(NeighbourEvent::ArbiterSeen);
             }
         }
-        let neighbours = self.neighbours.as_ref()?;
+        let neighbours = self.ndp_listener.as_ref()?;
         while let Ok(Some(frame)) = neighbours.receive(&mut buffer) {
-            let Ok(said) = ndp::Advertisement::decode(frame) else { continue };
-            let address = said.target.into();
-            if is_own(said.mac) {
+            let Ok(advertisement) = ndp::Advertisement::decode(frame) else { continue };
+            let address = advertisement.target.into();
+            if is_own(advertisement.mac) {
                 continue;
             }
-            if is(address) {
-                return Some(Transmission::Vip(ForeignClaim { address, mac: said.mac }));
+            if is_vip(address) {
+                return Some(NeighbourEvent::VipClaimed(ForeignClaim {
+                    address,
+                    mac: advertisement.mac,
+                }));
             }
-            if vouches(address) {
-                return Some(Transmission::Arbiter);
+            if is_arbiter(address) {
+                return Some(NeighbourEvent::ArbiterSeen);
             }
         }
         None
     }
 
-    /// The advert of a claimed group. Only this one comes from the virtual MAC: any other would draw traffic to a machine that does not hold.
-    pub(super) fn advertise_claim(&self) -> Result<(), Errno> {
+    /// Sends the advert of a claimed group. Only these adverts come from the virtual MAC, because others would draw
+    /// traffic to a node that does not hold the VIPs.
+    pub(super) fn send_holder_advert(&self) -> Result<(), Errno> {
         let link = if self.interface.source.is_ipv6() { &self.link_v6 } else { &self.link_v4 };
-        match self.letters.first().and_then(|letter| letter.frame.as_ref()) {
-            Some(frame) => self.frames.send(link, frame),
-            None => self.advertise(),
+        match self.adverts.first().and_then(|addressed| addressed.virtual_mac_frame.as_ref()) {
+            Some(frame) => self.frame_sender.send(link, frame),
+            None => self.send_advert(),
         }
     }
 
-    /// An advert to everybody that it is for; the first error, if any of them could not be sent.
-    pub(super) fn advertise(&self) -> Result<(), Errno> {
-        self.post(|letter| &letter.advert)
+    /// Sends an advert to every destination. Returns the first error.
+    pub(super) fn send_advert(&self) -> Result<(), Errno> {
+        self.send_to_all(|addressed| &addressed.advert)
     }
 
-    pub(super) fn say_goodbye(&self) -> Result<(), Errno> {
-        self.post(|letter| &letter.goodbye)
+    pub(super) fn send_priority_zero_advert(&self) -> Result<(), Errno> {
+        self.send_to_all(|addressed| &addressed.priority_zero_advert)
     }
 
-    fn post(&self, message: impl Fn(&AddressedAdvert) -> &Vec<u8>) -> Result<(), Errno> {
+    fn send_to_all(
+        &self,
+        select_payload: impl Fn(&AddressedAdvert) -> &Vec<u8>,
+    ) -> Result<(), Errno> {
         let mut outcome = Ok(());
-        // One router that cannot be reached does not keep the others from hearing.
-        for letter in &self.letters {
-            outcome = outcome.and(self.vrrp.send(message(letter), letter.to));
+        // An unreachable router must not keep the advert from the others.
+        for addressed in &self.adverts {
+            outcome = outcome.and(self.advert_socket.send(select_payload(addressed), addressed.to));
         }
         outcome
     }
 }
 
-/// To whom adverts go by unicast: of each director the addresses on the segment, or where it has none there, all of the adverts' family; and
-/// who is listed.
-fn routers(
+/// Returns the destinations of unicast adverts: the `listed` peers, and each director's addresses in this subnet. A
+/// director with none there contributes all its addresses of the adverts' family.
+fn unicast_destinations(
     interface: &Interface,
     directors: &[BTreeSet<IpAddr>],
     listed: &[IpAddr],
 ) -> BTreeSet<IpAddr> {
     let source = interface.source;
-    let fits = |address: &&IpAddr| match address {
+    let is_usable = |address: &&IpAddr| match address {
         IpAddr::V4(_) => source.is_ipv4(),
         IpAddr::V6(address) => source.is_ipv6() && !address.is_unicast_link_local(),
     };
-    let mut routers: BTreeSet<IpAddr> = listed.iter().copied().collect();
+    let mut destinations: BTreeSet<IpAddr> = listed.iter().copied().collect();
     for director in directors {
-        let near = |address: &&IpAddr| interface.is_near(**address);
-        let all = || director.iter().filter(fits);
-        if all().any(|address| near(&address)) {
-            routers.extend(all().filter(near));
+        let in_subnet = |address: &&IpAddr| interface.is_in_subnet(**address);
+        let usable = || director.iter().filter(is_usable);
+        if usable().any(|address| in_subnet(&address)) {
+            destinations.extend(usable().filter(in_subnet));
         } else {
-            routers.extend(all());
+            destinations.extend(usable());
         }
     }
-    routers.remove(&source);
-    routers
+    destinations.remove(&source);
+    destinations
 }
 
 #[cfg(test)]
@@ -396,13 +414,13 @@ mod tests {
     }
 
     #[test]
-    fn directors_are_reached_on_the_segment_or_wherever_they_are() {
+    fn unicast_adverts_prefer_director_addresses_in_the_same_subnet() {
         let mut interface = Interface {
             index: 2,
             mac: [2, 0, 0, 0, 0, 1],
             source: "192.168.3.101".parse().unwrap(),
             netmask: Some("255.255.255.0".parse().unwrap()),
-            router: false,
+            is_router: false,
             arbiters: vec![],
         };
         let directors = [
@@ -412,11 +430,11 @@ mod tests {
         ];
         let listed = ["192.168.3.9".parse().unwrap()];
         let over_ipv4 = addresses(&["192.168.3.9", "192.168.3.102", "10.0.0.4", "10.1.0.4"]);
-        assert_eq!(routers(&interface, &directors, &listed), over_ipv4);
+        assert_eq!(unicast_destinations(&interface, &directors, &listed), over_ipv4);
 
         interface.source = "fd00:3::101".parse().unwrap();
         interface.netmask = Some("ffff:ffff:ffff:ffff::".parse().unwrap());
-        assert_eq!(routers(&interface, &directors, &[]), addresses(&["fd00:3::102"]));
-        assert_eq!(routers(&interface, &directors[..1], &[]), BTreeSet::new());
+        assert_eq!(unicast_destinations(&interface, &directors, &[]), addresses(&["fd00:3::102"]));
+        assert_eq!(unicast_destinations(&interface, &directors[..1], &[]), BTreeSet::new());
     }
 }

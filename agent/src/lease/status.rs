@@ -1,4 +1,4 @@
-//! What the lease thread publishes.
+//! The state that the lease thread publishes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -7,17 +7,17 @@ use lvsmesh_core::failover::Rival;
 use lvsmesh_core::notify::hooks::Claim;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
-/// By which policy a node holds without a lease.
+/// The policy under which a node holds the VIPs without a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Unleased {
-    /// It held when the quorum was lost, and goes on.
+    /// The node was the holder when the quorum was lost, and kept the VIPs.
     Sticky,
-    /// It took the VIPs when nobody held them any more.
+    /// The node took over VIPs that had no holder.
     Vrrp,
 }
 
 impl Unleased {
-    /// The policy's word.
+    /// Returns the policy's name in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -30,78 +30,76 @@ impl Unleased {
 /// Whether this node holds the VIPs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Tenure {
-    /// It does not.
+    /// This node neither holds the VIPs nor prepares to.
     #[default]
     None,
-    /// The lease is won, and the forwarding table is being put in place. The VIPs are claimed after that.
+    /// The IPVS table is being programmed before the VIPs are claimed.
     Preparing {
         /// Raft term of the tenure.
         epoch: u64,
     },
-    /// It holds.
     Holding {
         /// Raft term of the tenure.
         epoch: u64,
     },
 }
 
-/// A foreign VRRP master, heard on a VIP's interface.
+/// A VRRP master outside the fleet, whose adverts arrive on a VIP group's interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Foreign {
     /// Name of the VIP group.
     pub vip: String,
-    /// Its address.
+    /// Source address of the master's adverts.
     pub source: IpAddr,
-    /// Its priority.
+    /// Priority in the master's adverts.
     pub priority: u8,
-    /// This node holds the lease, but leaves the VIPs to this master.
+    /// Whether this node has the lease but yields the VIPs to this master.
     pub yielding: bool,
-    /// In what its adverts differ from the group's.
+    /// How the master's adverts differ from the group's configuration, if they do.
     pub misfit: Option<String>,
 }
 
-/// What an operator should know of the lease thread.
+/// The status of the lease thread and its VIP groups, for operators and controllers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseStatus {
-    /// Why groups cannot be claimed, one line each: a missing interface, for example.
+    /// One-line warnings about the groups, for example that an interface is missing.
     pub faults: Vec<String>,
     /// Groups that cannot be claimed, each with the reason.
     pub unclaimable: BTreeMap<String, String>,
-    /// Groups with multicast adverts of which none was heard for three intervals.
+    /// Groups with multicast adverts for which no advert was seen for three intervals.
     pub unadvertised: BTreeSet<String>,
-    /// Foreign masters that are heard now.
+    /// The currently active foreign masters.
     pub foreign: Vec<Foreign>,
-    /// VIPs that the thread has put on their interfaces. It takes a VIP out of here *before* it removes it from the interface.
+    /// VIPs that the thread has added to interfaces. A VIP leaves this set *before* it is removed from its interface.
     pub attached: BTreeSet<IpAddr>,
-    /// VIPs for which the thread answers ARP and neighbour solicitations in the kernel's place.
+    /// VIPs for which the thread, and not the kernel, answers ARP requests and neighbour solicitations.
     pub answering: BTreeSet<IpAddr>,
-    /// Groups whose packets the kernel stops at the end of the lease.
+    /// Groups that the egress filter protects.
     pub gated: BTreeSet<String>,
-    /// Why it does not do that for the other groups, each reason once.
-    pub gate_faults: BTreeSet<Ungated>,
-    /// By which policy this node holds without a lease, if it does.
+    /// The distinct reasons why the egress filter does not protect the other groups.
+    pub gate_faults: BTreeSet<FilterFault>,
+    /// The policy under which this node holds VIPs without a lease, if it does.
     pub unleased: Option<Unleased>,
-    /// By group: whether its addresses are here.
+    /// Whether each group is claimed on this node.
     pub claims: BTreeMap<String, Claim>,
     /// Routers that share a group's VRID but none of its addresses.
     pub neighbours: Vec<Foreign>,
-    /// The strongest member that advertises below a group's priority.
+    /// The strongest member that advertises below a group's configured priority.
     pub rival: Option<Rival>,
-    /// Another member's adverts arrive.
+    /// Whether adverts from another member have arrived recently.
     pub hears_member: bool,
-    /// This node has the lease, but another machine has the addresses of a group.
+    /// Whether this node has the lease but yields a group's VIPs to another host.
     pub yielding: bool,
-    /// By claimed group: why one of its addresses is not served.
+    /// For each claimed group with an unserved address, the reason.
     pub unserved_addresses: BTreeMap<String, String>,
-    /// By group: why it is not claimed although this node has the lease and hears no other master.
+    /// For each group that is not claimed although this node has the lease and sees no other master, the reason.
     pub blocked: BTreeMap<String, String>,
-    /// Groups of which another program on this machine has an address.
+    /// Groups with a VIP that another program on this machine has configured.
     pub local_conflicts: BTreeSet<String>,
 }
 
 impl LeaseStatus {
-    /// The claimed groups.
-    pub(crate) fn held(&self) -> impl Iterator<Item = &String> {
+    pub(crate) fn claimed_groups(&self) -> impl Iterator<Item = &String> {
         self.claims
             .iter()
             .filter(|(_, claim)| matches!(claim, Claim::Held(_)))
@@ -109,9 +107,9 @@ impl LeaseStatus {
     }
 }
 
-/// Why a VIP group has no deadline in the packet path.
+/// Why the egress filter does not protect a VIP group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-pub enum Ungated {
+pub enum FilterFault {
     /// `agent.toml` turns the filter off.
     #[error("`beat.gate` is false")]
     Disabled,
@@ -121,7 +119,7 @@ pub enum Ungated {
     /// The group was claimed before the filter was attached.
     #[error("not active yet")]
     Unarmed,
-    /// The kernel refused it.
+    /// The filter could not be loaded, attached or armed.
     #[error("{0}")]
     Failed(String),
 }

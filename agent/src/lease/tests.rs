@@ -1,4 +1,4 @@
-//! The thread on a real segment: a holder in one network namespace, a witness in another, a cable between them.
+//! Tests the lease thread on a real link: a veth pair between the holder's network namespace and an observer's.
 
 mod keys;
 mod responder;
@@ -28,9 +28,9 @@ use crate::fixtures::{ip, vip};
 use crate::raft::Directive;
 use crate::transport::lease_hmac::LeaseKey;
 
-const PATIENCE: Duration = Duration::from_secs(20);
-const OWN: NodeId = NodeId(1);
-const THIEF: [u8; 6] = [2, 0, 0, 0, 0, 0x66];
+const TIMEOUT: Duration = Duration::from_secs(20);
+const OWN_ID: NodeId = NodeId(1);
+const CONFLICTING_MAC: [u8; 6] = [2, 0, 0, 0, 0, 0x66];
 
 fn ip_command(arguments: &str) -> String {
     let output = Command::new("ip").args(arguments.split(' ')).output().unwrap();
@@ -39,67 +39,64 @@ fn ip_command(arguments: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// What was seen on the cable.
+/// A packet that the neighbour observed on the link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Seen {
-    /// Of a VIP by the last byte of its address, and where it says that is.
+enum Observed {
+    /// A gratuitous ARP: the last byte of the VIP, and the announced MAC address.
     Announcement {
         vip: u8,
         mac: [u8; 6],
     },
-    /// Somebody asks for the VIP, who has no address.
+    /// An ARP probe for the VIP (sender address 0.0.0.0).
     Question,
-    /// To a question for the VIP.
+    /// An ARP reply for the VIP.
     Answer,
     Advert {
         priority: u8,
     },
-    /// All that had arrived when [`Say::Mark`] was said has been told.
+    /// All packets that arrived before [`NeighbourCommand::Mark`] have been reported.
     Mark,
 }
 
-/// The other end of the cable.
+/// The host at the other end of the link. It observes packets and sends some on command.
 struct Neighbour {
-    seen: Receiver<Seen>,
-    say: Sender<Say>,
+    observed: Receiver<Observed>,
+    commands: Sender<NeighbourCommand>,
 }
 
-/// What the other end is to do.
 #[derive(Clone, Copy, Debug)]
-enum Say {
-    /// Advertise with that priority.
-    Advert(u8),
-    /// The same ten times a second, or no more.
-    Keep(Option<u8>),
-    /// Announce the VIP as its own, without having it.
-    Announce,
-    /// Ask by ARP who has the VIP.
-    Ask,
-    /// Read what has arrived, then say so.
+enum NeighbourCommand {
+    SendAdvert(u8),
+    /// Send adverts with this priority ten times a second, or stop if `None`.
+    RepeatAdverts(Option<u8>),
+    /// Send a gratuitous ARP for the VIP, without configuring it.
+    AnnounceVip,
+    SendArpRequest,
+    /// Report all queued packets, then [`Observed::Mark`].
     Mark,
 }
 
 impl Neighbour {
-    /// Makes a namespace for this thread and one for the neighbour, with `eth0` here (.101) and `eth0` there (.3).
+    /// Creates one network namespace for this thread (`eth0` is .101) and one for the neighbour (`eth0` is .3).
     fn new() -> Self {
         unshare(CloneFlags::CLONE_NEWNET).expect("these tests need root");
-        let (tid_sent, tid) = channel();
-        let (ready_sent, ready) = channel();
-        let (cable_sent, cable) = channel::<()>();
-        let (seen_sent, seen) = channel();
-        let (say, said) = channel();
+        let (tid_tx, tid) = channel();
+        let (ready_tx, ready) = channel();
+        let (link_tx, link_rx) = channel::<()>();
+        let (observed_tx, observed) = channel();
+        let (commands, commands_rx) = channel();
         std::thread::spawn(move || {
             unshare(CloneFlags::CLONE_NEWNET).unwrap();
-            tid_sent.send(gettid()).unwrap();
-            cable.recv().unwrap();
+            tid_tx.send(gettid()).unwrap();
+            link_rx.recv().unwrap();
             ip_command("link set peer0 name eth0");
             ip_command("addr add 192.168.3.3/24 dev eth0");
             ip_command("link set eth0 up");
             let index = if_nametoindex("eth0").unwrap();
             let arp = FrameListener::arp(index).unwrap();
             let vrrp = VrrpSocket::open("eth0", index, Some([192, 168, 3, 3].into())).unwrap();
-            ready_sent.send(()).unwrap();
-            watch_cable(&arp, &vrrp, &seen_sent, &said);
+            ready_tx.send(()).unwrap();
+            run_neighbour(&arp, &vrrp, &observed_tx, &commands_rx);
         });
         let tid = tid.recv().unwrap();
         ip_command("link set lo up");
@@ -107,85 +104,92 @@ impl Neighbour {
         ip_command(&format!("link set peer0 netns {tid}"));
         ip_command("addr add 192.168.3.101/24 dev eth0");
         ip_command("link set eth0 up");
-        cable_sent.send(()).unwrap();
-        ready.recv_timeout(PATIENCE).unwrap();
-        Self { seen, say }
+        link_tx.send(()).unwrap();
+        ready.recv_timeout(TIMEOUT).unwrap();
+        Self { observed, commands }
     }
 
-    /// Waits until this is seen.
-    fn until(&self, wanted: Seen) {
-        let deadline = Instant::now() + PATIENCE;
+    fn wait_for(&self, expected: Observed) {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            if self.seen.recv_timeout(left).unwrap_or_else(|_| panic!("{wanted:?} was not seen"))
-                == wanted
+            if self
+                .observed
+                .recv_timeout(left)
+                .unwrap_or_else(|_| panic!("{expected:?} was not seen"))
+                == expected
             {
                 return;
             }
         }
     }
 
-    /// Waits for an announcement of which something holds.
-    fn announced(&self, holds: impl Fn(u8, [u8; 6]) -> bool) -> u8 {
-        let deadline = Instant::now() + PATIENCE;
+    /// Waits for an announcement that satisfies `predicate`. Returns the last byte of its VIP.
+    fn wait_for_announcement(&self, predicate: impl Fn(u8, [u8; 6]) -> bool) -> u8 {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            let seen = self.seen.recv_timeout(left).expect("an announcement");
-            if let Seen::Announcement { vip, mac } = seen
-                && holds(vip, mac)
+            let observed = self.observed.recv_timeout(left).expect("an announcement");
+            if let Observed::Announcement { vip, mac } = observed
+                && predicate(vip, mac)
             {
                 return vip;
             }
         }
     }
 
-    /// Nothing at all for a while. What was sent before, and is read late on a busy machine, does not count.
-    fn silent(&self) {
-        self.say.send(Say::Mark).unwrap();
-        self.until(Seen::Mark);
-        let heard = self.seen.recv_timeout(Duration::from_millis(1200));
-        assert_eq!(heard, Err(RecvTimeoutError::Timeout));
+    /// Asserts that no packet arrives for 1.2 s. Earlier packets, which a busy machine may read late, do not count.
+    fn assert_silence(&self) {
+        self.commands.send(NeighbourCommand::Mark).unwrap();
+        self.wait_for(Observed::Mark);
+        let received = self.observed.recv_timeout(Duration::from_millis(1200));
+        assert_eq!(received, Err(RecvTimeoutError::Timeout));
     }
 }
 
-fn watch_cable(arp: &FrameListener, vrrp: &VrrpSocket, seen: &Sender<Seen>, said: &Receiver<Say>) {
+fn run_neighbour(
+    arp: &FrameListener,
+    vrrp: &VrrpSocket,
+    observed: &Sender<Observed>,
+    command: &Receiver<NeighbourCommand>,
+) {
     let own = std::net::Ipv4Addr::new(192, 168, 3, 3);
     let mut buffer = [0; 2048];
     let advertise = |priority| {
         let advert = Advert { priority, ..Advert::of(&vip()) };
         vrrp.send(&advert.encode(own, GROUP, vip().vrrp.checksum)).unwrap();
     };
-    let (mut kept, mut last) = (None, Instant::now());
+    let (mut repeated_priority, mut last_advert_at) = (None, Instant::now());
     loop {
         let mut marked = false;
-        if let Some(priority) = kept
-            && last.elapsed() >= Duration::from_millis(100)
+        if let Some(priority) = repeated_priority
+            && last_advert_at.elapsed() >= Duration::from_millis(100)
         {
-            last = Instant::now();
+            last_advert_at = Instant::now();
             advertise(priority);
         }
-        match said.recv_timeout(Duration::from_millis(5)) {
-            Ok(said @ (Say::Announce | Say::Ask)) => {
+        match command.recv_timeout(Duration::from_millis(5)) {
+            Ok(command @ (NeighbourCommand::AnnounceVip | NeighbourCommand::SendArpRequest)) => {
                 let index = if_nametoindex("eth0").unwrap();
                 let target = LinkTarget::new(index).unwrap();
                 let vip = [192, 168, 3, 100].into();
-                let question = Packet {
+                let request = Packet {
                     operation: Operation::Request,
                     sender_mac: [0x02, 0, 0, 0, 0, 3],
                     sender: own,
                     target_mac: [0; 6],
                     target: vip,
                 };
-                let frame = if matches!(said, Say::Ask) {
-                    question.encode(BROADCAST)
+                let frame = if matches!(command, NeighbourCommand::SendArpRequest) {
+                    request.encode(BROADCAST)
                 } else {
-                    gratuitous(THIEF, vip)
+                    gratuitous(CONFLICTING_MAC, vip)
                 };
                 FrameSender::open().unwrap().send(&target, &frame).unwrap();
             }
-            Ok(Say::Mark) => marked = true,
-            Ok(Say::Keep(priority)) => kept = priority,
-            Ok(Say::Advert(priority)) => advertise(priority),
+            Ok(NeighbourCommand::Mark) => marked = true,
+            Ok(NeighbourCommand::RepeatAdverts(priority)) => repeated_priority = priority,
+            Ok(NeighbourCommand::SendAdvert(priority)) => advertise(priority),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return,
         }
@@ -193,25 +197,25 @@ fn watch_cable(arp: &FrameListener, vrrp: &VrrpSocket, seen: &Sender<Seen>, said
             let packet = Packet::decode(frame).unwrap();
             let [.., vip] = packet.target.octets();
             if packet.operation == Operation::Reply && IpAddr::V4(packet.sender) == ip(100) {
-                let _ = seen.send(Seen::Answer);
+                let _ = observed.send(Observed::Answer);
             } else if packet.is_gratuitous() && vip >= 100 {
-                let _ = seen.send(Seen::Announcement { vip, mac: packet.sender_mac });
+                let _ = observed.send(Observed::Announcement { vip, mac: packet.sender_mac });
             } else if packet.sender.is_unspecified() && vip == 100 {
-                let _ = seen.send(Seen::Question);
+                let _ = observed.send(Observed::Question);
             }
         }
         while let Ok(Some(packet)) = vrrp.receive(&mut buffer) {
             let advert =
                 Advert::decode(packet.payload, packet.source, packet.destination).unwrap().advert;
-            let _ = seen.send(Seen::Advert { priority: advert.priority });
+            let _ = observed.send(Observed::Advert { priority: advert.priority });
         }
         if marked {
-            let _ = seen.send(Seen::Mark);
+            let _ = observed.send(Observed::Mark);
         }
     }
 }
 
-/// The thread under test, with a stand-in for Raft that elects it.
+/// The lease thread under test, with a fake Raft that elects it.
 struct Holder {
     _run_dir: TempDir,
     handle: LeaseHandle,
@@ -221,16 +225,15 @@ struct Holder {
 
 impl Holder {
     fn start() -> Self {
-        Self::listening("127.0.0.1:0".parse().unwrap())
+        Self::start_on("127.0.0.1:0".parse().unwrap())
     }
 
-    /// With its lease socket there.
-    fn listening(listen: SocketAddr) -> Self {
+    fn start_on(listen: SocketAddr) -> Self {
         let run_dir = tempfile::tempdir().unwrap();
         let (inputs, receiver) = queue().unwrap();
-        let (tell, directives) = channel();
+        let (directives_tx, directives) = channel();
         let config = LeaseThreadConfig {
-            own: OWN,
+            own: OWN_ID,
             fleet: "blue".into(),
             term: 0,
             listen,
@@ -243,226 +246,229 @@ impl Holder {
             guard: None,
             inputs,
         };
-        let tell = Box::new(move |directive| {
-            let _ = tell.send(directive);
+        let directives_tx = Box::new(move |directive| {
+            let _ = directives_tx.send(directive);
         });
-        let (handle, thread) = thread::start(config, receiver, tell).unwrap();
+        let (handle, thread) = thread::spawn_with_sink(config, receiver, directives_tx).unwrap();
         Self { _run_dir: run_dir, handle, thread, directives }
     }
 
-    /// Waits until Raft is told this.
-    fn told(&self, wanted: Directive) {
+    fn wait_for_directive(&self, expected: Directive) {
         loop {
-            if self.directives.recv_timeout(PATIENCE).unwrap_or_else(|_| panic!("no {wanted:?}"))
-                == wanted
+            if self.directives.recv_timeout(TIMEOUT).unwrap_or_else(|_| panic!("no {expected:?}"))
+                == expected
             {
                 return;
             }
         }
     }
 
-    /// Waits until the tenure is this. The thread under test is no task, so there is nothing else to await.
-    fn tenure(&self, wanted: Tenure) {
-        let mut seen = self.handle.tenure.clone();
+    /// Waits until the thread publishes this tenure. Uses its own runtime, because the tests are not async.
+    fn wait_for_tenure(&self, expected: Tenure) {
+        let mut tenure = self.handle.tenure.clone();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let wait = async {
-            tokio::time::timeout(PATIENCE, seen.wait_for(|now| *now == wanted)).await.is_ok()
+            tokio::time::timeout(TIMEOUT, tenure.wait_for(|now| *now == expected)).await.is_ok()
         };
-        assert!(runtime.block_on(wait), "{wanted:?}: {:?}", self.handle.tenure.borrow());
+        assert!(runtime.block_on(wait), "{expected:?}: {:?}", self.handle.tenure.borrow());
     }
 
-    /// A lone voter: asks, elects itself, holds.
+    /// Elects the node as the sole voter, and waits until it holds the default VIP group.
     fn elect(&self) {
-        self.elect_for(vip());
+        self.elect_with_group(vip());
     }
 
-    /// The same, for this group.
-    fn elect_for(&self, vip: Vip) {
+    /// Elects the node as the sole voter, and waits until it holds `vip`.
+    fn elect_with_group(&self, vip: Vip) {
         let inputs = &self.handle.inputs;
-        inputs.order(Order::Vips(vec![vip]));
-        inputs.send(Input::Voters([OWN].into()));
+        inputs.send_command(LeaseCommand::Vips(vec![vip]));
+        inputs.send(Input::Voters([OWN_ID].into()));
         inputs.send(Input::Standing(Standing { eligible: true, rank: 0, witness: false }));
-        self.told(Directive::Campaign);
-        inputs.send(Input::Gate(GateRequest { ticket: 5, candidate: OWN, term: 1, binding: true }));
-        self.told(Directive::Pass(5));
-        inputs.send(Input::Raft(RaftView { term: 1, leader: Some(OWN), settled: true }));
-        self.tenure(Tenure::Preparing { epoch: 1 });
-        assert!(!attached(), "not before the table stands");
+        self.wait_for_directive(Directive::Campaign);
+        inputs.send(Input::Gate(GateRequest {
+            ticket: 5,
+            candidate: OWN_ID,
+            term: 1,
+            binding: true,
+        }));
+        self.wait_for_directive(Directive::Pass(5));
+        inputs.send(Input::Raft(RaftView { term: 1, leader: Some(OWN_ID), settled: true }));
+        self.wait_for_tenure(Tenure::Preparing { epoch: 1 });
+        assert!(!vip_is_on_interface(), "not before the table stands");
         inputs.send(Input::TableReady { epoch: 1 });
-        self.tenure(Tenure::Holding { epoch: 1 });
+        self.wait_for_tenure(Tenure::Holding { epoch: 1 });
     }
 
     fn stop(self) {
-        self.handle.inputs.order(Order::Stop);
+        self.handle.inputs.send_command(LeaseCommand::Stop);
         self.thread.join().unwrap();
         assert_eq!(*self.handle.tenure.borrow(), Tenure::None);
     }
 }
 
-/// Whether the VIP is on `eth0` of this thread's namespace.
-fn attached() -> bool {
+fn vip_is_on_interface() -> bool {
     ip_command("-o -4 addr show dev eth0").contains("192.168.3.100/32")
 }
 
-fn wait_until(what: &str, holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "{what}");
+fn wait_until(description: &str, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + TIMEOUT;
+    while !condition() {
+        assert!(Instant::now() < deadline, "{description}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }
 
 #[test]
-fn a_holder_attaches_advertises_announces_and_lets_go_with_a_goodbye() {
+fn holder_claims_and_announces_the_vip_and_sends_priority_zero_on_stop() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
     holder.elect();
-    wait_until("the VIP comes", attached);
-    let shown = ip_command("-d -4 addr show dev eth0");
-    assert!(shown.contains("valid_lft 2sec") || shown.contains("valid_lft 1sec"), "{shown}");
-    neighbour.until(Seen::Advert { priority: 200 });
-    neighbour.announced(|_, _| true);
+    wait_until("the VIP comes", vip_is_on_interface);
+    let output = ip_command("-d -4 addr show dev eth0");
+    assert!(output.contains("valid_lft 2sec") || output.contains("valid_lft 1sec"), "{output}");
+    neighbour.wait_for(Observed::Advert { priority: 200 });
+    neighbour.wait_for_announcement(|_, _| true);
 
-    // Someone takes it off: it comes back by itself.
+    // A VIP that another program removes is restored.
     ip_command("addr del 192.168.3.100/32 dev eth0");
-    wait_until("the VIP comes back", attached);
+    wait_until("the VIP comes back", vip_is_on_interface);
 
     let counters = Arc::clone(&holder.handle.counters);
     holder.stop();
-    neighbour.until(Seen::Advert { priority: 0 });
-    assert!(!attached());
-    neighbour.silent();
+    neighbour.wait_for(Observed::Advert { priority: 0 });
+    assert!(!vip_is_on_interface());
+    neighbour.assert_silence();
     assert_eq!((counters.claims.get(), counters.releases.get()), (1, 1));
     assert_eq!((counters.withheld.get(), counters.emission_errors.get()), (0, 0));
 }
 
 #[test]
-fn a_deposed_holder_is_silent_at_once_and_says_no_goodbye() {
+fn deposed_holder_releases_without_a_priority_zero_advert() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
     holder.elect();
-    neighbour.until(Seen::Advert { priority: 200 });
+    neighbour.wait_for(Observed::Advert { priority: 200 });
     let next = RaftView { term: 2, leader: Some(NodeId(2)), settled: false };
     holder.handle.inputs.send(Input::Raft(next));
-    holder.tenure(Tenure::None);
-    assert!(!attached());
-    neighbour.silent();
+    holder.wait_for_tenure(Tenure::None);
+    assert!(!vip_is_on_interface());
+    neighbour.assert_silence();
     holder.stop();
 }
 
 #[test]
-fn a_holder_keeps_silent_beside_a_higher_foreign_master_and_resumes_after_it() {
+fn holder_yields_to_a_higher_priority_foreign_master_until_it_stops() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
     holder.elect();
-    neighbour.until(Seen::Advert { priority: 200 });
+    neighbour.wait_for(Observed::Advert { priority: 200 });
 
-    neighbour.say.send(Say::Advert(250)).unwrap();
-    wait_until("the VIP goes", || !attached());
+    neighbour.commands.send(NeighbourCommand::SendAdvert(250)).unwrap();
+    wait_until("the VIP goes", || !vip_is_on_interface());
     wait_until("an operator is told", || {
         holder.handle.outlook.borrow().foreign.iter().any(|foreign| foreign.yielding)
     });
     assert_eq!(*holder.handle.tenure.borrow(), Tenure::Holding { epoch: 1 }, "the lease stays");
     assert!(holder.handle.outlook.borrow().attached.is_empty());
-    neighbour.silent();
+    neighbour.assert_silence();
 
-    neighbour.say.send(Say::Advert(0)).unwrap();
-    neighbour.until(Seen::Advert { priority: 200 });
-    wait_until("the VIP is back", attached);
+    neighbour.commands.send(NeighbourCommand::SendAdvert(0)).unwrap();
+    neighbour.wait_for(Observed::Advert { priority: 200 });
+    wait_until("the VIP is back", vip_is_on_interface);
 
-    // A lower one is answered at once, and then some.
+    // A lower-priority advert immediately restarts the announcements.
     let before = holder.handle.counters.garps_sent.get();
-    neighbour.say.send(Say::Advert(100)).unwrap();
+    neighbour.commands.send(NeighbourCommand::SendAdvert(100)).unwrap();
     wait_until("it is answered", || holder.handle.counters.garps_sent.get() > before + 1);
-    assert!(attached());
+    assert!(vip_is_on_interface());
     holder.stop();
 }
 
 #[test]
-fn a_new_hardware_address_is_in_the_next_announcement() {
+fn next_announcement_uses_a_changed_mac_address() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
     holder.elect();
-    neighbour.announced(|vip, _| vip == 100);
-    let moved = [2, 0, 0, 0, 0, 0x77];
+    neighbour.wait_for_announcement(|vip, _| vip == 100);
+    let new_mac = [2, 0, 0, 0, 0, 0x77];
     ip_command("link set eth0 address 02:00:00:00:00:77");
-    // What was sent before that has arrived.
+    // Discard the announcements that were sent before the change.
     std::thread::sleep(Duration::from_millis(50));
-    while neighbour.seen.try_recv().is_ok() {}
-    // It is read when it is sent: not even the first of the next announcements has the old one.
-    neighbour.announced(|_, mac| {
-        assert_eq!(mac, moved);
+    while neighbour.observed.try_recv().is_ok() {}
+    // The MAC address is read at send time, so the very next announcement has the new one.
+    neighbour.wait_for_announcement(|_, mac| {
+        assert_eq!(mac, new_mac);
         true
     });
-    wait_until("the VIP stays", attached);
+    wait_until("the VIP stays", vip_is_on_interface);
     holder.stop();
 }
 
 #[test]
-fn an_announcement_by_another_is_answered() {
+fn foreign_gratuitous_arp_triggers_a_new_announcement() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
     let once = Garp { repeat: 1, refresh: Duration::ZERO, ..Garp::default() };
-    holder.elect_for(Vip { garp: once, ..vip() });
-    neighbour.announced(|_, _| true);
-    neighbour.say.send(Say::Announce).unwrap();
-    neighbour.announced(|vip, mac| vip == 100 && mac != THIEF);
-    assert!(attached());
+    holder.elect_with_group(Vip { garp: once, ..vip() });
+    neighbour.wait_for_announcement(|_, _| true);
+    neighbour.commands.send(NeighbourCommand::AnnounceVip).unwrap();
+    neighbour.wait_for_announcement(|vip, mac| vip == 100 && mac != CONFLICTING_MAC);
+    assert!(vip_is_on_interface());
     assert_eq!(holder.handle.counters.sightings.get(), 1);
     holder.stop();
 }
 
 #[test]
-fn announcements_of_one_interface_keep_their_distance_and_leave_nobody_out() {
+fn announcements_respect_the_garp_interval_and_cover_every_vip() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
     let interval = Duration::from_millis(400);
     let mut group = vip();
     group.addresses.extend([ip(110), ip(120)]);
     group.garp = Garp { repeat: 1, refresh: Duration::ZERO, interval };
-    holder.elect_for(group);
-    let (mut vips, mut moments) = (Vec::new(), Vec::new());
+    holder.elect_with_group(group);
+    let (mut vips, mut received_at) = (Vec::new(), Vec::new());
     while vips.len() < 3 {
-        vips.push(neighbour.announced(|_, _| true));
-        moments.push(Instant::now());
+        vips.push(neighbour.wait_for_announcement(|_, _| true));
+        received_at.push(Instant::now());
     }
     assert_eq!(vips, [100, 110, 120]);
-    // Whoever reads late sees them closer together than they were sent, but not all at once.
-    assert!(moments[2] - moments[0] >= interval, "{moments:?}");
+    // A delayed reader sees the announcements closer together than they were sent, so require only one interval.
+    assert!(received_at[2] - received_at[0] >= interval, "{received_at:?}");
     holder.stop();
 }
 
 #[test]
-fn a_lower_foreign_master_is_contested_by_adverts_before_anything_is_claimed() {
+fn contest_claims_the_vip_only_after_the_foreign_master_stops() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
     let mut group = vip();
     group.vrrp.coexist = Coexist::Contest;
-    holder.handle.inputs.order(Order::Vips(vec![group.clone()]));
-    neighbour.say.send(Say::Keep(Some(100))).unwrap();
+    holder.handle.inputs.send_command(LeaseCommand::Vips(vec![group.clone()]));
+    neighbour.commands.send(NeighbourCommand::RepeatAdverts(Some(100))).unwrap();
     wait_until("it is heard", || {
         holder.handle.outlook.borrow().foreign.iter().any(|foreign| foreign.priority == 100)
     });
-    holder.elect_for(group);
-    neighbour.until(Seen::Question);
-    neighbour.until(Seen::Advert { priority: 200 });
-    assert!(!attached(), "by adverts alone");
+    holder.elect_with_group(group);
+    neighbour.wait_for(Observed::Question);
+    neighbour.wait_for(Observed::Advert { priority: 200 });
+    assert!(!vip_is_on_interface(), "by adverts alone");
     assert_eq!(holder.handle.counters.garps_sent.get(), 0);
-    // It falls silent, and that is that.
-    neighbour.say.send(Say::Keep(None)).unwrap();
-    neighbour.announced(|vip, _| vip == 100);
-    wait_until("the VIP comes", attached);
+    // Once the foreign master stops advertising, the holder claims the VIP.
+    neighbour.commands.send(NeighbourCommand::RepeatAdverts(None)).unwrap();
+    neighbour.wait_for_announcement(|vip, _| vip == 100);
+    wait_until("the VIP comes", vip_is_on_interface);
     holder.stop();
 }
 
 #[test]
-fn adverts_by_unicast_go_to_directors_as_they_come_and_to_nobody_without() {
+fn unicast_adverts_warn_without_recipients_and_reach_added_directors() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
     let mut group = vip();
     group.vrrp.peers = Peers::Unicast(vec![]);
-    holder.elect_for(group);
-    wait_until("the VIP comes", attached);
+    holder.elect_with_group(group);
+    wait_until("the VIP comes", vip_is_on_interface);
     wait_until("it is said that nobody hears it", || {
         holder
             .handle
@@ -472,44 +478,44 @@ fn adverts_by_unicast_go_to_directors_as_they_come_and_to_nobody_without() {
             .iter()
             .any(|fault| fault.contains("have no recipient"))
     });
-    while neighbour.seen.try_recv().is_ok() {}
-    holder.handle.inputs.order(Order::Directors(vec![[ip(3)].into()]));
-    neighbour.until(Seen::Advert { priority: 200 });
+    while neighbour.observed.try_recv().is_ok() {}
+    holder.handle.inputs.send_command(LeaseCommand::Directors(vec![[ip(3)].into()]));
+    neighbour.wait_for(Observed::Advert { priority: 200 });
     assert_eq!(holder.handle.outlook.borrow().faults, Vec::<String>::new());
     holder.stop();
-    neighbour.until(Seen::Advert { priority: 0 });
+    neighbour.wait_for(Observed::Advert { priority: 0 });
 }
 
 #[test]
-fn a_master_that_was_there_first_is_yielded_to_whatever_its_priority() {
+fn holder_yields_to_an_existing_master_of_any_priority() {
     let neighbour = Neighbour::new();
     let holder = Holder::start();
-    holder.handle.inputs.order(Order::Vips(vec![vip()]));
-    neighbour.say.send(Say::Keep(Some(1))).unwrap();
+    holder.handle.inputs.send_command(LeaseCommand::Vips(vec![vip()]));
+    neighbour.commands.send(NeighbourCommand::RepeatAdverts(Some(1))).unwrap();
     wait_until("it is heard", || !holder.handle.outlook.borrow().foreign.is_empty());
     holder.elect();
-    neighbour.silent();
-    assert!(!attached());
-    neighbour.say.send(Say::Keep(None)).unwrap();
-    neighbour.say.send(Say::Advert(0)).unwrap();
-    wait_until("the VIP comes", attached);
+    neighbour.assert_silence();
+    assert!(!vip_is_on_interface());
+    neighbour.commands.send(NeighbourCommand::RepeatAdverts(None)).unwrap();
+    neighbour.commands.send(NeighbourCommand::SendAdvert(0)).unwrap();
+    wait_until("the VIP comes", vip_is_on_interface);
     holder.stop();
 }
 
 #[test]
-fn vips_change_under_a_lease_without_taking_off_what_stays() {
+fn vips_can_be_added_and_removed_while_the_lease_is_kept() {
     let _neighbour = Neighbour::new();
     let holder = Holder::start();
     holder.elect();
-    let mut more = vip();
-    more.addresses.push(ip(110));
-    holder.handle.inputs.order(Order::Vips(vec![more]));
-    let both = || {
-        let shown = ip_command("-o -4 addr show dev eth0");
-        shown.contains("192.168.3.100/32") && shown.contains("192.168.3.110/32")
+    let mut extended_group = vip();
+    extended_group.addresses.push(ip(110));
+    holder.handle.inputs.send_command(LeaseCommand::Vips(vec![extended_group]));
+    let has_both_vips = || {
+        let output = ip_command("-o -4 addr show dev eth0");
+        output.contains("192.168.3.100/32") && output.contains("192.168.3.110/32")
     };
-    wait_until("both are there", both);
-    holder.handle.inputs.order(Order::Vips(vec![]));
+    wait_until("both are there", has_both_vips);
+    holder.handle.inputs.send_command(LeaseCommand::Vips(vec![]));
     wait_until("none is", || !ip_command("-o -4 addr show dev eth0").contains("/32"));
     assert_eq!(
         *holder.handle.tenure.borrow(),
@@ -520,12 +526,12 @@ fn vips_change_under_a_lease_without_taking_off_what_stays() {
 }
 
 #[test]
-fn an_interface_that_is_missing_is_named_and_used_when_it_comes() {
+fn missing_interface_is_reported_and_used_once_it_appears() {
     unshare(CloneFlags::CLONE_NEWNET).expect("these tests need root");
     ip_command("link set lo up");
     let holder = Holder::start();
     let inputs = &holder.handle.inputs;
-    inputs.order(Order::Vips(vec![vip()]));
+    inputs.send_command(LeaseCommand::Vips(vec![vip()]));
     wait_until("it is named", || {
         holder.handle.outlook.borrow().faults == ["vips/web: this machine has no interface eth0"]
     });
@@ -533,9 +539,9 @@ fn an_interface_that_is_missing_is_named_and_used_when_it_comes() {
     ip_command("addr add 192.168.3.101/24 dev eth0");
     ip_command("link set peer0 up");
     ip_command("link set eth0 up");
-    inputs.order(Order::Refresh);
+    inputs.send_command(LeaseCommand::Refresh);
     wait_until("it is used", || holder.handle.outlook.borrow().faults.is_empty());
     holder.elect();
-    wait_until("the VIP comes", attached);
+    wait_until("the VIP comes", vip_is_on_interface);
     holder.stop();
 }

@@ -1,10 +1,11 @@
-//! The lease thread's loop: wait, take in what has come, do what is due.
+//! The lease thread's event loop: wait, process all inputs, then do what is due.
 //!
-//! Only this thread emits packets for the VIPs and puts them on interfaces, and it checks the lease against the clock before each of these. It never waits
-//! for a disk, a name, a script or another thread.
+//! Only this thread emits packets for the VIPs and claims them, and it checks the lease against the clock before each
+//! emission (ADR 0002 rule 4). It never waits for a disk, name resolution, a script or another thread.
 //!
-//! Each of these files uses only those before it: `state.rs`, `hold_without_quorum.rs`, `state_machine_step.rs`, `vip_group_setup.rs`,
-//! `handle_commands.rs`. `socket_opener.rs` and `interface_poller.rs` have threads for calls that may block.
+//! Each of these files uses only the ones before it: `state.rs`, `hold_without_quorum.rs`, `state_machine_step.rs`,
+//! `vip_group_setup.rs`, `handle_commands.rs`. `socket_opener.rs` and `interface_poller.rs` run blocking calls on other
+//! threads.
 
 mod handle_commands;
 mod hold_without_quorum;
@@ -27,221 +28,242 @@ use lvsmesh_core::vrrp::no_quorum_fallback::Input as FallbackInput;
 use lvsmesh_kernel::poll::{self, PollFd, PollFlags};
 use tokio::sync::watch;
 
-use self::state::{DirectiveSink, Thread};
-use super::commands::{LeaseReceiver, Order};
+use self::state::{DirectiveSink, LeaseThread};
+use super::commands::{LeaseCommand, LeaseReceiver};
 use super::config::{LeaseStartError, LeaseThreadConfig};
 use super::handle::LeaseHandle;
-use super::realtime::{self, Favoured};
+use super::realtime::{self, RealTimeHandle};
 use super::status::{LeaseStatus, Tenure};
 use super::vip_group::Group;
 use crate::raft::RaftHandle;
 use crate::transport::lease_hmac::Refusal;
 
-/// Datagrams that are read at one go, so that a flood of them cannot keep the thread from what is due.
-const AT_ONCE: usize = 64;
-/// Longer than any lease message or fitness report.
-const LONGEST: usize = 1500;
+/// Limit on datagrams read in one loop iteration, so that a flood cannot starve the timers.
+const MAX_DATAGRAMS_PER_ITERATION: usize = 64;
+/// Receive buffer size, larger than any lease message or fitness report.
+const MAX_DATAGRAM_LEN: usize = 1500;
 
-/// A pause after two rounds without anything to do. Without it a faulty deadline would keep this thread running, and at real-time priority stop the machine.
-const BREATH: Duration = Duration::from_millis(1);
+/// Pause when the deadline is overdue twice in a row and no input is ready. Otherwise a faulty deadline would make the
+/// thread spin, which freezes the machine at real-time priority.
+const IDLE_BACKOFF: Duration = Duration::from_millis(1);
 
-/// Starts the thread. It ends after [`Order::Stop`], when it has given up what it held.
+/// Starts the lease thread. After [`LeaseCommand::Stop`], it releases the VIPs and exits.
 ///
 /// # Errors
 ///
-/// If a socket, the promise record or the thread cannot be had.
+/// If a socket or the promise record cannot be opened, or the thread cannot be started.
 pub fn spawn(
     config: LeaseThreadConfig,
     receiver: LeaseReceiver,
     raft: RaftHandle,
 ) -> Result<(LeaseHandle, JoinHandle<()>), LeaseStartError> {
-    start(config, receiver, Box::new(move |directive| raft.direct(directive)))
+    spawn_with_sink(config, receiver, Box::new(move |directive| raft.direct(directive)))
 }
 
-pub(super) fn start(
+pub(super) fn spawn_with_sink(
     config: LeaseThreadConfig,
     receiver: LeaseReceiver,
-    tell: DirectiveSink,
+    directive_sink: DirectiveSink,
 ) -> Result<(LeaseHandle, JoinHandle<()>), LeaseStartError> {
-    let system = |what| move |source: io::Error| LeaseStartError::System { what, source };
-    let (tenure, tenure_seen) = watch::channel(Tenure::None);
-    let (outlook, outlook_seen) = watch::channel(LeaseStatus::default());
+    let system_error = |what| move |source: io::Error| LeaseStartError::System { what, source };
+    let (tenure_tx, tenure_rx) = watch::channel(Tenure::None);
+    let (status_tx, status_rx) = watch::channel(LeaseStatus::default());
     let inputs = config.inputs.clone();
-    let asks = config.realtime;
-    let thread = Thread::new(config, receiver, tell, tenure, outlook)?;
-    let favoured = Favoured::default();
+    let wants_realtime = config.realtime;
+    let thread = LeaseThread::new(config, receiver, directive_sink, tenure_tx, status_tx)?;
+    let realtime_handle = RealTimeHandle::default();
     let handle = LeaseHandle {
         inputs,
-        favoured: favoured.clone(),
-        tenure: tenure_seen,
-        outlook: outlook_seen,
-        takeover: thread.shown.takeover.subscribe(),
-        counters: Arc::clone(&thread.shown.counters),
+        favoured: realtime_handle.clone(),
+        tenure: tenure_rx,
+        outlook: status_rx,
+        takeover: thread.outputs.takeover.subscribe(),
+        counters: Arc::clone(&thread.outputs.counters),
     };
-    let joined = std::thread::Builder::new()
+    let join_handle = std::thread::Builder::new()
         .name("lease".to_owned())
         .spawn(move || {
-            realtime::come_first();
-            if asks {
-                realtime::ask(&favoured);
+            realtime::raise_thread_priority();
+            if wants_realtime {
+                realtime::request_realtime(&realtime_handle);
             }
             thread.run();
         })
-        .map_err(system("thread"))?;
-    Ok((handle, joined))
+        .map_err(system_error("thread"))?;
+    Ok((handle, join_handle))
 }
 
-impl Thread {
+impl LeaseThread {
     fn run(mut self) {
-        while !self.pace.done {
-            self.wait();
-            self.turn();
+        while !self.timers.should_exit {
+            self.wait_for_events();
+            self.run_iteration();
         }
-        // However the loop has ended, no VIP may stay.
-        self.with_groups(Group::resign);
-        self.let_go(false, false);
-        self.with_groups(Group::retire);
-        // The gate stays if a VIP could not be removed from its interface, and keeps it silent.
-        if self.groups.iter().all(|group| group.armed().is_none()) {
-            self.kernel.gates.remove(self.kernel.guard.as_ref());
+        // Release all VIPs, whatever ended the loop.
+        self.for_each_group(Group::release_unleased_on_shutdown);
+        self.release_vips(false, false);
+        self.for_each_group(Group::remove_leftovers);
+        // If a VIP could not be removed from its interface, the egress filter stays attached and keeps fencing it.
+        if self.groups.iter().all(|group| group.armed_filter().is_none()) {
+            self.kernel.egress_filter.detach_all(self.kernel.guard.as_ref());
         }
     }
 
-    /// Takes in everything there is, then does everything that is due.
-    fn turn(&mut self) {
-        self.shown.counters.turns.add();
-        if let Some(page) = self.shown.page {
-            page.turn();
+    /// Processes all pending inputs, then does everything that is due.
+    fn run_iteration(&mut self) {
+        self.outputs.counters.turns.add();
+        if let Some(page) = self.outputs.guard_memory {
+            page.count_iteration();
         }
-        if self.clock.jumped() {
+        if self.clock.take_jump() {
             tracing::warn!("the machine was suspended; giving up the lease");
-            self.step(Input::Suspended);
-            self.with_groups(|group, tools| group.step_fallback(FallbackInput::Suspended, tools));
+            self.step_lease(Input::Suspended);
+            self.for_each_group(|group, context| {
+                group.step_fallback(FallbackInput::Suspended, context)
+            });
         }
-        // A non-blocking read; it fails when somebody's wake-up was read with an earlier one.
+        // Reset the eventfd. The non-blocking read fails harmlessly if no wake-up is pending.
         let _ = self.receiver.wake.read();
         loop {
             match self.receiver.queue.try_recv() {
-                Ok(order) => self.obey(order),
+                Ok(command) => self.handle_command(command),
                 Err(TryRecvError::Empty) => break,
                 Err(TryRecvError::Disconnected) => {
-                    self.obey(Order::Stop);
+                    self.handle_command(LeaseCommand::Stop);
                     break;
                 }
             }
         }
-        self.receive();
-        self.step(Input::Timer);
-        self.listen();
-        // After everything that could show that another node holds by now.
-        self.with_groups(Group::answer);
-        if self.hold.leased {
-            self.with_groups(|group, tools| group.step_fallback(FallbackInput::Lease, tools));
+        self.receive_datagrams();
+        self.step_lease(Input::Timer);
+        self.receive_group_packets();
+        // Answer only after reading everything that could show that another node is now the holder.
+        self.for_each_group(Group::answer_requests);
+        if self.hold_state.is_leased {
+            self.for_each_group(|group, context| {
+                group.step_fallback(FallbackInput::Lease, context)
+            });
         } else if self.lease.lease_until().is_some() {
-            self.leader_heard();
+            self.notify_groups_of_quorum();
         }
-        self.look();
-        self.leave_time_to_release(&[]);
-        self.wake();
-        self.settle();
-        self.prefer();
-        self.with_groups(|group, tools| group.keep_open(tools));
-        self.finish();
+        self.run_periodic_checks();
+        self.update_release_margin(&[]);
+        self.run_group_timers();
+        self.publish_unleased_groups();
+        self.update_election_rank();
+        self.for_each_group(|group, context| group.extend_filter_deadline(context));
+        self.check_shutdown_complete();
     }
 
-    fn receive(&mut self) {
-        let mut buffer = [0; LONGEST];
-        for _ in 0..AT_ONCE {
-            let length = match self.wire.socket.recv_from(&mut buffer) {
+    fn receive_datagrams(&mut self) {
+        let mut buffer = [0; MAX_DATAGRAM_LEN];
+        for _ in 0..MAX_DATAGRAMS_PER_ITERATION {
+            let length = match self.transport.socket.recv_from(&mut buffer) {
                 Ok((length, _)) => length,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-                // ICMP's answers to earlier sends come as errors of later calls.
+                // ICMP errors caused by earlier sends are reported by later calls.
                 Err(_) => continue,
             };
-            if let Some(report) = self.wire.seal.read_report(&buffer[..length]) {
-                self.shown.counters.reports.push(report);
+            if let Some(report) = self.transport.authenticator.read_report(&buffer[..length]) {
+                self.outputs.counters.reports.push(report);
                 continue;
             }
-            match self.wire.seal.read(&buffer[..length]) {
+            match self.transport.authenticator.read(&buffer[..length]) {
                 Ok((from, message)) => {
-                    self.shown.counters.datagrams_received.add();
-                    let promised = self.promised_to(from);
-                    self.step(Input::Datagram { from, message });
+                    self.outputs.counters.datagrams_received.add();
+                    let had_promise = self.has_promise_to(from);
+                    self.step_lease(Input::Datagram { from, message });
                     if let (Message::Hold { .. }, Some(promise)) = (message, self.lease.promise())
                         && promise.to == from
                     {
-                        self.shown.stopwatch.beat(from, self.clock.now(), promise.until);
+                        self.outputs.takeover_recorder.record_heartbeat(
+                            from,
+                            self.clock.now(),
+                            promise.until,
+                        );
                     }
-                    if promised && let Message::Relinquish { term, by, .. } = message {
-                        self.freed(from, term, by);
+                    if had_promise && let Message::Relinquish { term, by, .. } = message {
+                        self.record_relinquish(from, term, by);
                     }
                 }
-                Err(Refusal::Stranger) => self.shown.counters.auth_failures.add(),
-                Err(Refusal::Malformed) => match self.wire.seal.prober(&buffer[..length]) {
-                    Some(from) => self.shown.counters.probes.note(from),
-                    None => self.shown.counters.malformed.add(),
-                },
+                Err(Refusal::Stranger) => self.outputs.counters.auth_failures.add(),
+                Err(Refusal::Malformed) => {
+                    match self.transport.authenticator.prober(&buffer[..length]) {
+                        Some(from) => self.outputs.counters.probe_senders.record(from),
+                        None => self.outputs.counters.malformed.add(),
+                    }
+                }
             }
         }
     }
 
-    fn wake(&mut self) {
-        let mut news = false;
-        self.with_groups(|group, tools| news |= group.wake(tools));
-        if news {
-            self.publish();
+    fn run_group_timers(&mut self) {
+        let mut changed = false;
+        self.for_each_group(|group, context| changed |= group.run_timers(context));
+        if changed {
+            self.publish_status();
         }
-        self.say_holding();
-        self.say_takeover();
+        self.publish_holding();
+        self.publish_takeover_timing();
     }
 
-    fn listen(&mut self) {
-        let members = std::mem::take(&mut self.fleet.members);
-        let mut news = false;
-        self.with_groups(|group, tools| news |= group.listen(&members, tools));
-        self.fleet.members = members;
-        if news {
-            self.publish();
+    fn receive_group_packets(&mut self) {
+        let members = std::mem::take(&mut self.fleet.member_addresses);
+        let mut changed = false;
+        self.for_each_group(|group, context| changed |= group.receive_packets(&members, context));
+        self.fleet.member_addresses = members;
+        if changed {
+            self.publish_status();
         }
     }
 
-    /// Ends the thread once the voters have confirmed the end of the lease, or have been told often enough.
-    fn finish(&mut self) {
-        let Some(since) = self.pace.stopping else { return };
-        let told = self.timing.relinquish_every * u32::from(self.timing.relinquish_times);
-        let over = self.clock.now() >= since.after(told);
-        self.pace.done = over || self.lease.deadline() == Mono(u64::MAX);
+    /// During shutdown, ends the loop after the RELINQUISH retransmission period, or once the lease has no timer left.
+    fn check_shutdown_complete(&mut self) {
+        let Some(since) = self.timers.stopping_since else { return };
+        let relinquish_period =
+            self.timing.relinquish_every * u32::from(self.timing.relinquish_times);
+        let has_elapsed = self.clock.now() >= since.after(relinquish_period);
+        self.timers.should_exit = has_elapsed || self.lease.deadline() == Mono(u64::MAX);
     }
 
-    fn wait(&mut self) {
+    fn wait_for_events(&mut self) {
         let now = self.clock.now();
-        let groups = self.groups.iter().filter_map(Group::deadline).min();
-        let farewell = self.pace.stopping.map(|since| since.after(self.timing.relinquish_every));
-        // A holder without a lease has nothing to renew. It still has to go through the loop, or the guard would take it for one that hangs.
-        let turn = self.hold.holding.then(|| now.after(self.lease.status(now).in_force.lease / 2));
-        let mut deadline =
-            [Some(self.lease.deadline()), Some(self.pace.look_at), groups, farewell, turn]
-                .into_iter()
-                .flatten()
-                .min()
-                .unwrap_or(now);
-        let early = deadline <= now;
-        if early && self.pace.restless {
-            deadline = now.after(BREATH);
+        let groups_deadline = self.groups.iter().filter_map(Group::deadline).min();
+        let shutdown_deadline =
+            self.timers.stopping_since.map(|since| since.after(self.timing.relinquish_every));
+        // A holder without a lease has nothing to renew, but must keep looping or the guard considers it hung.
+        let liveness_deadline = self
+            .hold_state
+            .is_holding
+            .then(|| now.after(self.lease.status(now).in_force.lease / 2));
+        let mut deadline = [
+            Some(self.lease.deadline()),
+            Some(self.timers.next_check_at),
+            groups_deadline,
+            shutdown_deadline,
+            liveness_deadline,
+        ]
+        .into_iter()
+        .flatten()
+        .min()
+        .unwrap_or(now);
+        let is_overdue = deadline <= now;
+        if is_overdue && self.timers.may_be_spinning {
+            deadline = now.after(IDLE_BACKOFF);
         }
 
         let mut fds = vec![
-            PollFd::new(self.wire.socket.as_fd(), PollFlags::POLLIN),
+            PollFd::new(self.transport.socket.as_fd(), PollFlags::POLLIN),
             PollFd::new(self.receiver.wake.as_fd(), PollFlags::POLLIN),
         ];
-        let sockets = self.groups.iter().flat_map(Group::sockets);
+        let sockets = self.groups.iter().flat_map(Group::socket_fds);
         fds.extend(sockets.map(|socket| PollFd::new(socket, PollFlags::POLLIN)));
-        let ready = poll::until(&mut fds, Some(deadline)).unwrap_or_else(|error| {
+        let ready_count = poll::until(&mut fds, Some(deadline)).unwrap_or_else(|error| {
             tracing::error!(%error, "the lease thread cannot poll its sockets");
-            std::thread::sleep(BREATH);
+            std::thread::sleep(IDLE_BACKOFF);
             0
         });
-        self.shown.counters.lag.note(self.clock.now().since(deadline.max(now)));
-        self.pace.restless = early && ready == 0;
+        self.outputs.counters.lag.note(self.clock.now().since(deadline.max(now)));
+        self.timers.may_be_spinning = is_overdue && ready_count == 0;
     }
 }

@@ -1,17 +1,18 @@
-//! One VIP group, as the lease thread manages it.
+//! One VIP group, as managed by the lease thread.
 //!
-//! Each file below needs only those above it:
+//! Each file depends only on those above it:
 //!
-//! | file | what |
+//! | file | contents |
 //! |---|---|
-//! | `send_context.rs` | sockets, clock and lease, and whether anything may be emitted now |
-//! | `no_quorum_policy.rs`, `state.rs` | what this node may do without a quorum; what is kept of a group |
-//! | `send.rs` | adverts, announcements and answers of a claimed group |
+//! | `send_context.rs` | shared resources, and the check that permits an emission |
+//! | `no_quorum_policy.rs`, `state.rs` | the node's no-quorum configuration; the group's state |
+//! | `send.rs` | adverts, announcements and ARP or NDP replies of a claimed group |
 //! | `claim_and_release.rs` | adding and removing the VIPs |
-//! | `vrrp_coexistence.rs` | with a lease, beside foreign masters |
-//! | `address_conflicts.rs` | single addresses that other hosts use |
-//! | `hold_without_quorum.rs` | without a lease |
-//! | `local_vip_conflicts.rs`, `receive.rs`, `warnings.rs` | other programs on this machine; what is heard; what an operator is told |
+//! | `vrrp_coexistence.rs` | holding with a lease beside foreign masters |
+//! | `address_conflicts.rs` | individual addresses that other hosts use |
+//! | `hold_without_quorum.rs` | holding without a lease |
+//! | `local_vip_conflicts.rs` | VIPs that other programs on this machine have |
+//! | `receive.rs`, `warnings.rs` | received packets; status and warnings for operators |
 
 mod address_conflicts;
 mod claim_and_release;
@@ -32,98 +33,103 @@ use lvsmesh_core::vrrp::foreign_master_coexistence::Input;
 use lvsmesh_core::vrrp::no_quorum_fallback::{Input as FallbackInput, Policy};
 
 pub(super) use local_vip_conflicts::LocalAddresses;
-pub(super) use no_quorum_policy::NodeTerms;
-pub(super) use send_context::Resources;
+pub(super) use no_quorum_policy::NodeFallbackConfig;
+pub(super) use send_context::GroupContext;
 pub(super) use state::Group;
 
 impl Group {
-    /// Does what is due by now. Returns whether the group's state has changed.
-    pub(super) fn wake(&mut self, tools: &mut Resources<'_>) -> bool {
-        let now = tools.clock.now();
-        let (before, occupied) = (self.coexist.state(), self.coexist.is_occupied());
+    /// Runs the group's timers and sends what is due. Returns whether the group's state changed.
+    pub(super) fn run_timers(&mut self, context: &mut GroupContext<'_>) -> bool {
+        let now = context.clock.now();
+        let (coexist_before, was_occupied) = (self.coexist.state(), self.coexist.is_occupied());
         if self.coexist.deadline().is_some_and(|deadline| deadline <= now) {
             let effect = self.coexist.step(now, Input::Timer);
-            self.perform(effect, tools);
+            self.perform_coexist_effect(effect, context);
         }
-        let held = self.fallback.state();
-        self.step_fallback(FallbackInput::Timer, tools);
-        self.recheck_conflicts(tools);
-        self.emit(tools);
-        // An occupied group is probed again five times a second, and stays reported as occupied.
-        let rechecks = occupied && self.is_checking();
-        (self.coexist.state() != before && !rechecks) || self.fallback.state() != held
+        let fallback_before = self.fallback.state();
+        self.step_fallback(FallbackInput::Timer, context);
+        self.recheck_conflicts(context);
+        self.emit_due(context);
+        // An occupied group is probed again five times a second, but its reported state stays the same.
+        let is_recheck = was_occupied && self.is_probing_with_lease();
+        (self.coexist.state() != coexist_before && !is_recheck)
+            || self.fallback.state() != fallback_before
     }
 
-    /// The lease was not renewed in time, and nobody else can have one yet. Returns whether the group is held without a lease from now on.
-    pub(super) fn expired(
+    /// Tries to keep the group without a lease. Call it only if the lease expired and no other node can have one yet.
+    /// Returns whether the group is kept.
+    pub(super) fn try_keep_without_lease(
         &mut self,
         members: &BTreeSet<IpAddr>,
-        tools: &mut Resources<'_>,
+        context: &mut GroupContext<'_>,
     ) -> bool {
-        if !self.is_attached() || self.fallback.terms().policy == Policy::Strict {
+        if !self.is_claimed() || self.fallback.terms().policy == Policy::Strict {
             return false;
         }
-        // This thread may have been stopped for a while, and another node may hold by now. Then its adverts are there to be read.
-        let began = tools.clock.now();
-        self.listen(members, tools);
-        if !self.is_attached() || self.fallback.last_sign() >= began {
+        // If this thread was stalled, another node may hold by now. Its adverts would be queued, so read them first.
+        let started_at = context.clock.now();
+        self.receive_packets(members, context);
+        if !self.is_claimed() || self.fallback.last_sign() >= started_at {
             return false;
         }
-        let _ = self.coexist.step(tools.clock.now(), Input::Lost);
-        self.held_since = None;
-        self.step_fallback(FallbackInput::Expired, tools);
+        let _ = self.coexist.step(context.clock.now(), Input::Lost);
+        self.leased_since = None;
+        self.step_fallback(FallbackInput::Expired, context);
         self.fallback.is_master()
     }
 
-    /// Takes the place of `old`, which is dropped afterwards. Addresses that both have stay on the interface.
-    pub(super) fn succeed(&mut self, old: &mut Self, tools: &mut Resources<'_>) {
-        self.take_over_fallback(old, tools);
-        // While the old group is claimed, an address on the interface may be its own.
-        self.lodged = old.lodged.filter(|_| !old.is_attached());
-        (self.held_since, self.other_masters) = (old.held_since, old.other_masters);
-        let router = |group: &Self| {
+    /// Takes over the state of `old`, which the caller then drops. Shared addresses stay on the interface.
+    pub(super) fn inherit_from(&mut self, old: &mut Self, context: &mut GroupContext<'_>) {
+        self.inherit_fallback(old, context);
+        // While the old group is claimed, an address on the interface may be its own rather than a conflict.
+        self.local_conflict = old.local_conflict.filter(|_| !old.is_claimed());
+        (self.leased_since, self.other_masters) = (old.leased_since, old.other_masters);
+        let virtual_router = |group: &Self| {
             let over_ipv6 = group.vip.is_ipv6_only();
             (group.vip.interface.clone(), group.vip.vrrp.vrid, over_ipv6)
         };
-        if old.segment.is_ok() && router(old) == router(self) {
+        if old.segment.is_ok() && virtual_router(old) == virtual_router(self) {
             self.coexist.succeed(&old.coexist);
-            let known = |address: &IpAddr| old.vip.addresses.contains(address);
-            if !old.is_attached() && !self.vip.addresses.iter().all(known) {
-                // The present holder's adverts do not show who has the new addresses.
+            let was_in_old_group = |address: &IpAddr| old.vip.addresses.contains(address);
+            if !old.is_claimed() && !self.vip.addresses.iter().all(was_in_old_group) {
+                // The current holder's adverts do not show who has the new addresses, so probe before claiming.
                 self.coexist.doubt();
             }
             self.conflicts = std::mem::take(&mut old.conflicts);
-            self.kin = std::mem::take(&mut old.kin);
-            self.logged = std::mem::take(&mut old.logged);
-            self.oddities = std::mem::take(&mut old.oddities);
+            self.learned_member_sources = std::mem::take(&mut old.learned_member_sources);
+            self.logged_foreign_masters = std::mem::take(&mut old.logged_foreign_masters);
+            self.mismatches = std::mem::take(&mut old.mismatches);
         }
-        if !old.is_attached() {
-            // This group now has to remove what the old one could not.
-            self.armed = tools.gates.succeed(self.armed.take(), old.armed.take());
+        if !old.is_claimed() {
+            // This group must now remove any addresses that the old one failed to remove.
+            self.armed_filter =
+                context.egress_filter.inherit(self.armed_filter.take(), old.armed_filter.take());
             return;
         }
         if self.coexist.stands_back() {
             tracing::warn!(vip = %self.vip.name, "releasing the VIPs so that an external VRRP backup can take over");
-            old.lost(true, tools);
+            old.release(true, context);
             return;
         }
-        if let (Ok(before), Ok(after)) = (&mut old.segment, &self.segment) {
-            self.armed = tools.gates.succeed(self.armed.take(), old.armed.take());
-            let kept: BTreeSet<_> = after.held().collect();
-            let gone: Vec<_> = before.held().filter(|held| !kept.contains(held)).collect();
-            for address in &mut before.addresses {
-                if gone.iter().any(|gone| {
-                    gone.ifindex == address.ifindex() && gone.address == address.address()
+        if let (Ok(old_segment), Ok(new_segment)) = (&mut old.segment, &self.segment) {
+            self.armed_filter =
+                context.egress_filter.inherit(self.armed_filter.take(), old.armed_filter.take());
+            let kept_vips: BTreeSet<_> = new_segment.interface_vips().collect();
+            let removed: Vec<_> =
+                old_segment.interface_vips().filter(|vip| !kept_vips.contains(vip)).collect();
+            for address in &mut old_segment.addresses {
+                if removed.iter().any(|removed| {
+                    removed.ifindex == address.ifindex() && removed.address == address.address()
                 }) {
-                    tools.remove(address);
+                    context.remove_address(address);
                 }
             }
-            if let Some(guard) = tools.guard {
-                guard.drop(gone);
-                guard.quiet(&old.vip.name);
+            if let Some(guard) = context.guard {
+                guard.unregister_vips(removed);
+                guard.unregister_adverts(&old.vip.name);
             }
             old.schedule = None;
         }
-        old.detach(tools);
+        old.release_vips(context);
     }
 }

@@ -12,7 +12,7 @@ use tonic::Request;
 
 use super::handle::Pki;
 use super::lease_keyring::digest;
-use crate::lease::Order;
+use crate::lease::LeaseCommand;
 use crate::transport::channels::one_line;
 use crate::transport::lease_hmac::LeaseKey;
 
@@ -34,7 +34,7 @@ async fn follow(pki: &Pki) {
         let keys = ring.arranged(&agreed);
         if ring.told(&keys) {
             tracing::info!(?keys, "active lease keys changed");
-            pki.fleet.lease.inputs.order(Order::Keys(keys));
+            pki.fleet.lease.inputs.send_command(LeaseCommand::Keys(keys));
         }
         // Ids rise: a node does not need an older key than those that it has.
         let newest = ring.ids().into_iter().max().unwrap_or(0);

@@ -240,7 +240,7 @@ impl<K: Kernel> Rounds<K> {
         look: ReadDepth,
     ) -> bool {
         if let Some(guard) = &self.guard
-            && let Err(error) = guard.tend()
+            && let Err(error) = guard.restart_if_dead()
         {
             tracing::error!(%error, "cannot start the guard process; a crashed agent would leave its VIPs behind");
         }
@@ -326,7 +326,7 @@ impl<K: Kernel> Rounds<K> {
         let borrowed = member.is_director() && member.is_real_server();
         if let Some(guard) = &self.guard {
             // Before the first operation. A pure director's table is meant to outlive its agent.
-            guard.serve(&if borrowed { held(&work.record, plan) } else { BTreeSet::new() });
+            guard.set_services(&if borrowed { held(&work.record, plan) } else { BTreeSet::new() });
         }
         let resting = self.resting_due(&extent, &observed, plan);
         if work.ops.is_empty() {
@@ -373,7 +373,7 @@ impl<K: Kernel> Rounds<K> {
     fn settle(&mut self, settled: &Owned, borrowed: bool) -> Result<(), String> {
         self.keep(settled)?;
         if let Some(guard) = self.guard.as_ref().filter(|_| borrowed) {
-            guard.serve(&held(settled, &self.placer.plan()));
+            guard.set_services(&held(settled, &self.placer.plan()));
         }
         Ok(())
     }

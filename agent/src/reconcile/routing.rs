@@ -86,7 +86,8 @@ impl Routing {
                 Ok(()) = self.links.changed() => verify = true,
                 () = sleep_until(due) => verify = true,
             }
-            let claimed: BTreeSet<String> = self.outlook.borrow().held().cloned().collect();
+            let claimed: BTreeSet<String> =
+                self.outlook.borrow().claimed_groups().cloned().collect();
             let groups = self.groups(&claimed);
             let report = || {
                 done.send_if_modified(|known| std::mem::replace(known, claimed.clone()) != claimed)
@@ -134,7 +135,7 @@ impl Routing {
             return faults;
         }
         if let Some(guard) = self.guard.as_ref().filter(|_| !groups.is_empty()) {
-            guard.routing();
+            guard.register_routing();
         }
         let outcome = async {
             let kernel = Addresses::open()?;

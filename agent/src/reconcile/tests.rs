@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::fixtures::{LVS_1, LVS_2, TestFleet, WEB_1, document, ip, links};
-use crate::lease::{Favoured, LeaseStatus, queue};
+use crate::lease::{LeaseStatus, RealTimeHandle, queue};
 
 const HOLDING: Tenure = Tenure::Holding { epoch: 7 };
 
@@ -440,7 +440,7 @@ async fn a_vip_that_expires_while_the_machine_leaves_is_no_failure() {
 struct Loop {
     _directory: TempDir,
     kernel: FakeKernel,
-    orders: std::sync::mpsc::Receiver<Order>,
+    orders: std::sync::mpsc::Receiver<LeaseCommand>,
     applied: watch::Sender<Applied>,
     tenure: watch::Sender<Tenure>,
     outlook: watch::Sender<LeaseStatus>,
@@ -484,7 +484,7 @@ impl Loop {
                 tenure: tenure_seen,
                 outlook: outlook_seen,
                 counters: Arc::default(),
-                favoured: Favoured::default(),
+                favoured: RealTimeHandle::default(),
             },
             guard: None,
             report,
@@ -513,7 +513,7 @@ impl Loop {
     }
 
     /// Waits for an order of that kind.
-    async fn order(&self, wanted: impl Fn(&Order) -> bool) {
+    async fn order(&self, wanted: impl Fn(&LeaseCommand) -> bool) {
         let wait = async {
             loop {
                 match self.orders.try_recv() {
@@ -532,7 +532,9 @@ async fn the_loop_follows_the_state_and_the_tenure_and_clears_up_at_the_end() {
     let mut fixture = Loop::start(LVS_2);
     fixture.until("the first round", |report| report.converged).await;
     fixture.tenure.send_replace(Tenure::Preparing { epoch: 9 });
-    fixture.order(|order| matches!(order, Order::Input(Input::TableReady { epoch: 9 }))).await;
+    fixture
+        .order(|order| matches!(order, LeaseCommand::Input(Input::TableReady { epoch: 9 })))
+        .await;
     assert_eq!(fixture.kernel.state().table.as_ref().unwrap().len(), 1, "the table came first");
     fixture.tenure.send_replace(Tenure::Holding { epoch: 9 });
 
@@ -627,7 +629,7 @@ async fn a_vip_taken_off_a_holders_interface_is_drift_and_asked_back_at_once() {
         outlook.attached.insert(ip(100));
     });
     fixture.news.send(gone.clone()).await.unwrap();
-    fixture.order(|order| matches!(order, Order::Refresh)).await;
+    fixture.order(|order| matches!(order, LeaseCommand::Refresh)).await;
     fixture.until("the drift", |report| report.drift_repaired == 1).await;
     let last = fixture.report.borrow().last_drift.clone();
     assert!(last.starts_with("VIP 192.168.3.100 was removed from eth0 at 20"), "{last}");

@@ -91,7 +91,7 @@ async fn clear(
         return Err(BootstrapError::Left(left));
     }
     // An agent that died together with its guard may have left a gate. It would silence any program that has the addresses from now on.
-    lease::remove_gates().map_err(BootstrapError::Gate)?;
+    lease::remove_egress_filters().map_err(BootstrapError::Gate)?;
     Ok(log)
 }
 

@@ -153,7 +153,7 @@ impl LocalStatus for LocalNode {
         };
         SelfResponse {
             status: Some(node),
-            claimed_groups: outlook.held().cloned().collect(),
+            claimed_groups: outlook.claimed_groups().cloned().collect(),
             blocked_groups: outlook.blocked.into_iter().collect(),
             external_priorities: outlook
                 .foreign

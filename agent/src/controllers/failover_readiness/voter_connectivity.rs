@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tonic::Code;
 
 use crate::fleet::handle::FleetHandle;
-use crate::lease::Order;
+use crate::lease::LeaseCommand;
 
 /// A link is broken after so many failures in a row.
 const FAILURES: u32 = 4;
@@ -34,13 +34,13 @@ impl Tester {
         let (state, voters) = (fleet.applied(), fleet.raft.status.borrow().voters.clone());
         let probes = state.allows(Feature::LinkProbes);
         if probes {
-            fleet.lease.inputs.order(Order::Probe);
+            fleet.lease.inputs.send_command(LeaseCommand::Probe);
         }
         let others =
             voters.iter().filter(|id| **id != fleet.identity.id).filter_map(|id| state.member(*id));
         let called =
             join_all(others.map(async |member| (member.id, answers(fleet, member).await))).await;
-        let heard = fleet.lease.counters.probes.take();
+        let heard = fleet.lease.counters.probe_senders.take();
         let before = std::mem::take(&mut self.failures);
         for (id, answered) in called {
             let Failures { calls, datagrams } = before.get(&id).copied().unwrap_or_default();

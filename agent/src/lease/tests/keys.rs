@@ -1,4 +1,4 @@
-//! Whose datagrams count while the fleet's key is replaced.
+//! Tests which datagrams are accepted during a rotation of the fleet's key.
 
 use std::net::UdpSocket;
 
@@ -9,40 +9,42 @@ use crate::fixtures::ReservedPort;
 use crate::transport::lease_hmac::Authenticator;
 
 #[test]
-fn nothing_counts_that_was_sealed_with_a_key_retired_before_it_came() {
+fn datagram_signed_with_a_retired_or_unknown_key_is_rejected() {
     let port = ReservedPort::new();
     let listen = port.address();
-    let voter = Holder::listening(listen);
+    let voter = Holder::start_on(listen);
     let [old, new] = [(1, 7), (2, 8)].map(|(id, fill)| LeaseKey { id, secret: [fill; 32] });
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let say = |key: &LeaseKey| {
-        let seal = Authenticator::new("blue", NodeId(2), 1, std::slice::from_ref(key));
+    let send_signed = |key: &LeaseKey| {
+        let authenticator = Authenticator::new("blue", NodeId(2), 1, std::slice::from_ref(key));
         let mut buffer = [0; MAX_LEN];
         let message = Message::Nack { group: 0, epoch: 7, term: 8 };
-        let length = seal.write(&message, &mut buffer).unwrap();
+        let length = authenticator.write(&message, &mut buffer).unwrap();
         socket.send_to(&buffer[..length], listen).unwrap();
     };
     let counters = Arc::clone(&voter.handle.counters);
-    let counted = |heard, refused| {
-        let now = || (counters.datagrams_received.get(), counters.auth_failures.get());
-        wait_until(&format!("{heard} heard, {refused} refused"), || now() == (heard, refused));
+    let wait_for_counts = |accepted, refused| {
+        let counts = || (counters.datagrams_received.get(), counters.auth_failures.get());
+        wait_until(&format!("{accepted} heard, {refused} refused"), || {
+            counts() == (accepted, refused)
+        });
     };
-    let order = |keys: &[&LeaseKey]| {
+    let set_keys = |keys: &[&LeaseKey]| {
         let keys = keys.iter().map(|&key| key.clone()).collect();
-        voter.handle.inputs.order(Order::Keys(keys));
+        voter.handle.inputs.send_command(LeaseCommand::Keys(keys));
     };
-    say(&old);
-    counted(1, 0);
-    say(&new);
-    counted(1, 1);
-    order(&[&old, &new]);
-    say(&new);
-    say(&old);
-    counted(3, 1);
-    order(&[&new]);
-    say(&old);
-    counted(3, 2);
-    say(&new);
-    counted(4, 2);
+    send_signed(&old);
+    wait_for_counts(1, 0);
+    send_signed(&new);
+    wait_for_counts(1, 1);
+    set_keys(&[&old, &new]);
+    send_signed(&new);
+    send_signed(&old);
+    wait_for_counts(3, 1);
+    set_keys(&[&new]);
+    send_signed(&old);
+    wait_for_counts(3, 2);
+    send_signed(&new);
+    wait_for_counts(4, 2);
     voter.stop();
 }

@@ -1,60 +1,60 @@
-//! A lease that is not renewed, under a policy that lets its holder go on.
+//! Tests the `no_quorum` policies after a lease expires without renewal.
 
 use super::*;
 
-pub(super) fn policy(policy: Policy) -> Order {
-    Order::WithoutQuorum(WithoutQuorum { policy, rank: 0, directors: [NodeId(2)].into() })
+pub(super) fn policy_command(policy: Policy) -> LeaseCommand {
+    LeaseCommand::WithoutQuorum(WithoutQuorum { policy, rank: 0, directors: [NodeId(2)].into() })
 }
 
-/// One that holds, and whose lease nobody renews from now on.
-fn orphaned(neighbour: &Neighbour, word: Policy) -> Holder {
+/// Starts a holder and adds an unreachable voter, so that the lease cannot be renewed.
+fn holder_without_quorum(neighbour: &Neighbour, policy: Policy) -> Holder {
     let holder = Holder::start();
-    holder.handle.inputs.order(policy(word));
+    holder.handle.inputs.send_command(policy_command(policy));
     holder.elect();
-    neighbour.until(Seen::Advert { priority: 200 });
-    holder.handle.inputs.send(Input::Voters([OWN, NodeId(2)].into()));
+    neighbour.wait_for(Observed::Advert { priority: 200 });
+    holder.handle.inputs.send(Input::Voters([OWN_ID, NodeId(2)].into()));
     holder
 }
 
-fn unleased(holder: &Holder) -> Option<Unleased> {
+fn unleased_policy(holder: &Holder) -> Option<Unleased> {
     holder.handle.outlook.borrow().unleased
 }
 
 #[test]
-fn a_holder_goes_on_gives_way_takes_again_and_says_goodbye() {
+fn vrrp_fallback_keeps_yields_and_retakes_the_vip_without_quorum() {
     let neighbour = Neighbour::new();
-    let holder = orphaned(&neighbour, Policy::Vrrp);
-    neighbour.until(Seen::Advert { priority: 199 });
-    assert!(attached());
-    holder.tenure(Tenure::Holding { epoch: 1 });
-    wait_until("it is said", || unleased(&holder) == Some(Unleased::Sticky));
+    let holder = holder_without_quorum(&neighbour, Policy::Vrrp);
+    neighbour.wait_for(Observed::Advert { priority: 199 });
+    assert!(vip_is_on_interface());
+    holder.wait_for_tenure(Tenure::Holding { epoch: 1 });
+    wait_until("it is said", || unleased_policy(&holder) == Some(Unleased::Sticky));
 
-    neighbour.say.send(Say::Advert(200)).unwrap();
-    holder.tenure(Tenure::None);
-    assert!(!attached());
-    assert_eq!(unleased(&holder), None);
+    neighbour.commands.send(NeighbourCommand::SendAdvert(200)).unwrap();
+    holder.wait_for_tenure(Tenure::None);
+    assert!(!vip_is_on_interface());
+    assert_eq!(unleased_policy(&holder), None);
 
-    // Ten promises of the relaxed profile, VRRP's time, and a question that nobody answers.
-    neighbour.until(Seen::Question);
-    holder.tenure(Tenure::Preparing { epoch: 1 });
-    assert!(!attached(), "it only asks");
+    // The takeover follows ten promises of the relaxed profile, the advert timeout, and unanswered probes.
+    neighbour.wait_for(Observed::Question);
+    holder.wait_for_tenure(Tenure::Preparing { epoch: 1 });
+    assert!(!vip_is_on_interface(), "it only asks");
     holder.handle.inputs.send(Input::TableReady { epoch: 1 });
-    neighbour.until(Seen::Advert { priority: 199 });
-    holder.tenure(Tenure::Holding { epoch: 1 });
-    wait_until("the VIP is there", attached);
-    wait_until("it is said", || unleased(&holder) == Some(Unleased::Vrrp));
+    neighbour.wait_for(Observed::Advert { priority: 199 });
+    holder.wait_for_tenure(Tenure::Holding { epoch: 1 });
+    wait_until("the VIP is there", vip_is_on_interface);
+    wait_until("it is said", || unleased_policy(&holder) == Some(Unleased::Vrrp));
 
     holder.stop();
-    neighbour.until(Seen::Advert { priority: 0 });
-    assert!(!attached());
+    neighbour.wait_for(Observed::Advert { priority: 0 });
+    assert!(!vip_is_on_interface());
 }
 
 #[test]
-fn a_holder_is_silent_before_it_promises() {
+fn sticky_holder_releases_before_promising_to_a_new_leader() {
     let neighbour = Neighbour::new();
-    let holder = orphaned(&neighbour, Policy::Sticky);
-    neighbour.until(Seen::Advert { priority: 199 });
-    let group = Message::Hold {
+    let holder = holder_without_quorum(&neighbour, Policy::Sticky);
+    neighbour.wait_for(Observed::Advert { priority: 199 });
+    let hold = Message::Hold {
         group: 0,
         epoch: 2,
         term: 2,
@@ -63,31 +63,31 @@ fn a_holder_is_silent_before_it_promises() {
         promise: Duration::from_millis(600),
         hint: None,
     };
-    holder.handle.inputs.send(Input::Datagram { from: NodeId(2), message: group });
-    holder.tenure(Tenure::None);
-    assert!(!attached());
-    neighbour.silent();
+    holder.handle.inputs.send(Input::Datagram { from: NodeId(2), message: hold });
+    holder.wait_for_tenure(Tenure::None);
+    assert!(!vip_is_on_interface());
+    neighbour.assert_silence();
     holder.stop();
 }
 
 #[test]
-fn a_stricter_policy_silences_whom_it_does_not_allow() {
+fn switching_to_strict_releases_vips_held_without_a_lease() {
     let neighbour = Neighbour::new();
-    let holder = orphaned(&neighbour, Policy::Sticky);
-    neighbour.until(Seen::Advert { priority: 199 });
-    holder.handle.inputs.order(policy(Policy::Strict));
-    holder.tenure(Tenure::None);
-    assert!(!attached());
-    neighbour.silent();
+    let holder = holder_without_quorum(&neighbour, Policy::Sticky);
+    neighbour.wait_for(Observed::Advert { priority: 199 });
+    holder.handle.inputs.send_command(policy_command(Policy::Strict));
+    holder.wait_for_tenure(Tenure::None);
+    assert!(!vip_is_on_interface());
+    neighbour.assert_silence();
     holder.stop();
 }
 
 #[test]
-fn under_the_strict_policy_an_orphaned_holder_lets_go() {
+fn strict_holder_releases_when_quorum_is_lost() {
     let neighbour = Neighbour::new();
-    let holder = orphaned(&neighbour, Policy::Strict);
-    holder.tenure(Tenure::None);
-    assert!(!attached());
-    neighbour.silent();
+    let holder = holder_without_quorum(&neighbour, Policy::Strict);
+    holder.wait_for_tenure(Tenure::None);
+    assert!(!vip_is_on_interface());
+    neighbour.assert_silence();
     holder.stop();
 }

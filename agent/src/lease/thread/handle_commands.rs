@@ -1,112 +1,123 @@
-//! Carries out the orders of the rest of the agent.
+//! Handles the commands that the rest of the agent sends to the lease thread.
 
 use lvsmesh_core::lease::Input;
 use lvsmesh_core::vrrp::no_quorum_fallback::Input as FallbackInput;
 
-use super::state::Thread;
-use crate::lease::commands::Order;
+use super::state::LeaseThread;
+use crate::lease::commands::LeaseCommand;
 use crate::lease::vip_group::Group;
 
-impl Thread {
-    pub(super) fn obey(&mut self, order: Order) {
-        match order {
-            Order::Input(Input::Standing(standing)) => {
-                self.fleet.standing = standing;
-                self.prefer();
-                self.tell_groups();
+impl LeaseThread {
+    pub(super) fn handle_command(&mut self, command: LeaseCommand) {
+        match command {
+            LeaseCommand::Input(Input::Standing(standing)) => {
+                self.fleet.reported_standing = standing;
+                self.update_election_rank();
+                self.update_fallback_config();
             }
-            Order::Input(Input::TableReady { epoch }) => {
-                self.table_ready_without_lease(epoch);
-                self.step(Input::TableReady { epoch });
+            LeaseCommand::Input(Input::TableReady { epoch }) => {
+                self.handle_unleased_table_ready(epoch);
+                self.step_lease(Input::TableReady { epoch });
             }
-            Order::Input(Input::LeaderHeard) => {
-                self.step(Input::LeaderHeard);
-                self.leader_heard();
+            LeaseCommand::Input(Input::LeaderHeard) => {
+                self.step_lease(Input::LeaderHeard);
+                self.notify_groups_of_quorum();
             }
-            Order::Input(Input::Voters(voters)) => {
+            LeaseCommand::Input(Input::Voters(voters)) => {
                 self.fleet.voters.clone_from(&voters);
-                self.introduce_voters();
-                self.step(Input::Voters(voters));
-                self.tell_groups();
+                self.send_voters_to_guard();
+                self.step_lease(Input::Voters(voters));
+                self.update_fallback_config();
             }
-            Order::Input(input) => self.step(input),
-            Order::WithoutQuorum(order) => self.allow(order),
-            Order::Down(groups) => {
-                self.fleet.terms.down = groups;
-                self.tell_groups();
+            LeaseCommand::Input(input) => self.step_lease(input),
+            LeaseCommand::WithoutQuorum(command) => self.set_no_quorum_policy(command),
+            LeaseCommand::Down(groups) => {
+                self.fleet.fallback_config.down_groups = groups;
+                self.update_fallback_config();
             }
-            Order::Vips(vips) => self.take_vips(vips),
-            Order::Probe => {
-                let others = self.fleet.voters.iter().filter_map(|id| self.wire.peers.get(id));
-                for (address, probe) in others.zip(self.wire.seal.probe().iter().cycle()) {
-                    // The other end reports that it is missing.
-                    let _sent = self.wire.socket.send_to(probe, address);
-                }
-            }
-            Order::Report(to, report) => {
-                if let Some((address, datagram)) =
-                    self.wire.peers.get(&to).zip(self.wire.seal.write_report(&report))
+            LeaseCommand::Vips(vips) => self.set_desired_vips(vips),
+            LeaseCommand::Probe => {
+                let others = self.fleet.voters.iter().filter_map(|id| self.transport.peers.get(id));
+                for (address, probe) in
+                    others.zip(self.transport.authenticator.probe().iter().cycle())
                 {
-                    let _sent = self.wire.socket.send_to(&datagram, address);
+                    // Ignore send errors: the recipient reports missing probes.
+                    let _sent = self.transport.socket.send_to(probe, address);
                 }
             }
-            Order::Posture(posture) => {
-                self.fleet.terms.posture = posture;
-                self.tell_groups();
-                self.publish();
+            LeaseCommand::Report(to, report) => {
+                if let Some((address, datagram)) = self
+                    .transport
+                    .peers
+                    .get(&to)
+                    .zip(self.transport.authenticator.write_report(&report))
+                {
+                    let _sent = self.transport.socket.send_to(&datagram, address);
+                }
             }
-            Order::Received(groups, since) => self.with_groups(|group, tools| {
+            LeaseCommand::Posture(posture) => {
+                self.fleet.fallback_config.posture = posture;
+                self.update_fallback_config();
+                self.publish_status();
+            }
+            LeaseCommand::Received(groups, since) => self.for_each_group(|group, context| {
                 if groups.contains(&group.vip.name) {
-                    group.step_fallback(FallbackInput::Received(since), tools);
+                    group.step_fallback(FallbackInput::Received(since), context);
                 }
             }),
-            Order::OtherMaster => {
-                self.with_groups(|group, tools| group.note_other_master(tools.clock.now()));
-                self.publish();
+            LeaseCommand::OtherMaster => {
+                self.for_each_group(|group, context| {
+                    group.record_other_master(context.clock.now())
+                });
+                self.publish_status();
             }
-            Order::Opened => self.take_opened(),
-            Order::InterfacesPolled => self.take_polled(),
-            Order::Peers(peers) => {
-                self.wire.peers = peers;
-                self.introduce_voters();
+            LeaseCommand::Opened => self.handle_opened_groups(),
+            LeaseCommand::InterfacesPolled => self.handle_polled_interfaces(),
+            LeaseCommand::Peers(peers) => {
+                self.transport.peers = peers;
+                self.send_voters_to_guard();
             }
-            Order::Gate { ifindex, outcome } => {
-                self.kernel.gates.prepared(ifindex, outcome, self.kernel.guard.as_ref());
-                self.with_groups(|group, tools| group.rearm(ifindex, tools));
-                self.kernel.gates.vouch(ifindex, self.kernel.guard.as_ref());
-                self.publish();
+            LeaseCommand::Gate { ifindex, outcome } => {
+                self.kernel.egress_filter.handle_attach_result(
+                    ifindex,
+                    outcome,
+                    self.kernel.guard.as_ref(),
+                );
+                self.for_each_group(|group, context| group.arm_filter_if_claimed(ifindex, context));
+                self.kernel.egress_filter.confirm_to_guard(ifindex, self.kernel.guard.as_ref());
+                self.publish_status();
             }
-            Order::Keys(keys) => self.take_keys(&keys),
-            Order::Members(members) => self.fleet.members = members,
-            Order::Directors(directors) => {
+            LeaseCommand::Keys(keys) => self.set_keys(&keys),
+            LeaseCommand::Members(members) => self.fleet.member_addresses = members,
+            LeaseCommand::Directors(directors) => {
                 for group in &mut self.groups {
-                    group.address(&directors, self.kernel.guard.as_ref());
+                    group.update_advert_destinations(&directors, self.kernel.guard.as_ref());
                 }
-                self.fleet.directors = directors;
-                self.publish();
+                self.fleet.director_addresses = directors;
+                self.publish_status();
             }
-            Order::Refresh => {
-                self.pace.look_at = self.clock.now();
+            LeaseCommand::Refresh => {
+                self.timers.next_check_at = self.clock.now();
                 let now = self.clock.now();
                 for group in &mut self.groups {
-                    group.reassert(now);
+                    group.reassert_claim(now);
                 }
             }
-            Order::Stop => {
-                if self.pace.stopping.is_none() {
-                    self.pace.stopping = Some(self.clock.now());
-                    self.step(Input::Abdicate { successor: None });
-                    self.with_groups(Group::resign);
-                    self.tell_groups();
+            LeaseCommand::Stop => {
+                if self.timers.stopping_since.is_none() {
+                    self.timers.stopping_since = Some(self.clock.now());
+                    self.step_lease(Input::Abdicate { successor: None });
+                    self.for_each_group(Group::release_unleased_on_shutdown);
+                    self.update_fallback_config();
                 }
             }
         }
     }
 
-    /// Tells the guard where the voters are, whom it would have to free.
-    fn introduce_voters(&self) {
+    /// Sends the voters' lease addresses to the guard, which needs them for its RELINQUISH.
+    fn send_voters_to_guard(&self) {
         let Some(guard) = &self.kernel.guard else { return };
-        let voters = self.wire.peers.iter().filter(|(id, _)| self.fleet.voters.contains(id));
-        guard.peers(voters.map(|(_, address)| *address).collect());
+        let voters = self.transport.peers.iter().filter(|(id, _)| self.fleet.voters.contains(id));
+        guard.set_peers(voters.map(|(_, address)| *address).collect());
     }
 }

@@ -1,100 +1,104 @@
-//! What the thread does while it has no lease, under a policy that lets it hold all the same.
+//! The lease thread's part in holding VIPs without a lease, under a `no_quorum` policy (ADR 0009).
 
 use lvsmesh_core::lease::{Effect, Effects, Message, Phase, Standing};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::no_quorum_fallback;
 
-use super::state::{Thread, UnleasedTenure};
+use super::state::{LeaseThread, UnleasedTenure};
 use crate::lease::commands::WithoutQuorum;
 use crate::lease::status::Tenure;
-use crate::lease::vip_group::{Group, NodeTerms};
+use crate::lease::vip_group::{Group, NodeFallbackConfig};
 
-impl Thread {
-    /// Takes the fleet's policy, this node's rank and the other directors.
-    pub(super) fn allow(&mut self, order: WithoutQuorum) {
-        let WithoutQuorum { policy, rank, directors } = order;
-        self.fleet.terms = NodeTerms { policy, rank, directors, ..self.fleet.terms.clone() };
-        self.tell_groups();
-        // The next look finds the arbiters.
-        self.pace.look_at = self.clock.now();
+impl LeaseThread {
+    /// Applies the fleet's `no_quorum` policy, this node's rank and the list of other directors.
+    pub(super) fn set_no_quorum_policy(&mut self, params: WithoutQuorum) {
+        let WithoutQuorum { policy, rank, directors } = params;
+        self.fleet.fallback_config =
+            NodeFallbackConfig { policy, rank, directors, ..self.fleet.fallback_config.clone() };
+        self.update_fallback_config();
+        // Poll the interfaces now, because the policy determines the arbiters.
+        self.timers.next_check_at = self.clock.now();
     }
 
-    pub(super) fn tell_groups(&mut self) {
-        let Standing { eligible, witness, .. } = self.fleet.standing;
-        let votes = self.fleet.voters.contains(&self.lease.id());
-        self.fleet.terms.fit = eligible && !witness && votes && self.pace.stopping.is_none();
-        self.fleet.terms.patience =
+    pub(super) fn update_fallback_config(&mut self) {
+        let Standing { eligible, witness, .. } = self.fleet.reported_standing;
+        let is_voter = self.fleet.voters.contains(&self.lease.id());
+        self.fleet.fallback_config.is_eligible =
+            eligible && !witness && is_voter && self.timers.stopping_since.is_none();
+        self.fleet.fallback_config.quorum_timeout =
             no_quorum_fallback::patience(self.fleet.voters.len(), self.timing.longest().promise);
-        self.fleet.terms.voters = self.fleet.voters.len();
-        let node_terms = self.fleet.terms.clone();
-        self.with_groups(|group, tools| group.allow(&node_terms, tools));
+        self.fleet.fallback_config.voter_count = self.fleet.voters.len();
+        let config = self.fleet.fallback_config.clone();
+        self.for_each_group(|group, context| group.apply_fallback_config(&config, context));
     }
 
-    /// Tells the groups that there is a leader, and with it a quorum.
-    pub(super) fn leader_heard(&mut self) {
-        self.with_groups(|group, tools| {
-            group.step_fallback(no_quorum_fallback::Input::Contact, tools);
+    /// Notifies the groups that there is a leader, and therefore a quorum.
+    pub(super) fn notify_groups_of_quorum(&mut self) {
+        self.for_each_group(|group, context| {
+            group.step_fallback(no_quorum_fallback::Input::Contact, context);
         });
     }
 
-    /// Tells the groups of a heartbeat before it is acknowledged, so that they can release first.
-    pub(super) fn give_way(&mut self, effects: &Effects) {
-        let promises =
+    /// Notifies the groups before an ACK is sent, so that they can first release VIPs held without a lease.
+    pub(super) fn yield_before_promising(&mut self, effects: &Effects) {
+        let is_ack =
             |effect: &Effect| matches!(effect, Effect::Send { message: Message::Ack { .. }, .. });
-        if effects.iter().any(promises) {
-            self.with_groups(|group, tools| {
-                group.step_fallback(no_quorum_fallback::Input::Asked, tools);
+        if effects.iter().any(is_ack) {
+            self.for_each_group(|group, context| {
+                group.step_fallback(no_quorum_fallback::Input::Asked, context);
             });
         }
     }
 
-    /// The forwarding table is in place. Matters if it was asked for without a lease, under this number.
-    pub(super) fn table_ready_without_lease(&mut self, epoch: u64) {
-        if let Some(tenure) = self.hold.unleased.as_mut().filter(|tenure| tenure.epoch == epoch) {
+    /// Records that the IPVS table is programmed, if `epoch` is that of the tenure without a lease.
+    pub(super) fn handle_unleased_table_ready(&mut self, epoch: u64) {
+        if let Some(tenure) =
+            self.hold_state.unleased_tenure.as_mut().filter(|tenure| tenure.epoch == epoch)
+        {
             tenure.table_ready = true;
         }
     }
 
-    /// Publishes what the groups hold without a lease, and tells those that probe whether the forwarding table is in place.
-    pub(super) fn settle(&mut self) {
+    /// Publishes the tenure of groups held or probing without a lease, and notifies them if the IPVS table is ready.
+    pub(super) fn publish_unleased_groups(&mut self) {
         let now = self.clock.now();
         match self.lease.status(now).phase {
             Some(Phase::Preparing { .. } | Phase::Holding) => {
-                self.hold.unleased = None;
+                self.hold_state.unleased_tenure = None;
                 return;
             }
             Some(Phase::Asking) | None => {}
         }
-        let held = self.groups.iter().any(Group::is_held_without);
-        let wanted = held || self.groups.iter().any(Group::is_asking);
-        if held != self.hold.holding {
-            self.set_holding(held);
-            self.keep_bound(Mono(0), held);
+        let any_held = self.groups.iter().any(Group::is_held_without_lease);
+        let needs_table = any_held || self.groups.iter().any(Group::is_probing_without_lease);
+        if any_held != self.hold_state.is_holding {
+            self.set_holding(any_held);
+            self.persist_promise_record(Mono(0), any_held);
         }
-        let tenure = if wanted {
-            let new =
+        let tenure = if needs_table {
+            let new_tenure =
                 UnleasedTenure { epoch: self.lease.status(now).voted_term, table_ready: false };
-            let tenure = self.hold.unleased.get_or_insert(new);
-            // A sticky holder still has the table of its lease.
-            tenure.table_ready |= held;
+            let tenure = self.hold_state.unleased_tenure.get_or_insert(new_tenure);
+            // A sticky holder still has the IPVS table from its lease.
+            tenure.table_ready |= any_held;
             let UnleasedTenure { epoch, table_ready } = *tenure;
             if table_ready {
-                self.with_groups(|group, tools| {
-                    group.step_fallback(no_quorum_fallback::Input::Ready, tools);
+                self.for_each_group(|group, context| {
+                    group.step_fallback(no_quorum_fallback::Input::Ready, context);
                 });
             }
-            if held { Tenure::Holding { epoch } } else { Tenure::Preparing { epoch } }
+            if any_held { Tenure::Holding { epoch } } else { Tenure::Preparing { epoch } }
         } else {
-            self.hold.unleased = None;
+            self.hold_state.unleased_tenure = None;
             Tenure::None
         };
-        let news = self.shown.tenure.send_if_modified(|before| {
-            let changed = *before != tenure;
-            *before = tenure;
+        let was_modified = self.outputs.tenure.send_if_modified(|published| {
+            let changed = *published != tenure;
+            *published = tenure;
             changed
         });
-        if news {
-            self.publish();
+        if was_modified {
+            self.publish_status();
         }
     }
 }

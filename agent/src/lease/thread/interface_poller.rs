@@ -1,7 +1,7 @@
-//! Reads the groups' interfaces on a thread of its own.
+//! Polls the groups' interfaces on a separate thread.
 //!
-//! Those queries wait for the kernel's RTNL lock, which a driver that resets any interface may hold for longer than a lease. So the lease thread makes
-//! them only after this thread has seen a change.
+//! Interface queries wait for the kernel's RTNL lock, which a driver resetting any interface may hold for longer than a
+//! lease. So the lease thread queries only after this thread has found a change.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -13,65 +13,65 @@ use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use lvsmesh_kernel::interface::look_up;
 use lvsmesh_kernel::macvlan;
 
-use crate::lease::commands::{LeaseInputs, Order};
-use crate::lease::interface::{Interface, Unresolved, resolve};
+use crate::lease::commands::{LeaseCommand, LeaseInputs};
+use crate::lease::interface::{Interface, ResolveError, resolve_interface};
 use crate::lease::vip_group::LocalAddresses;
 
-/// What the kernel says about the interfaces of some groups.
-pub(super) struct Interfaces {
-    /// In the order of the groups.
-    pub(super) resolved: Vec<Result<Interface, Unresolved>>,
+/// A snapshot of the kernel's state of the groups' interfaces.
+pub(super) struct InterfaceSnapshot {
+    /// One result for each group, in the groups' order.
+    pub(super) resolved: Vec<Result<Interface, ResolveError>>,
     pub(super) addresses: LocalAddresses,
 }
 
-impl Interfaces {
-    /// Blocks.
+impl InterfaceSnapshot {
+    /// Queries the kernel. May block on the RTNL lock.
     pub(super) fn read(vips: &[Vip], policy: Policy) -> Self {
         let all = all_vips(vips);
-        let resolved = vips.iter().map(|vip| resolve(vip, &all, policy)).collect();
+        let resolved = vips.iter().map(|vip| resolve_interface(vip, &all, policy)).collect();
         Self { resolved, addresses: local_addresses(vips) }
     }
 }
 
-/// The thread, which ends when this is dropped.
+/// Handle to the polling thread, which exits when the handle is dropped.
 pub(super) struct InterfacePoller {
     requests: SyncSender<(Vec<Vip>, Policy)>,
-    results: Receiver<Interfaces>,
+    results: Receiver<InterfaceSnapshot>,
 }
 
 impl InterfacePoller {
     pub(super) fn start(inputs: LeaseInputs) -> io::Result<Self> {
-        let (requests, requested) = sync_channel::<(Vec<Vip>, Policy)>(1);
-        let (done, results) = channel();
+        let (requests, requests_rx) = sync_channel::<(Vec<Vip>, Policy)>(1);
+        let (results_tx, results) = channel();
         std::thread::Builder::new().name("interfaces".to_owned()).spawn(move || {
-            for (vips, policy) in requested {
-                if done.send(Interfaces::read(&vips, policy)).is_ok() {
-                    inputs.order(Order::InterfacesPolled);
+            for (vips, policy) in requests_rx {
+                if results_tx.send(InterfaceSnapshot::read(&vips, policy)).is_ok() {
+                    inputs.send_command(LeaseCommand::InterfacesPolled);
                 }
             }
         })?;
         Ok(Self { requests, results })
     }
 
-    /// Requests a reading, unless a request is waiting already. [`Order::InterfacesPolled`] follows.
-    pub(super) fn poll(&self, vips: Vec<Vip>, policy: Policy) {
+    /// Requests a snapshot, unless a request is already queued. [`LeaseCommand::InterfacesPolled`] signals the result.
+    pub(super) fn request_snapshot(&self, vips: Vec<Vip>, policy: Policy) {
         let _busy = self.requests.try_send((vips, policy));
     }
 
-    /// The newest reading that was not taken yet.
-    pub(super) fn take(&self) -> Option<Interfaces> {
+    /// Returns the newest unread snapshot, and discards older ones.
+    pub(super) fn take_latest(&self) -> Option<InterfaceSnapshot> {
         self.results.try_iter().last()
     }
 }
 
-/// The addresses on the groups' interfaces. An interface that cannot be looked up is reported by its groups.
+/// Returns the addresses on the groups' interfaces. Lookup errors are ignored, because the affected groups report them.
 pub(super) fn local_addresses(vips: &[Vip]) -> LocalAddresses {
     let names: BTreeSet<&String> = vips.iter().map(|vip| &vip.interface).collect();
     let listed = names.into_iter().flat_map(|name| {
         let addresses = look_up(name).into_iter().flat_map(|found| found.addresses);
         addresses.map(|address| (name.clone(), address.addr()))
     });
-    // A keepalived with `use_vmac` has the VIPs on a device of its own.
+    // A keepalived with `use_vmac` has the VIPs on its own macvlan device.
     let on_macvlans = vips.iter().flat_map(|vip| {
         let devices = vip.virtual_mac().into_iter().flat_map(macvlan::foreign);
         let addresses = devices.flat_map(|name| look_up(&name)).flat_map(|found| found.addresses);

@@ -1,62 +1,62 @@
-//! Opens the sockets of changed VIP groups on a thread of its own. The kernel makes whoever opens a packet socket wait, on a busy machine for longer than a
-//! lease lasts; so a holder goes on with the groups that it has until the new ones are ready.
+//! Opens the sockets of changed VIP groups on a separate thread. On a busy machine, opening a packet socket can block
+//! for longer than a lease. So a holder keeps its current groups until the new ones are ready.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use lvsmesh_core::model::Vip;
 
-use crate::lease::commands::{LeaseInputs, Order};
+use crate::lease::commands::{LeaseCommand, LeaseInputs};
 use crate::lease::vip_group::Group;
 
-/// Groups that are being opened.
-pub(super) struct Opening {
+/// Opens VIP groups in the background, and queues the results.
+pub(super) struct SocketOpener {
     inputs: LeaseInputs,
-    /// Counts the lists of groups that came from the applied state: only the last one is wanted.
-    list: u64,
-    done: Sender<Opened>,
-    opened: Receiver<Opened>,
+    /// Incremented for each new list of groups from the applied state. Results for older lists are obsolete.
+    generation: u64,
+    results_tx: Sender<OpenedGroups>,
+    results_rx: Receiver<OpenedGroups>,
 }
 
-/// Groups whose sockets are open.
-pub(super) struct Opened {
-    list: u64,
-    /// The whole list that they are of.
+pub(super) struct OpenedGroups {
+    generation: u64,
+    /// The complete desired list of VIP groups.
     pub(super) vips: Vec<Vip>,
-    /// Those of it that are new or changed.
+    /// The new or changed groups of that list, with open sockets.
     pub(super) groups: Vec<Group>,
 }
 
-impl Opening {
+impl SocketOpener {
     pub(super) fn new(inputs: LeaseInputs) -> Self {
-        let (done, opened) = channel();
-        Self { inputs, list: 0, done, opened }
+        let (results_tx, results_rx) = channel();
+        Self { inputs, generation: 0, results_tx, results_rx }
     }
 
-    /// There is a newer list than any that is being opened.
-    pub(super) fn outdate(&mut self) {
-        self.list += 1;
+    /// Marks all results that are still pending as obsolete.
+    pub(super) fn invalidate_pending(&mut self) {
+        self.generation += 1;
     }
 
-    /// Opens the groups of the present list; [`Order::Opened`] says when that is done.
-    pub(super) fn begin(
+    /// Runs `open` on a new thread. [`LeaseCommand::Opened`] signals completion.
+    pub(super) fn spawn_open(
         &self,
         vips: Vec<Vip>,
         open: impl FnOnce() -> Vec<Group> + Send + 'static,
     ) -> io::Result<()> {
-        let (list, done, inputs) = (self.list, self.done.clone(), self.inputs.clone());
+        let (generation, results_tx, inputs) =
+            (self.generation, self.results_tx.clone(), self.inputs.clone());
         let work = move || {
-            if done.send(Opened { list, vips, groups: open() }).is_ok() {
-                inputs.order(Order::Opened);
+            if results_tx.send(OpenedGroups { generation, vips, groups: open() }).is_ok() {
+                inputs.send_command(LeaseCommand::Opened);
             }
         };
         std::thread::Builder::new().name("opener".to_owned()).spawn(work).map(drop)
     }
 
-    /// The next groups that are open, and whether they are still wanted.
-    pub(super) fn next(&self) -> Option<(Opened, bool)> {
-        let opened = self.opened.try_recv().ok()?;
-        let wanted = opened.list == self.list;
-        Some((opened, wanted))
+    /// Returns the next result, and whether it belongs to the current list of groups.
+    pub(super) fn next_result(&self) -> Option<(OpenedGroups, bool)> {
+        let opened = self.results_rx.try_recv().ok()?;
+        let is_current = opened.generation == self.generation;
+        Some((opened, is_current))
     }
 }

@@ -1,4 +1,4 @@
-//! What the lease thread keeps.
+//! The state of the lease thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -13,305 +13,318 @@ use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 use tokio::sync::watch;
 
 use super::interface_poller::InterfacePoller;
-use super::socket_opener::Opening;
+use super::socket_opener::SocketOpener;
 use crate::crash_guard::{Credentials, Guard, SharedMemory};
-use crate::lease::address_renewal::Addresses;
+use crate::lease::address_renewal::AddressManager;
 use crate::lease::clock::Clock;
 use crate::lease::commands::LeaseReceiver;
 use crate::lease::config::{LeaseStartError, LeaseThreadConfig};
 use crate::lease::counters::Counters;
-use crate::lease::egress_filter::Gates;
-use crate::lease::failover_timing::{Stopwatch, Takeover};
-use crate::lease::persisted_lease_promise::{Bound, FILE, PromiseRecord};
+use crate::lease::egress_filter::FilterManager;
+use crate::lease::failover_timing::{Takeover, TakeoverRecorder};
+use crate::lease::persisted_lease_promise::{PromiseRecord, PromiseState, RECORD_FILE};
 use crate::lease::status::{LeaseStatus, Tenure};
-use crate::lease::vip_group::{Group, NodeTerms, Resources};
+use crate::lease::vip_group::{Group, GroupContext, NodeFallbackConfig};
 use crate::raft::Directive;
 use crate::transport::lease_hmac::{Authenticator, LeaseKey};
 
-/// At least this often the thread looks at suspends, interfaces and foreign masters that have fallen silent.
-pub(super) const LOOK: Duration = Duration::from_secs(1);
+/// Maximum time between checks for suspends, interface changes and foreign masters that have stopped advertising.
+pub(super) const PERIODIC_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often the gate is attached again: an operator may have removed it, and no netlink event says so.
-pub(super) const RENEW: Duration = Duration::from_secs(30);
+/// How often the egress filter is reattached, because an operator may remove it without causing a netlink event.
+pub(super) const FILTER_REATTACH_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Where directives to Raft go.
 pub(crate) type DirectiveSink = Box<dyn Fn(Directive) + Send>;
 
-/// Everything that the thread keeps.
-pub(super) struct Thread {
+pub(super) struct LeaseThread {
     pub(super) clock: Clock,
     pub(super) lease: Lease,
     pub(super) timing: Timing,
     pub(super) effects: Effects,
-    /// Until when this node is bound by promises.
-    pub(super) record: PromiseRecord,
+    pub(super) promise_record: PromiseRecord,
     pub(super) receiver: LeaseReceiver,
-    pub(super) wire: Wire,
+    pub(super) transport: LeaseTransport,
     pub(super) groups: Vec<Group>,
-    pub(super) opening: Opening,
-    pub(super) poller: InterfacePoller,
-    pub(super) kernel: Kernel,
-    pub(super) fleet: Fleet,
-    pub(super) hold: Hold,
-    pub(super) shown: Outputs,
-    pub(super) pace: LoopTimers,
+    pub(super) socket_opener: SocketOpener,
+    pub(super) interface_poller: InterfacePoller,
+    pub(super) kernel: KernelHandles,
+    pub(super) fleet: FleetView,
+    pub(super) hold_state: HoldState,
+    pub(super) outputs: Outputs,
+    pub(super) timers: LoopTimers,
 }
 
-/// Lease datagrams.
-pub(super) struct Wire {
-    pub(super) seal: Authenticator,
-    /// This node, and what else the guard has to know to speak for it.
-    own: NodeId,
-    fleet: String,
+/// The socket, keys and peer addresses for lease datagrams.
+pub(super) struct LeaseTransport {
+    pub(super) authenticator: Authenticator,
+    /// This node's ID. With `fleet_name` and `realtime`, it is kept for the guard's credentials.
+    node_id: NodeId,
+    fleet_name: String,
     realtime: bool,
     pub(super) socket: UdpSocket,
-    /// Where the lease sockets of the members listen.
+    /// The address of each member's lease socket.
     pub(super) peers: BTreeMap<NodeId, SocketAddr>,
 }
 
-/// What the groups share to change the kernel, and who cleans up after this process.
-pub(super) struct Kernel {
-    pub(super) routes: Addresses,
-    pub(super) gates: Gates,
+/// Handles for changing kernel state, shared by all groups, and the guard that cleans up after a crash.
+pub(super) struct KernelHandles {
+    pub(super) address_manager: AddressManager,
+    pub(super) egress_filter: FilterManager,
     pub(super) guard: Option<Guard>,
-    /// When the last announcement went out on an interface.
-    pub(super) announced: BTreeMap<u32, Mono>,
+    /// When the last announcement was sent, by interface index.
+    pub(super) last_announced_at: BTreeMap<u32, Mono>,
 }
 
-/// What the rest of the agent has said about the fleet and this node's place in it.
-pub(super) struct Fleet {
+/// The lease thread's view of the fleet, as reported by the rest of the agent.
+pub(super) struct FleetView {
     pub(super) voters: BTreeSet<NodeId>,
-    /// All addresses of the members.
-    pub(super) members: BTreeSet<IpAddr>,
-    /// The addresses of each other director.
-    pub(super) directors: Vec<BTreeSet<IpAddr>>,
-    /// What this node may do without a quorum.
-    pub(super) terms: NodeTerms,
-    /// As the rest of the agent says it.
-    pub(super) standing: Standing,
-    /// As the lease machine was told: a node that holds without a lease is to get the next one.
-    pub(super) told: Standing,
+    /// All IP addresses of all members.
+    pub(super) member_addresses: BTreeSet<IpAddr>,
+    /// The IP addresses of each other director.
+    pub(super) director_addresses: Vec<BTreeSet<IpAddr>>,
+    pub(super) fallback_config: NodeFallbackConfig,
+    /// This node's eligibility and rank as reported by the rest of the agent.
+    pub(super) reported_standing: Standing,
+    /// The standing last passed to the lease state machine, adjusted so that a holder without a lease is elected.
+    pub(super) effective_standing: Standing,
 }
 
-/// What this node holds.
-pub(super) struct Hold {
-    /// VIPs are claimed, and not released.
-    pub(super) holding: bool,
-    /// They are claimed under a lease.
-    pub(super) leased: bool,
-    /// When the lease ended, while another is asked for.
-    pub(super) lapsed: Option<Mono>,
-    /// The tenure that is held and not published yet.
-    pub(super) unsaid: Option<u64>,
-    /// While a group is held without a lease, or probes in order to be.
-    pub(super) unleased: Option<UnleasedTenure>,
-    /// An earlier run may have left VIPs.
-    pub(super) leftovers: bool,
-    /// How long before the lease's end the release begins, as the lease machine was told.
+/// Whether and how this node holds the VIPs.
+pub(super) struct HoldState {
+    /// Whether any VIPs are claimed, with or without a lease.
+    pub(super) is_holding: bool,
+    /// Whether the VIPs are claimed under a lease.
+    pub(super) is_leased: bool,
+    /// When the lease expired, while the holder tries to renew it.
+    pub(super) lapsed_since: Option<Mono>,
+    /// Epoch of a claim that has not been published as [`Tenure::Holding`] yet.
+    pub(super) unpublished_epoch: Option<u64>,
+    /// Set while any group is held without a lease, or probes before such a claim.
+    pub(super) unleased_tenure: Option<UnleasedTenure>,
+    /// Whether an earlier run may have left VIPs on their interfaces.
+    pub(super) may_have_leftover_vips: bool,
+    /// The release margin last passed to the lease state machine.
     pub(super) release_margin: Duration,
 }
 
-/// The tenure that all groups without a lease share.
+/// The tenure shared by all groups that are held or probing without a lease.
 #[derive(Clone, Copy)]
 pub(super) struct UnleasedTenure {
-    /// No lease of this node has this number.
+    /// Identifies the tenure to the reconciler. No lease of this node has this epoch.
     pub(super) epoch: u64,
-    /// The reconciler reports this only while the tenure is prepared, but a group may begin to probe at any time.
+    /// Whether the IPVS table is programmed. Cached because the reconciler reports it only during preparation, but a
+    /// group may start probing at any time.
     pub(super) table_ready: bool,
 }
 
-/// The status and counters that this thread publishes.
+/// The channels, counters and shared memory through which the lease thread reports.
 pub(super) struct Outputs {
-    /// Directives to Raft.
-    pub(super) tell: DirectiveSink,
+    pub(super) directive_sink: DirectiveSink,
     pub(super) tenure: watch::Sender<Tenure>,
-    pub(super) outlook: watch::Sender<LeaseStatus>,
+    pub(super) status: watch::Sender<LeaseStatus>,
     pub(super) counters: Arc<Counters>,
-    pub(super) stopwatch: Stopwatch,
+    pub(super) takeover_recorder: TakeoverRecorder,
     pub(super) takeover: watch::Sender<Option<Takeover>>,
-    /// Where the guard sees that this thread is alive, and what there is to relinquish if it is not.
-    pub(super) page: Option<SharedMemory>,
+    /// Memory shared with the guard: the thread's iteration count, and the tenure to relinquish after a crash.
+    pub(super) guard_memory: Option<SharedMemory>,
 }
 
-/// Deadlines of the thread's loop.
+/// Deadlines and shutdown state of the event loop.
 pub(super) struct LoopTimers {
-    /// When to look at suspends, interfaces and foreign masters again.
-    pub(super) look_at: Mono,
-    /// When to check again whether the gate is still where it was put.
-    pub(super) renew_at: Mono,
-    /// Since when the thread is to end.
-    pub(super) stopping: Option<Mono>,
-    /// The last round came too early for anything to do.
-    pub(super) restless: bool,
-    pub(super) done: bool,
+    /// When to check for suspends, interface changes and foreign masters next.
+    pub(super) next_check_at: Mono,
+    pub(super) next_reattach_at: Mono,
+    pub(super) stopping_since: Option<Mono>,
+    /// Whether the last wait had an overdue deadline and no ready socket, which suggests a busy loop.
+    pub(super) may_be_spinning: bool,
+    pub(super) should_exit: bool,
 }
 
-impl Thread {
+impl LeaseThread {
     pub(super) fn new(
         config: LeaseThreadConfig,
         receiver: LeaseReceiver,
-        tell: DirectiveSink,
+        directive_sink: DirectiveSink,
         tenure: watch::Sender<Tenure>,
-        outlook: watch::Sender<LeaseStatus>,
+        status: watch::Sender<LeaseStatus>,
     ) -> Result<Self, LeaseStartError> {
-        let system = |what| move |source: io::Error| LeaseStartError::System { what, source };
-        let bind = |source| LeaseStartError::Bind { address: config.listen, source };
-        let socket = UdpSocket::bind(config.listen).map_err(bind)?;
-        socket.set_nonblocking(true).map_err(bind)?;
-        let (record, left) = PromiseRecord::open(&config.run_dir).map_err(|source| {
-            LeaseStartError::Promise { path: config.run_dir.join(FILE), source }
-        })?;
-        let clock = Clock::new().map_err(system("clock"))?;
-        let routes = Addresses::open().map_err(system("netlink socket"))?;
-        let silent_until = match left {
-            Some(bound) => bound.until,
+        let system_error = |what| move |source: io::Error| LeaseStartError::System { what, source };
+        let bind_error = |source| LeaseStartError::Bind { address: config.listen, source };
+        let socket = UdpSocket::bind(config.listen).map_err(bind_error)?;
+        socket.set_nonblocking(true).map_err(bind_error)?;
+        let (promise_record, previous_run) =
+            PromiseRecord::open(&config.run_dir).map_err(|source| LeaseStartError::Promise {
+                path: config.run_dir.join(RECORD_FILE),
+                source,
+            })?;
+        let clock = Clock::new().map_err(system_error("clock"))?;
+        let address_manager = AddressManager::open().map_err(system_error("netlink socket"))?;
+        let restart_wait_until = match previous_run {
+            Some(state) => state.until,
             None if config.voted_before => clock.now().after(config.timing.promise_max),
             None => Mono(0),
         };
-        if silent_until > clock.now() {
-            let silence = silent_until.remaining(clock.now());
+        if restart_wait_until > clock.now() {
+            let silence = restart_wait_until.remaining(clock.now());
             tracing::info!(
                 ?silence,
                 "a VIP lease granted before the restart may still be valid; not voting in Raft elections until it expires"
             );
         }
-        // Only for people who read packets.
+        // The incarnation is informational, for reading packet captures.
         let incarnation = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, nanos);
         let lease_config = LeaseConfig::new(config.own, config.timing, config.term);
         let thread = Self {
-            lease: Lease::new(lease_config, silent_until),
+            lease: Lease::new(lease_config, restart_wait_until),
             timing: config.timing,
             effects: Effects::new(),
-            record,
+            promise_record,
             receiver,
-            wire: Wire {
-                seal: Authenticator::new(&config.fleet, config.own, incarnation, &config.keys),
-                own: config.own,
-                fleet: config.fleet,
+            transport: LeaseTransport {
+                authenticator: Authenticator::new(
+                    &config.fleet,
+                    config.own,
+                    incarnation,
+                    &config.keys,
+                ),
+                node_id: config.own,
+                fleet_name: config.fleet,
                 realtime: config.realtime,
                 socket,
                 peers: BTreeMap::new(),
             },
             groups: vec![],
-            opening: Opening::new(config.inputs.clone()),
-            poller: InterfacePoller::start(config.inputs.clone()).map_err(system("thread"))?,
-            fleet: Fleet {
+            socket_opener: SocketOpener::new(config.inputs.clone()),
+            interface_poller: InterfacePoller::start(config.inputs.clone())
+                .map_err(system_error("thread"))?,
+            fleet: FleetView {
                 voters: BTreeSet::new(),
-                members: BTreeSet::new(),
-                directors: vec![],
-                terms: NodeTerms::unknown(config.timing.longest().promise),
-                standing: Standing::default(),
-                told: Standing::default(),
+                member_addresses: BTreeSet::new(),
+                director_addresses: vec![],
+                fallback_config: NodeFallbackConfig::initial(config.timing.longest().promise),
+                reported_standing: Standing::default(),
+                effective_standing: Standing::default(),
             },
-            hold: Hold {
-                holding: false,
-                leased: false,
-                lapsed: None,
-                unsaid: None,
-                unleased: None,
-                leftovers: left.is_some_and(|bound| bound.holding),
+            hold_state: HoldState {
+                is_holding: false,
+                is_leased: false,
+                lapsed_since: None,
+                unpublished_epoch: None,
+                unleased_tenure: None,
+                may_have_leftover_vips: previous_run.is_some_and(|state| state.holding),
                 release_margin: config.timing.release_margin,
             },
-            shown: Outputs {
-                tell,
+            outputs: Outputs {
+                directive_sink,
                 tenure,
-                outlook,
+                status,
                 counters: Arc::new(Counters::default()),
-                stopwatch: Stopwatch::default(),
+                takeover_recorder: TakeoverRecorder::default(),
                 takeover: watch::Sender::new(None),
-                page: config.guard.as_ref().map(Guard::page),
+                guard_memory: config.guard.as_ref().map(Guard::page),
             },
-            kernel: Kernel {
-                routes,
-                gates: Gates::load(config.gate, &config.inputs),
+            kernel: KernelHandles {
+                address_manager,
+                egress_filter: FilterManager::load(config.gate, &config.inputs),
                 guard: config.guard,
-                announced: BTreeMap::new(),
+                last_announced_at: BTreeMap::new(),
             },
-            pace: LoopTimers {
-                look_at: clock.now(),
-                renew_at: clock.now().after(RENEW),
-                stopping: None,
-                restless: false,
-                done: false,
+            timers: LoopTimers {
+                next_check_at: clock.now(),
+                next_reattach_at: clock.now().after(FILTER_REATTACH_INTERVAL),
+                stopping_since: None,
+                may_be_spinning: false,
+                should_exit: false,
             },
             clock,
         };
-        thread.empower_guard(&config.keys);
+        thread.send_credentials_to_guard(&config.keys);
         Ok(thread)
     }
 
-    /// Seals with the first of these keys, and hears what was sealed with any of them, and nothing else.
-    pub(super) fn take_keys(&mut self, keys: &[LeaseKey]) {
-        self.wire.seal.go_by(keys);
-        self.empower_guard(keys);
+    /// Replaces the HMAC keys. The first one signs, and only datagrams signed with one of them are accepted.
+    pub(super) fn set_keys(&mut self, keys: &[LeaseKey]) {
+        self.transport.authenticator.go_by(keys);
+        self.send_credentials_to_guard(keys);
     }
 
-    /// The guard frees the voters in this node's name, as this node would seal it.
-    fn empower_guard(&self, keys: &[LeaseKey]) {
+    /// Gives the guard the identity and signing key that it needs to send RELINQUISH for this node.
+    fn send_credentials_to_guard(&self, keys: &[LeaseKey]) {
         let (Some(guard), Some(key)) = (&self.kernel.guard, keys.first()) else { return };
-        let Wire { own, fleet, realtime, .. } = &self.wire;
-        let (own, realtime) = (*own, *realtime);
-        guard.empower(Credentials { own, fleet: fleet.clone(), key: key.clone(), realtime });
+        let LeaseTransport { node_id, fleet_name, realtime, .. } = &self.transport;
+        let (own, realtime) = (*node_id, *realtime);
+        guard.set_credentials(Credentials {
+            own,
+            fleet: fleet_name.clone(),
+            key: key.clone(),
+            realtime,
+        });
     }
 
-    /// Does something with each group.
-    pub(super) fn with_groups(&mut self, mut act: impl FnMut(&mut Group, &mut Resources<'_>)) {
-        let mut tools = Resources {
+    pub(super) fn for_each_group(
+        &mut self,
+        mut action: impl FnMut(&mut Group, &mut GroupContext<'_>),
+    ) {
+        let mut context = GroupContext {
             lease: &self.lease,
             clock: &self.clock,
-            routes: &mut self.kernel.routes,
-            gates: &mut self.kernel.gates,
-            counters: &self.shown.counters,
+            address_manager: &mut self.kernel.address_manager,
+            egress_filter: &mut self.kernel.egress_filter,
+            counters: &self.outputs.counters,
             guard: self.kernel.guard.as_ref(),
-            outlook: &self.shown.outlook,
-            announced: &mut self.kernel.announced,
+            status: &self.outputs.status,
+            last_announced_at: &mut self.kernel.last_announced_at,
         };
         for group in &mut self.groups {
-            act(group, &mut tools);
+            action(group, &mut context);
         }
     }
 
     pub(super) fn with_group(
         &mut self,
         index: usize,
-        mut act: impl FnMut(&mut Group, &mut Resources<'_>),
+        mut action: impl FnMut(&mut Group, &mut GroupContext<'_>),
     ) {
-        let mut at = 0;
-        self.with_groups(|group, tools| {
-            if at == index {
-                act(group, tools);
+        let mut current_index = 0;
+        self.for_each_group(|group, context| {
+            if current_index == index {
+                action(group, context);
             }
-            at += 1;
+            current_index += 1;
         });
     }
 
-    pub(super) fn publish(&mut self) {
+    pub(super) fn publish_status(&mut self) {
         let now = self.clock.now();
-        let mut seen = LeaseStatus::default();
+        let mut new_status = LeaseStatus::default();
         for group in &self.groups {
-            group.describe(now, &self.kernel.gates, &mut seen);
+            group.add_to_status(now, &self.kernel.egress_filter, &mut new_status);
         }
-        self.shown.outlook.send_if_modified(|outlook| {
-            let changed = *outlook != seen;
-            *outlook = seen;
+        self.outputs.status.send_if_modified(|status| {
+            let changed = *status != new_status;
+            *status = new_status;
             changed
         });
     }
 
     pub(super) fn set_holding(&mut self, holding: bool) {
-        self.hold.holding = holding;
-        if let Some(page) = self.shown.page {
+        self.hold_state.is_holding = holding;
+        if let Some(page) = self.outputs.guard_memory {
             page.set_holding(holding);
         }
         if let (true, Some(guard)) = (holding, &self.kernel.guard) {
-            guard.watch();
+            guard.start_hang_detection();
         }
     }
 
-    /// Writes down until when this node is bound by its promises, before it makes them.
-    pub(super) fn keep_bound(&mut self, at_least: Mono, holding: bool) -> bool {
-        let bound = self.lease.bound_until().max(at_least);
-        match self.record.keep(Bound { until: bound, holding: holding || self.hold.leftovers }) {
+    /// Records until when this node is bound by promises, and no earlier than `at_least`. Call it before sending a
+    /// promise (ADR 0002 rule 7). Returns whether the write succeeded.
+    pub(super) fn persist_promise_record(&mut self, at_least: Mono, holding: bool) -> bool {
+        let bound_until = self.lease.bound_until().max(at_least);
+        match self.promise_record.store(PromiseState {
+            until: bound_until,
+            holding: holding || self.hold_state.may_have_leftover_vips,
+        }) {
             Ok(()) => true,
             Err(error) => {
                 tracing::error!(%error, "cannot write the file that records granted VIP leases; this node cannot grant leases or vote in Raft elections");
@@ -320,17 +333,18 @@ impl Thread {
         }
     }
 
-    /// Whether a promise to that node runs.
-    pub(super) fn promised_to(&self, node: NodeId) -> bool {
+    /// Whether this node has an unexpired promise to `node`.
+    pub(super) fn has_promise_to(&self, node: NodeId) -> bool {
         let now = self.clock.now();
         self.lease.promise().is_some_and(|promise| promise.to == node && promise.until > now)
     }
 
-    /// Whether no other director can hold without a lease: each has promised. See also [`Group::acquired`].
-    pub(super) fn is_alone(&self) -> bool {
+    /// Whether no other director can hold without a lease: the policy is strict, or all have promised. See also
+    /// [`Group::on_lease_acquired`].
+    pub(super) fn is_only_possible_holder(&self) -> bool {
         let now = self.clock.now();
-        let directors: &BTreeSet<NodeId> = &self.fleet.terms.directors;
-        self.fleet.terms.policy == Policy::Strict
+        let directors: &BTreeSet<NodeId> = &self.fleet.fallback_config.directors;
+        self.fleet.fallback_config.policy == Policy::Strict
             || directors.iter().all(|director| self.lease.has_promised(*director, now))
     }
 }

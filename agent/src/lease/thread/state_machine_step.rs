@@ -1,4 +1,4 @@
-//! One step of the lease machine, and what it asks for.
+//! Steps the lease state machine and performs its effects.
 
 use std::time::Duration;
 
@@ -7,207 +7,239 @@ use lvsmesh_core::lease::{Effect, Input, Loss, Message, Span, Standing};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::time::Mono;
 
-use super::state::Thread;
+use super::state::LeaseThread;
 use crate::lease::status::Tenure;
 use crate::lease::vip_group::Group;
 use crate::raft::Directive;
 
-/// Added to the rank of a node that hears another member hold without a lease, or has not listened for long enough. It then campaigns ten promises later
-/// (`Timing::stagger_step`), so that the holder is elected. Otherwise two nodes that come back together would elect one of themselves, and move the VIPs
-/// for nothing. They do not wait for ever, because the holder's log may be behind.
-const STANDS_BACK: u8 = 200;
+/// Added to the rank of a node that sees another member hold without a lease, or has not yet listened long enough to
+/// know. The node then campaigns ten promises later (`Timing::stagger_step`), so that the current holder is elected.
+/// Otherwise two nodes that return together would elect one of themselves and move the VIPs needlessly. The delay is
+/// finite because the holder's log may be behind.
+const UNLEASED_HOLDER_RANK_PENALTY: u8 = 200;
 
-impl Thread {
-    /// One step of the machine, and what it asks for.
-    pub(super) fn step(&mut self, input: Input) {
+impl LeaseThread {
+    /// Steps the lease state machine, updates the guard and the promise record, and then performs the effects.
+    pub(super) fn step_lease(&mut self, input: Input) {
         let now = self.clock.now();
-        let (until, bound_before) = (self.lease.lease_until(), self.lease.bound_until());
-        // If the lease has ended, its status at that moment.
-        let before = self.lease.status(until.map_or(now, |until| until.min(now)));
+        let (previous_until, previous_bound) = (self.lease.lease_until(), self.lease.bound_until());
+        // If the lease has already expired, use the status at its expiry.
+        let previous_status =
+            self.lease.status(previous_until.map_or(now, |previous_until| previous_until.min(now)));
         let mut effects = std::mem::take(&mut self.effects);
         self.lease.step(now, input, &mut effects);
-        self.shown.counters.lease_until.set(self.lease.lease_until());
+        self.outputs.counters.lease_until.set(self.lease.lease_until());
         let status = self.lease.status(now);
-        if let Some(page) = self.shown.page {
-            // Before this step's HOLD is sent. VIPs that are still held after the end of a tenure are about to be released, or stay without a lease; for these the
-            // guard goes on with the last lease's length.
-            if status.phase.is_some() || !self.hold.holding {
+        if let Some(page) = self.outputs.guard_memory {
+            // Update the guard before this step's HOLD is sent. VIPs that are still claimed after a tenure are about to
+            // be released, or are kept without a lease. For those, the guard keeps the last lease duration.
+            if status.phase.is_some() || !self.hold_state.is_holding {
                 page.set_lease(status.in_force.lease);
             }
             page.set_tenure(status.phase.map(|_| (status.epoch, status.last_seq)));
         }
-        self.say_span(before.span, status.span);
-        // After giving up a lease, this node is bound until its addresses are gone, which happens below.
-        let bound = self.keep_bound(bound_before, self.hold.holding);
-        self.give_way(&effects);
+        self.report_durations(previous_status.span, status.span);
+        // After giving up a lease, this node stays bound until its addresses are removed, which happens below.
+        let is_persisted = self.persist_promise_record(previous_bound, self.hold_state.is_holding);
+        self.yield_before_promising(&effects);
         for effect in &effects {
-            self.perform(*effect, (until, before.in_force), bound);
+            self.perform_effect(*effect, (previous_until, previous_status.in_force), is_persisted);
         }
         self.effects = effects;
     }
 
-    /// Logs and counts the length of the promises that are asked for.
-    fn say_span(&self, before: Span, now: Span) {
-        self.shown.counters.promise.set(now.promise);
-        if now != before {
-            tracing::info!(promise = ?now.promise, lease = ?now.lease, beat = ?now.beat, before = ?before.promise, "changing the lease duration");
+    /// Updates the promise duration gauge, and logs a change of the requested durations.
+    fn report_durations(&self, previous: Span, current: Span) {
+        self.outputs.counters.promise.set(current.promise);
+        if current != previous {
+            tracing::info!(promise = ?current.promise, lease = ?current.lease, beat = ?current.beat, before = ?previous.promise, "changing the lease duration");
         }
     }
 
-    /// The end of the lease before this step, and the span that was in force. `bound`: promises are on record.
-    fn perform(&mut self, effect: Effect, (until, span): (Option<Mono>, Span), bound: bool) {
+    /// Performs one effect. `previous_until` and `span` describe the lease before this step. Unless the promise record
+    /// `is_persisted`, ACKs and votes are suppressed (ADR 0002 rule 7).
+    fn perform_effect(
+        &mut self,
+        effect: Effect,
+        (previous_until, span): (Option<Mono>, Span),
+        is_persisted: bool,
+    ) {
         match effect {
-            Effect::Send { message: Message::Ack { .. }, .. } if !bound => {}
-            Effect::Send { to, message } => self.send(to, &message),
-            Effect::Pass(ticket) if !bound => (self.shown.tell)(Directive::Drop(ticket)),
-            Effect::Pass(ticket) => (self.shown.tell)(Directive::Pass(ticket)),
-            Effect::Drop(ticket) => (self.shown.tell)(Directive::Drop(ticket)),
-            Effect::Campaign => (self.shown.tell)(Directive::Campaign),
-            Effect::StepDown { term } => (self.shown.tell)(Directive::StepDown { term }),
-            Effect::HandOver { term, to } => (self.shown.tell)(Directive::HandOver { term, to }),
-            Effect::Prepare { epoch } => {
-                self.shown.stopwatch.won(self.clock.now());
-                tracing::info!(epoch, "lease acquired; programming the IPVS table");
-                self.shown.tenure.send_replace(Tenure::Preparing { epoch });
+            Effect::Send { message: Message::Ack { .. }, .. } if !is_persisted => {}
+            Effect::Send { to, message } => self.send_message(to, &message),
+            Effect::Pass(ticket) if !is_persisted => {
+                (self.outputs.directive_sink)(Directive::Drop(ticket))
             }
-            Effect::Claim { epoch, .. } => self.claim(epoch, bound),
+            Effect::Pass(ticket) => (self.outputs.directive_sink)(Directive::Pass(ticket)),
+            Effect::Drop(ticket) => (self.outputs.directive_sink)(Directive::Drop(ticket)),
+            Effect::Campaign => (self.outputs.directive_sink)(Directive::Campaign),
+            Effect::StepDown { term } => {
+                (self.outputs.directive_sink)(Directive::StepDown { term })
+            }
+            Effect::HandOver { term, to } => {
+                (self.outputs.directive_sink)(Directive::HandOver { term, to })
+            }
+            Effect::Prepare { epoch } => {
+                self.outputs.takeover_recorder.record_lease_won(self.clock.now());
+                tracing::info!(epoch, "lease acquired; programming the IPVS table");
+                self.outputs.tenure.send_replace(Tenure::Preparing { epoch });
+            }
+            Effect::Claim { epoch, .. } => self.claim_vips(epoch, is_persisted),
             // Nothing to do: each emission checks the lease itself.
             Effect::Extend { .. } => {}
             Effect::Lapse => {
-                self.hold.lapsed = until;
-                self.with_groups(Group::lapsed);
+                self.hold_state.lapsed_since = previous_until;
+                self.for_each_group(Group::on_lease_lapsed);
             }
-            Effect::Resume { .. } => self.resume(),
+            Effect::Resume { .. } => self.resume_after_lapse(),
             Effect::Release { epoch, why } => {
-                let silent = self.silence().unwrap_or_default();
-                tracing::info!(epoch, held = self.hold.holding, ?silent, "lease lost: {why}");
+                let silent = self.take_lapse_duration().unwrap_or_default();
+                tracing::info!(
+                    epoch,
+                    held = self.hold_state.is_holding,
+                    ?silent,
+                    "lease lost: {why}"
+                );
                 let now = self.clock.now();
-                let clean = why == Loss::Abdicated && until.is_some_and(|until| now < until);
-                // Until then none of the promises can have ended, so nobody else can have been elected.
-                let mut spare = span.longest_lease().saturating_sub(span.lease);
+                let is_planned = why == Loss::Abdicated
+                    && previous_until.is_some_and(|previous_until| now < previous_until);
+                // For this long after expiry, no promise can have expired, so no other node can have been elected.
+                let mut safe_overrun = span.longest_lease().saturating_sub(span.lease);
                 if self.fleet.voters.len() == 2 {
                     // The other voter cannot be elected alone, and probes before it takes over.
-                    spare += span.promise / 2;
+                    safe_overrun += span.promise / 2;
                 }
-                let in_time = until.is_some_and(|until| now < until.after(spare));
-                self.let_go(clean, why == Loss::Expired && in_time);
+                let no_other_holder_possible = previous_until
+                    .is_some_and(|previous_until| now < previous_until.after(safe_overrun));
+                self.release_vips(is_planned, why == Loss::Expired && no_other_holder_possible);
             }
         }
     }
 
-    fn send(&mut self, to: NodeId, message: &Message) {
-        let Some(address) = self.wire.peers.get(&to) else { return };
+    fn send_message(&mut self, to: NodeId, message: &Message) {
+        let Some(address) = self.transport.peers.get(&to) else { return };
         let mut buffer = [0; MAX_LEN];
-        let Some(length) = self.wire.seal.write(message, &mut buffer) else { return };
-        // As if it were lost, which the protocol is made for.
-        match self.wire.socket.send_to(&buffer[..length], address) {
-            Ok(_) => self.shown.counters.datagrams_sent.add(),
+        let Some(length) = self.transport.authenticator.write(message, &mut buffer) else { return };
+        // A failed send is like a lost datagram, which the protocol tolerates.
+        match self.transport.socket.send_to(&buffer[..length], address) {
+            Ok(_) => self.outputs.counters.datagrams_sent.add(),
             Err(error) => tracing::trace!(%to, %error, "cannot send a lease heartbeat"),
         }
     }
 
-    fn claim(&mut self, epoch: u64, bound: bool) {
-        // For the next run, which then knows that this one may have left VIPs. If that fails, VIPs are claimed nevertheless, because they expire by themselves.
-        if bound {
-            self.keep_bound(Mono(0), true);
+    fn claim_vips(&mut self, epoch: u64, is_persisted: bool) {
+        // Record for the next run that VIPs may be left. On failure claim anyway, because the addresses expire.
+        if is_persisted {
+            self.persist_promise_record(Mono(0), true);
         }
         self.set_holding(true);
-        self.hold.leased = true;
-        self.shown.counters.claims.add();
-        self.shown.stopwatch.claimed(self.clock.now());
-        let alone = self.is_alone();
-        self.with_groups(|group, tools| group.acquired(alone, tools));
-        self.hold.unsaid = Some(epoch);
-        self.publish();
-        self.say_holding();
+        self.hold_state.is_leased = true;
+        self.outputs.counters.claims.add();
+        self.outputs.takeover_recorder.record_claim(self.clock.now());
+        let is_only_possible_holder = self.is_only_possible_holder();
+        self.for_each_group(|group, context| {
+            group.on_lease_acquired(is_only_possible_holder, context)
+        });
+        self.hold_state.unpublished_epoch = Some(epoch);
+        self.publish_status();
+        self.publish_holding();
         tracing::info!(epoch, groups = self.groups.len(), "holding");
     }
 
-    /// The lease had run out and is renewed.
-    fn resume(&mut self) {
-        let silent = self.silence().unwrap_or_default();
+    /// Claims the groups again after an expired lease was renewed.
+    fn resume_after_lapse(&mut self) {
+        let silent = self.take_lapse_duration().unwrap_or_default();
         tracing::info!(?silent, "the lease expired and was renewed; keeping the VIPs");
-        self.shown.counters.lapses.add();
-        // A backup may have taken over meanwhile. Its adverts must count as earlier than this claim.
-        self.listen();
-        let alone = self.is_alone();
-        self.with_groups(|group, tools| group.acquired(alone, tools));
-        self.publish();
+        self.outputs.counters.lapses.add();
+        // A foreign backup may have taken over. Read its adverts first, so that they count as before this claim.
+        self.receive_group_packets();
+        let is_only_possible_holder = self.is_only_possible_holder();
+        self.for_each_group(|group, context| {
+            group.on_lease_acquired(is_only_possible_holder, context)
+        });
+        self.publish_status();
     }
 
-    /// For how long this node was silent because its lease had run out.
-    fn silence(&mut self) -> Option<Duration> {
+    /// Ends a lapse, and returns how long ago the lease expired.
+    fn take_lapse_duration(&mut self) -> Option<Duration> {
         let now = self.clock.now();
-        self.hold.lapsed.take().map(|since| now.since(since))
+        self.hold_state.lapsed_since.take().map(|since| now.since(since))
     }
 
-    /// Publishes that this node holds, once no group waits for answers any more. So whoever asked for a move finds the VIPs there.
-    pub(super) fn say_holding(&mut self) {
-        if !self.groups.iter().any(Group::is_checking)
-            && let Some(epoch) = self.hold.unsaid.take()
+    /// Publishes [`Tenure::Holding`] once no group is probing, so that a requested move returns with the VIPs claimed.
+    pub(super) fn publish_holding(&mut self) {
+        if !self.groups.iter().any(Group::is_probing_with_lease)
+            && let Some(epoch) = self.hold_state.unpublished_epoch.take()
         {
-            self.shown.tenure.send_replace(Tenure::Holding { epoch });
+            self.outputs.tenure.send_replace(Tenure::Holding { epoch });
         }
     }
 
-    /// Publishes the moments of a failover to this node, once its last announcement has left.
-    pub(super) fn say_takeover(&mut self) {
-        if self.shown.stopwatch.is_announcing() && !self.groups.iter().any(Group::is_claiming) {
-            let last = self.kernel.announced.values().max().copied();
-            self.shown.takeover.send_replace(self.shown.stopwatch.finish(last));
+    /// Publishes the timestamps of a failover to this node, once its last announcement has been sent.
+    pub(super) fn publish_takeover_timing(&mut self) {
+        if self.outputs.takeover_recorder.is_announcing()
+            && !self.groups.iter().any(Group::is_claim_in_progress)
+        {
+            let last_announced_at = self.kernel.last_announced_at.values().max().copied();
+            self.outputs
+                .takeover
+                .send_replace(self.outputs.takeover_recorder.finish(last_announced_at));
         }
     }
 
-    /// Releases the VIPs, because the lease is over. `orphaned`: it was not renewed, and nobody else can have one yet, so that a policy may let this node hold on.
-    pub(super) fn let_go(&mut self, goodbye: bool, orphaned: bool) {
-        self.hold.unsaid = None;
-        if std::mem::take(&mut self.hold.leased) {
-            self.shown.counters.releases.add();
-            let members = std::mem::take(&mut self.fleet.members);
-            self.with_groups(|group, tools| {
-                if !(orphaned && group.expired(&members, tools)) {
-                    group.lost(goodbye, tools);
+    /// Releases the VIPs at the end of a tenure. With `may_keep_unleased`, the lease expired and no other node can have
+    /// one yet, so a `no_quorum` policy may keep a group.
+    pub(super) fn release_vips(&mut self, send_priority_zero: bool, may_keep_unleased: bool) {
+        self.hold_state.unpublished_epoch = None;
+        if std::mem::take(&mut self.hold_state.is_leased) {
+            self.outputs.counters.releases.add();
+            let members = std::mem::take(&mut self.fleet.member_addresses);
+            self.for_each_group(|group, context| {
+                if !(may_keep_unleased && group.try_keep_without_lease(&members, context)) {
+                    group.release(send_priority_zero, context);
                 }
             });
-            self.fleet.members = members;
+            self.fleet.member_addresses = members;
         }
-        // Last: when the reconciler sees this on a node with both roles, it removes the table, and the VIPs must be gone before.
-        self.settle();
-        self.publish();
+        // Publish last: on a node with both roles the reconciler then removes the IPVS table, so the VIPs must be gone.
+        self.publish_unleased_groups();
+        self.publish_status();
     }
 
-    /// Counts a promise that ended early, because its holder or the holder's guard has said so.
-    pub(super) fn freed(&mut self, from: NodeId, term: u64, by: RelinquishSender) {
-        if self.promised_to(from) {
+    /// Logs and counts a RELINQUISH from the holder or its guard, if it cancelled this node's promise.
+    pub(super) fn record_relinquish(&mut self, from: NodeId, term: u64, by: RelinquishSender) {
+        if self.has_promise_to(from) {
             return;
         }
-        self.shown.stopwatch.released(self.clock.now());
-        let guards = by == RelinquishSender::Guard;
-        tracing::info!(holder = %from, term, by_its_guard = guards, "the holder released its lease; an election can start");
-        self.shown.counters.promises_voided.add();
-        if guards {
-            self.shown.counters.promises_voided_by_guards.add();
+        self.outputs.takeover_recorder.record_relinquish(self.clock.now());
+        let from_guard = by == RelinquishSender::Guard;
+        tracing::info!(holder = %from, term, by_its_guard = from_guard, "the holder released its lease; an election can start");
+        self.outputs.counters.promises_voided.add();
+        if from_guard {
+            self.outputs.counters.promises_voided_by_guards.add();
         }
     }
 
-    /// Tells the lease machine this node's rank. A node that holds without a lease comes first, so that it gets the next one.
-    pub(super) fn prefer(&mut self) {
+    /// Passes this node's rank and eligibility to the lease state machine. A holder without a lease ranks first, so
+    /// that it wins the next election.
+    pub(super) fn update_election_rank(&mut self) {
         let now = self.clock.now();
-        let rank = if self.groups.iter().any(Group::is_held_without) {
+        let rank = if self.groups.iter().any(Group::is_held_without_lease) {
             0
-        } else if self.groups.iter().any(|group| group.hears_another(now)) {
-            self.fleet.standing.rank.saturating_add(STANDS_BACK)
+        } else if self.groups.iter().any(|group| group.may_have_other_unleased_holder(now)) {
+            self.fleet.reported_standing.rank.saturating_add(UNLEASED_HOLDER_RANK_PENALTY)
         } else {
-            self.fleet.standing.rank
+            self.fleet.reported_standing.rank
         };
         let standing = Standing {
             rank,
-            eligible: self.fleet.standing.eligible && !self.fleet.terms.posture.defers,
-            ..self.fleet.standing
+            eligible: self.fleet.reported_standing.eligible
+                && !self.fleet.fallback_config.posture.defers,
+            ..self.fleet.reported_standing
         };
-        if self.fleet.told != standing {
-            self.fleet.told = standing;
-            self.step(Input::Standing(standing));
+        if self.fleet.effective_standing != standing {
+            self.fleet.effective_standing = standing;
+            self.step_lease(Input::Standing(standing));
         }
     }
 }

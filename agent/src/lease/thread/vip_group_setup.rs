@@ -1,4 +1,4 @@
-//! Keeps the VIP groups in step with the applied state and with the interfaces.
+//! Keeps the VIP groups in sync with the applied state and the network interfaces.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,217 +9,230 @@ use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::no_quorum_fallback::Policy;
 
 use super::interface_poller::{all_vips, local_addresses};
-use super::state::{LOOK, RENEW, Thread};
-use crate::lease::interface::resolve;
+use super::state::{FILTER_REATTACH_INTERVAL, LeaseThread, PERIODIC_CHECK_INTERVAL};
+use crate::lease::interface::resolve_interface;
 use crate::lease::vip_group::Group;
 
-impl Thread {
-    /// Checks what causes no event: new or changed interfaces, foreign masters that have fallen silent.
-    pub(super) fn look(&mut self) {
+impl LeaseThread {
+    /// Checks for changes that cause no event: new or changed interfaces, and foreign masters that timed out.
+    pub(super) fn run_periodic_checks(&mut self) {
         let now = self.clock.now();
-        if now < self.pace.look_at {
+        if now < self.timers.next_check_at {
             return;
         }
-        self.pace.look_at = now.after(LOOK);
+        self.timers.next_check_at = now.after(PERIODIC_CHECK_INTERVAL);
         if !self.groups.is_empty() {
-            self.poller.poll(self.vips(), self.fleet.terms.policy);
+            self.interface_poller.request_snapshot(self.vips(), self.fleet.fallback_config.policy);
         }
-        self.with_groups(Group::retire);
-        if now >= self.pace.renew_at {
-            self.pace.renew_at = now.after(RENEW);
-            self.renew();
-            // VIPs that an earlier run has left expire within 11 s, so their gates can go by now.
-            self.kernel.gates.sweep();
+        self.for_each_group(Group::remove_leftovers);
+        if now >= self.timers.next_reattach_at {
+            self.timers.next_reattach_at = now.after(FILTER_REATTACH_INTERVAL);
+            self.sync_filter_interfaces();
+            // VIPs left by an earlier run expire within 11 s, so their filters can be removed by now.
+            self.kernel.egress_filter.detach_stale_once();
         }
-        self.shown.counters.stopped.set(self.kernel.gates.stopped());
-        self.publish();
+        self.outputs.counters.stopped.set(self.kernel.egress_filter.dropped_packets());
+        self.publish_status();
     }
 
-    /// Follows changes of the groups' interfaces, if the poller has seen any.
-    pub(super) fn take_polled(&mut self) {
-        let Some(polled) = self.poller.take() else { return };
-        let differs = |(group, resolved): (&Group, _)| {
-            group.is_outdated(resolved) || group.has_new_conflict_state(&polled.addresses)
+    /// Reopens the groups whose interface has changed, and updates local VIP conflicts, if the poller found a change.
+    pub(super) fn handle_polled_interfaces(&mut self) {
+        let Some(polled) = self.interface_poller.take_latest() else { return };
+        let has_changed = |(group, resolved): (&Group, _)| {
+            group.needs_reopen(resolved) || group.has_local_conflict_changed(&polled.addresses)
         };
-        if !self.groups.iter().zip(&polled.resolved).any(differs) {
+        if !self.groups.iter().zip(&polled.resolved).any(has_changed) {
             return;
         }
-        // Read again: groups may have been claimed, released or replaced since the poller's reading.
+        // Query again, because groups may have been claimed, released or replaced since the snapshot.
         let (vips, now) = (self.vips(), self.clock.now());
         let all = all_vips(&vips);
         for (index, vip) in vips.iter().enumerate() {
-            let resolved = resolve(vip, &all, self.fleet.terms.policy);
-            if !self.groups[index].is_outdated(&resolved) {
+            let resolved = resolve_interface(vip, &all, self.fleet.fallback_config.policy);
+            if !self.groups[index].needs_reopen(&resolved) {
                 continue;
             }
-            let new = Group::new(vip.clone(), &all, &self.fleet.directors, &self.fleet.terms, now);
-            if new.ifindex().is_none()
+            let reopened = Group::new(
+                vip.clone(),
+                &all,
+                &self.fleet.director_addresses,
+                &self.fleet.fallback_config,
+                now,
+            );
+            if reopened.ifindex().is_none()
                 && resolved.is_ok_and(|found| self.groups[index].ifindex() == Some(found.index))
             {
-                // New sockets cannot be opened, and the old ones still work.
+                // The new sockets could not be opened, and the old ones still work.
                 continue;
             }
-            let mut old = std::mem::replace(&mut self.groups[index], new);
-            self.succeed(index, &mut old);
-            dispose(old);
+            let mut old = std::mem::replace(&mut self.groups[index], reopened);
+            self.take_over_from_old_group(index, &mut old);
+            close_in_background(old);
             if let Some(ifindex) = self.groups[index].ifindex() {
-                // An interface that was removed and came back with its old index has no gate.
-                self.kernel.gates.repeat(ifindex);
+                // An interface that was recreated with the same index has lost its egress filter.
+                self.kernel.egress_filter.reattach(ifindex);
             }
         }
-        self.with_groups(Group::retire);
-        let home = local_addresses(&vips);
+        self.for_each_group(Group::remove_leftovers);
+        let local = local_addresses(&vips);
         for group in &mut self.groups {
-            group.look_at_home(&home);
+            group.update_local_conflict(&local);
         }
-        self.publish();
+        self.publish_status();
     }
 
     fn vips(&self) -> Vec<Vip> {
         self.groups.iter().map(|group| group.vip.clone()).collect()
     }
 
-    /// Keeps the gate attached to the groups' interfaces, and to no others.
-    fn renew(&mut self) {
+    /// Keeps the egress filter attached to exactly the groups' interfaces.
+    fn sync_filter_interfaces(&mut self) {
         let used = self.groups.iter().filter_map(Group::ifindex).collect();
-        self.kernel.gates.renew(&used, self.kernel.guard.as_ref());
+        self.kernel.egress_filter.sync_interfaces(&used, self.kernel.guard.as_ref());
     }
 
-    /// Takes the VIP groups of the applied state: at once, or if this node holds, when the sockets of those that changed are open.
-    pub(super) fn take_vips(&mut self, vips: Vec<Vip>) {
-        self.opening.outdate();
-        let changes = |vip: &&Vip| !self.groups.iter().any(|group| group.vip == **vip);
-        let changed: Vec<Vip> = vips.iter().filter(changes).cloned().collect();
-        if !self.hold.holding || changed.is_empty() {
-            self.replace(vips, Vec::new());
+    /// Applies the desired VIP groups: immediately on a standby, and on a holder once the new sockets are open.
+    pub(super) fn set_desired_vips(&mut self, vips: Vec<Vip>) {
+        self.socket_opener.invalidate_pending();
+        let is_changed = |vip: &&Vip| !self.groups.iter().any(|open_group| open_group.vip == **vip);
+        let changed: Vec<Vip> = vips.iter().filter(is_changed).cloned().collect();
+        if !self.hold_state.is_holding || changed.is_empty() {
+            self.replace_groups(vips, Vec::new());
             return;
         }
         let (all, now) = (all_vips(&vips), self.clock.now());
-        let (directors, terms) = (self.fleet.directors.clone(), self.fleet.terms.clone());
+        let (directors, config) =
+            (self.fleet.director_addresses.clone(), self.fleet.fallback_config.clone());
         let open = move || {
-            let group = |vip| Group::new(vip, &all, &directors, &terms, now);
-            changed.into_iter().map(group).collect()
+            let open_group = |vip| Group::new(vip, &all, &directors, &config, now);
+            changed.into_iter().map(open_group).collect()
         };
-        if let Err(error) = self.opening.begin(vips.clone(), open) {
+        if let Err(error) = self.socket_opener.spawn_open(vips.clone(), open) {
             tracing::warn!(%error, "cannot start a thread to open the VIP sockets; lease heartbeats may be delayed briefly");
-            self.replace(vips, Vec::new());
+            self.replace_groups(vips, Vec::new());
         }
     }
 
-    /// Puts groups into place whose sockets are open, if they are still wanted.
-    pub(super) fn take_opened(&mut self) {
-        while let Some((opened, wanted)) = self.opening.next() {
-            if wanted {
-                self.replace(opened.vips, opened.groups);
+    /// Installs the groups that were opened in the background, unless a newer list has superseded them.
+    pub(super) fn handle_opened_groups(&mut self) {
+        while let Some((opened, is_current)) = self.socket_opener.next_result() {
+            if is_current {
+                self.replace_groups(opened.vips, opened.groups);
             } else {
-                opened.groups.into_iter().for_each(dispose);
+                opened.groups.into_iter().for_each(close_in_background);
             }
         }
     }
 
-    /// Puts these VIP groups into place. Groups that stay the same are not touched, and those in `opened` have their sockets already.
-    fn replace(&mut self, vips: Vec<Vip>, opened: Vec<Group>) {
+    /// Replaces the groups with `vips`. Unchanged groups are kept, and those in `opened` already have sockets.
+    fn replace_groups(&mut self, vips: Vec<Vip>, opened: Vec<Group>) {
         let mut opened: BTreeMap<String, Group> =
             opened.into_iter().map(|group| (group.vip.name.clone(), group)).collect();
         if self.groups.iter().map(|group| &group.vip).eq(&vips) {
             return;
         }
-        // Before their VIPs are put on an interface.
-        self.leave_time_to_release(&vips);
+        // The margin must be set before any of the new VIPs is added to an interface.
+        self.update_release_margin(&vips);
         let (all, now) = (all_vips(&vips), self.clock.now());
         let mut old: BTreeMap<String, Group> =
             self.groups.drain(..).map(|group| (group.vip.name.clone(), group)).collect();
-        let mut new = Vec::new();
+        let mut added = Vec::new();
         for vip in vips {
             match old.remove(&vip.name) {
                 Some(group) if group.vip == vip => self.groups.push(group),
-                before => {
-                    new.push((self.groups.len(), before));
-                    let (directors, terms) = (&self.fleet.directors, &self.fleet.terms);
+                predecessor => {
+                    added.push((self.groups.len(), predecessor));
+                    let (directors, config) =
+                        (&self.fleet.director_addresses, &self.fleet.fallback_config);
                     let group = match opened.remove(&vip.name) {
                         Some(mut group) => {
-                            group.catch_up(directors, terms, now);
+                            group.apply_missed_updates(directors, config, now);
                             group
                         }
-                        None => Group::new(vip, &all, directors, terms, now),
+                        None => Group::new(vip, &all, directors, config, now),
                     };
                     self.groups.push(group);
                 }
             }
         }
-        // Old groups release first: one of their addresses may belong to another group now.
-        let mut gone: Vec<Group> = old.into_values().collect();
-        std::mem::swap(&mut self.groups, &mut gone);
-        self.with_groups(|group, tools| group.lost(true, tools));
-        std::mem::swap(&mut self.groups, &mut gone);
-        gone.into_iter().for_each(dispose);
-        self.kernel.gates.regroup();
-        for (index, before) in &mut new {
-            match before {
-                Some(before) => {
-                    self.with_group(*index, |group, tools| group.succeed(before, tools));
+        // Release removed groups first, because one of their addresses may now belong to another group.
+        let mut removed: Vec<Group> = old.into_values().collect();
+        std::mem::swap(&mut self.groups, &mut removed);
+        self.for_each_group(|group, context| group.release(true, context));
+        std::mem::swap(&mut self.groups, &mut removed);
+        removed.into_iter().for_each(close_in_background);
+        self.kernel.egress_filter.clear_arm_errors();
+        for (index, predecessor) in &mut added {
+            match predecessor {
+                Some(predecessor) => {
+                    self.with_group(*index, |group, context| {
+                        group.inherit_from(predecessor, context)
+                    });
                 }
-                // Before a gate that an earlier run has left is replaced: until then it keeps these addresses silent.
-                None if self.hold.leftovers && !self.hold.leased => {
-                    self.with_group(*index, Group::clear);
+                // Remove an earlier run's VIPs before its egress filter, which still fences them, is replaced.
+                None if self.hold_state.may_have_leftover_vips && !self.hold_state.is_leased => {
+                    self.with_group(*index, Group::remove_addresses);
                 }
                 None => {}
             }
         }
-        // VIPs that are still on an interface now belong to a group that goes on, or to another program. Checked before anything is claimed below.
-        let home = local_addresses(&self.vips());
-        for (index, before) in &new {
-            if before.is_none() {
-                self.groups[*index].look_at_home(&home);
+        // A VIP that is still on an interface now belongs to a continuing group or to another program. Check before
+        // anything is claimed below.
+        let local = local_addresses(&self.vips());
+        for (index, predecessor) in &added {
+            if predecessor.is_none() {
+                self.groups[*index].update_local_conflict(&local);
             }
         }
-        for (index, before) in new {
-            self.welcome(index);
-            before.into_iter().for_each(dispose);
+        for (index, predecessor) in added {
+            self.activate_group(index);
+            predecessor.into_iter().for_each(close_in_background);
         }
-        self.renew();
-        self.hold.leftovers = false;
-        self.keep_bound(Mono(0), self.hold.holding);
-        for fault in self.groups.iter().filter_map(Group::fault) {
+        self.sync_filter_interfaces();
+        self.hold_state.may_have_leftover_vips = false;
+        self.persist_promise_record(Mono(0), self.hold_state.is_holding);
+        for fault in self.groups.iter().filter_map(Group::unclaimable_reason) {
             tracing::warn!(%fault, "cannot claim a VIP group on this node");
         }
-        self.publish();
+        self.publish_status();
     }
 
-    /// Tells the lease machine how long before the lease's end the release must begin. Removing addresses takes time, and so does going on without a lease.
-    /// Otherwise there is nothing to do by then, and the machine can wait for a late renewal to the very end.
-    pub(super) fn leave_time_to_release(&mut self, vips: &[Vip]) {
+    /// Sets how long before expiry the release must begin. Removing addresses takes time, and so does continuing
+    /// without a lease. If neither applies to the current groups or `new_vips`, the margin is zero, and the holder can
+    /// wait for a renewal until expiry (ADR 0002 rule 5).
+    pub(super) fn update_release_margin(&mut self, new_vips: &[Vip]) {
         let groups = self.groups.iter().map(|group| &group.vip);
-        let attached = groups.chain(vips).any(|vip| vip.attach == Attach::Address);
-        let needed = attached || self.fleet.terms.policy != Policy::Strict;
-        let margin = if needed { self.timing.release_margin } else { Duration::ZERO };
-        if std::mem::replace(&mut self.hold.release_margin, margin) != margin {
-            self.step(Input::ReleaseMargin(margin));
+        let has_address_mode = groups.chain(new_vips).any(|vip| vip.attach == Attach::Address);
+        let needs_margin = has_address_mode || self.fleet.fallback_config.policy != Policy::Strict;
+        let margin = if needs_margin { self.timing.release_margin } else { Duration::ZERO };
+        if std::mem::replace(&mut self.hold_state.release_margin, margin) != margin {
+            self.step_lease(Input::ReleaseMargin(margin));
         }
     }
 
-    fn succeed(&mut self, index: usize, old: &mut Group) {
-        self.with_group(index, |group, tools| group.succeed(old, tools));
-        self.welcome(index);
+    fn take_over_from_old_group(&mut self, index: usize, old: &mut Group) {
+        self.with_group(index, |group, context| group.inherit_from(old, context));
+        self.activate_group(index);
     }
 
-    /// Prepares a new group, and claims it if there is a lease.
-    fn welcome(&mut self, index: usize) {
-        let (leased, alone) = (self.hold.leased, self.is_alone());
-        self.with_group(index, |group, tools| {
-            group.prepare(tools);
+    /// Requests the egress filter for a new group, and claims the group if this node has the lease.
+    fn activate_group(&mut self, index: usize) {
+        let (leased, is_only_possible_holder) =
+            (self.hold_state.is_leased, self.is_only_possible_holder());
+        self.with_group(index, |group, context| {
+            group.request_filter(context);
             if leased {
-                group.acquired(alone, tools);
+                group.on_lease_acquired(is_only_possible_holder, context);
             }
         });
     }
 }
 
-/// Closes a group's sockets on another thread: each packet socket takes some 15 ms (an RCU grace period).
-fn dispose(group: Group) {
+/// Closes a group's sockets on another thread, because each packet socket takes about 15 ms (an RCU grace period).
+fn close_in_background(group: Group) {
     let closer = std::thread::Builder::new().name("closer".to_owned()).stack_size(64 * 1024);
     if let Err(error) = closer.spawn(move || drop(group)) {
-        // The group went with the closure.
+        // The failed spawn has already dropped the group, on this thread.
         tracing::debug!(%error, "cannot start a thread to close the VIP sockets; lease heartbeats may be delayed briefly");
     }
 }

@@ -1,124 +1,133 @@
-//! Claims a group and releases it: its addresses or its responder, the gate, and what the guard knows of them.
+//! Claims and releases a VIP group: its addresses or responder, its egress filter state, and its guard registration.
 
 use std::collections::BTreeSet;
 
-use super::send_context::Resources;
+use super::send_context::GroupContext;
 use super::state::Group;
 use crate::lease::advert_schedule::Schedule;
 
 impl Group {
-    pub(super) fn attach(&mut self, tools: &mut Resources<'_>) {
+    pub(super) fn claim_vips(&mut self, context: &mut GroupContext<'_>) {
         let Ok(segment) = &self.segment else { return };
-        // The guard first, before the kernel has the addresses and before anything is announced.
-        if let Some(guard) = tools.guard {
-            guard.hold(segment.held());
-            guard.announced(&self.vip.name, segment.farewell(&self.vip));
+        // Register with the guard before the kernel has the addresses and before anything is announced.
+        if let Some(guard) = context.guard {
+            guard.register_vips(segment.interface_vips());
+            guard.register_adverts(&self.vip.name, segment.priority_zero_adverts(&self.vip));
         }
-        let (ifindex, things) = (segment.interface.index, segment.claims(&self.vip));
-        let until = tools.until(&self.fallback);
-        self.armed = tools.gates.arm(self.armed.take(), until, ifindex, things, tools.guard);
-        let now = tools.clock.now();
+        let (ifindex, entries) = (segment.interface.index, segment.filter_entries(&self.vip));
+        let until = context.emit_deadline(&self.fallback);
+        self.armed_filter = context.egress_filter.arm(
+            self.armed_filter.take(),
+            until,
+            ifindex,
+            entries,
+            context.guard,
+        );
+        let now = context.clock.now();
         let (interval, garp) = (self.vip.vrrp.advert_interval, self.vip.garp);
-        let refreshing = segment.responder.is_none();
-        self.schedule = Some(Schedule::new(now, interval, garp, refreshing));
+        let needs_address_refresh = segment.responder.is_none();
+        self.schedule = Some(Schedule::new(now, interval, garp, needs_address_refresh));
         if let Some(responder) = &segment.responder
-            && let Err(error) = responder.listen()
+            && let Err(error) = responder.start_receiving()
         {
-            let trouble = format!("cannot listen for ARP and NDP requests: {error}");
-            self.complain(&trouble, tools);
-            self.trouble = Some(trouble);
+            let message = format!("cannot listen for ARP and NDP requests: {error}");
+            self.report_error(&message, context);
+            self.last_error = Some(message);
         }
-        self.emit(tools);
+        self.emit_due(context);
     }
 
-    pub(super) fn detach(&mut self, tools: &mut Resources<'_>) {
-        self.announcing = None;
+    pub(super) fn release_vips(&mut self, context: &mut GroupContext<'_>) {
+        self.pending_announcement = None;
         if self.schedule.take().is_none() {
-            return self.retire(tools);
+            return self.remove_leftovers(context);
         }
-        // The gate first: from here on the kernel lets nothing out.
-        if let Some(armed) = &self.armed {
-            tools.gates.close(armed);
+        // Expire the filter's deadline first, so that the kernel drops all further announcements.
+        if let Some(armed) = &self.armed_filter {
+            context.egress_filter.expire_deadline(armed);
         }
-        if let Some(guard) = tools.guard {
-            guard.quiet(&self.vip.name);
+        if let Some(guard) = context.guard {
+            guard.unregister_adverts(&self.vip.name);
         }
         let responder = self.segment.as_ref().ok().and_then(|segment| segment.responder.as_ref());
-        let Some(responder) = responder else { return self.clear(tools) };
-        // An error does no harm, because a released group answers no question.
-        if let Err(error) = responder.ignore() {
+        let Some(responder) = responder else { return self.remove_addresses(context) };
+        // An error is harmless, because a released group answers no requests.
+        if let Err(error) = responder.stop_receiving() {
             tracing::debug!(vip = %self.vip.name, %error, "cannot stop receiving ARP or NDP requests for the released VIPs; they will not be answered");
         }
         let vips = &self.vip.addresses;
-        tools.outlook.send_if_modified(|outlook| {
-            let before = outlook.answering.len();
-            outlook.answering.retain(|address| !vips.contains(address));
-            outlook.answering.len() != before
+        context.status.send_if_modified(|status| {
+            let before = status.answering.len();
+            status.answering.retain(|address| !vips.contains(address));
+            status.answering.len() != before
         });
-        self.disarm(tools);
+        self.disarm_filter(context);
     }
 
-    /// Removes what is left of an earlier claim: addresses that could not be removed then, or those of a group that this one has replaced.
-    pub(crate) fn retire(&mut self, tools: &mut Resources<'_>) {
-        if self.armed.is_none() || self.is_attached() || self.is_checking() {
+    /// Removes what remains of an earlier claim: addresses whose removal failed, or those of a replaced group.
+    pub(crate) fn remove_leftovers(&mut self, context: &mut GroupContext<'_>) {
+        if self.armed_filter.is_none() || self.is_claimed() || self.is_probing_with_lease() {
             return;
         }
         if self.segment.as_ref().is_ok_and(|segment| segment.responder.is_none()) {
-            self.clear(tools);
+            self.remove_addresses(context);
         } else {
-            self.disarm(tools);
+            self.disarm_filter(context);
         }
     }
 
-    /// Takes the gate away, when nothing of the group is left in the kernel.
-    pub(super) fn disarm(&mut self, tools: &mut Resources<'_>) {
-        if let Some(armed) = self.armed.take() {
-            tools.gates.disarm(armed);
+    /// Removes the group from the egress filter. Call it only when none of its addresses is left on the interface.
+    pub(super) fn disarm_filter(&mut self, context: &mut GroupContext<'_>) {
+        if let Some(armed) = self.armed_filter.take() {
+            context.egress_filter.disarm(armed);
         }
     }
 
-    /// Moves the gate's deadline to the present end of the lease.
-    pub(crate) fn keep_open(&self, tools: &Resources<'_>) {
-        if let Some(armed) = self.armed.as_ref().filter(|_| self.is_attached())
-            && let Some(until) = tools.until(&self.fallback)
+    /// Moves the egress filter's deadline to the time until which the group may currently emit.
+    pub(crate) fn extend_filter_deadline(&self, context: &GroupContext<'_>) {
+        if let Some(armed) = self.armed_filter.as_ref().filter(|_| self.is_claimed())
+            && let Some(until) = context.emit_deadline(&self.fallback)
         {
-            tools.gates.open(armed, until);
+            context.egress_filter.set_deadline(armed, until);
         }
     }
 
-    /// Arms the group after the gate was attached to its interface.
-    pub(crate) fn rearm(&mut self, ifindex: u32, tools: &mut Resources<'_>) {
+    /// Arms an already claimed group after the egress filter was attached to its interface.
+    pub(crate) fn arm_filter_if_claimed(&mut self, ifindex: u32, context: &mut GroupContext<'_>) {
         let Ok(segment) = &self.segment else { return };
-        if segment.interface.index == ifindex && self.is_attached() && self.armed.is_none() {
-            // With its deadline from the start, because the group is in use.
-            let things = segment.claims(&self.vip);
-            let until = tools.until(&self.fallback);
-            self.armed = tools.gates.arm(None, until, ifindex, things, tools.guard);
+        if segment.interface.index == ifindex && self.is_claimed() && self.armed_filter.is_none() {
+            // Set the deadline before the entries, because the group is already in use.
+            let entries = segment.filter_entries(&self.vip);
+            let until = context.emit_deadline(&self.fallback);
+            self.armed_filter =
+                context.egress_filter.arm(None, until, ifindex, entries, context.guard);
         }
     }
 
-    /// Has the gate attached to the group's interface.
-    pub(crate) fn prepare(&self, tools: &mut Resources<'_>) {
+    /// Requests that the egress filter be attached to the group's interface.
+    pub(crate) fn request_filter(&self, context: &mut GroupContext<'_>) {
         if let Ok(segment) = &self.segment {
-            tools.gates.prepare(segment.interface.index);
+            context.egress_filter.request_attach(segment.interface.index);
         }
     }
 
-    /// Removes the group's addresses from its interface, whoever put them there.
-    pub(crate) fn clear(&mut self, tools: &mut Resources<'_>) {
+    /// Removes the group's addresses from its interface, whichever program added them.
+    pub(crate) fn remove_addresses(&mut self, context: &mut GroupContext<'_>) {
         let Ok(segment) = &mut self.segment else { return };
-        let mut left = BTreeSet::new();
+        let mut not_removed = BTreeSet::new();
         for address in &mut segment.addresses {
-            if !tools.remove(address) {
-                left.insert(address.address());
+            if !context.remove_address(address) {
+                not_removed.insert(address.address());
             }
         }
-        if let Some(guard) = tools.guard {
-            guard.drop(segment.held().filter(|held| !left.contains(&held.address)));
+        if let Some(guard) = context.guard {
+            guard.unregister_vips(
+                segment.interface_vips().filter(|vip| !not_removed.contains(&vip.address)),
+            );
         }
-        // The kernel answers for addresses that are still there, so the gate has to keep them silent.
-        if left.is_empty() {
-            self.disarm(tools);
+        // The kernel answers for any address that remains, so the egress filter must then stay armed.
+        if not_removed.is_empty() {
+            self.disarm_filter(context);
         }
     }
 }

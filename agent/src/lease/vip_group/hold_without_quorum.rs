@@ -1,4 +1,4 @@
-//! A group without a lease, under a policy that lets it hold all the same: the machine of [`lvsmesh_core::vrrp::no_quorum_fallback`], and what it asks for.
+//! Holds a group without a lease, by driving [`lvsmesh_core::vrrp::no_quorum_fallback`] (ADR 0009).
 
 use std::net::IpAddr;
 
@@ -8,104 +8,105 @@ use lvsmesh_core::vrrp::address_conflicts::AddressConflicts;
 use lvsmesh_core::vrrp::no_quorum_fallback::{Effect, Input};
 use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE};
 
-use super::no_quorum_policy::NodeTerms;
-use super::send_context::Resources;
+use super::no_quorum_policy::NodeFallbackConfig;
+use super::send_context::GroupContext;
 use super::state::Group;
 
 impl Group {
-    /// One step of the machine, and its effect.
-    pub(crate) fn step_fallback(&mut self, input: Input, tools: &mut Resources<'_>) {
-        let effect = self.fallback.step(tools.clock.now(), input);
-        self.perform_fallback(effect, tools);
+    /// Passes one input to the no-quorum state machine and performs its effect.
+    pub(crate) fn step_fallback(&mut self, input: Input, context: &mut GroupContext<'_>) {
+        let effect = self.fallback.step(context.clock.now(), input);
+        self.perform_fallback_effect(effect, context);
     }
 
-    fn perform_fallback(&mut self, effect: Option<Effect>, tools: &mut Resources<'_>) {
+    fn perform_fallback_effect(&mut self, effect: Option<Effect>, context: &mut GroupContext<'_>) {
         match effect {
             None => {}
             Some(Effect::Claim) => {
                 let priority = self.fallback.terms().priority;
                 let Ok(segment) = &mut self.segment else { return };
-                segment.speak_as(&self.vip, priority);
+                segment.set_priority(&self.vip, priority);
                 tracing::warn!(vip = %self.vip.name, priority, "holding the VIPs without a quorum");
-                if self.is_attached() {
-                    self.reassert(tools.clock.now());
-                    self.emit(tools);
+                if self.is_claimed() {
+                    self.reassert_claim(context.clock.now());
+                    self.emit_due(context);
                 } else {
-                    tools.counters.claims.add();
-                    tools.counters.takeovers.add();
-                    self.attach(tools);
+                    context.counters.claims.add();
+                    context.counters.takeovers.add();
+                    self.claim_vips(context);
                 }
             }
             Some(Effect::Silence) => {
                 tracing::warn!(vip = %self.vip.name, "released the VIPs that were held without a quorum");
-                tools.counters.releases.add();
-                self.detach(tools);
+                context.counters.releases.add();
+                self.release_vips(context);
             }
             Some(Effect::Reassert) => {
-                self.reassert(tools.clock.now());
-                self.emit(tools);
+                self.reassert_claim(context.clock.now());
+                self.emit_due(context);
             }
-            // No need to ask: another program on this machine has the address, and its kernel would not answer.
-            Some(Effect::Ask { addresses: true }) if self.lodged.is_some() => {
-                self.step_fallback(Input::Sighted, tools);
+            // A local program has the address. The local kernel would not answer a probe, so report it directly.
+            Some(Effect::Ask { addresses: true }) if self.local_conflict.is_some() => {
+                self.step_fallback(Input::Sighted, context);
             }
-            Some(Effect::Ask { addresses }) => self.ask_around(addresses),
+            Some(Effect::Ask { addresses }) => self.send_fallback_probes(addresses),
             Some(Effect::Preempt) => {
                 let Ok(segment) = &mut self.segment else { return };
-                segment.speak_as(&self.vip, self.fallback.terms().priority);
-                if segment.advertise().is_ok() {
-                    tools.counters.adverts_sent.add();
+                segment.set_priority(&self.vip, self.fallback.terms().priority);
+                if segment.send_advert().is_ok() {
+                    context.counters.adverts_sent.add();
                 }
-                self.ask_around(true);
+                self.send_fallback_probes(true);
             }
         }
     }
 
-    /// Asks who has the addresses, and whether the arbiters are there. Questions claim nothing, so they need no lease.
-    fn ask_around(&mut self, addresses: bool) {
-        if addresses {
+    /// Probes the arbiters, and optionally the VIPs. Probes claim nothing, so they need no lease.
+    fn send_fallback_probes(&mut self, probe_vips: bool) {
+        if probe_vips {
             self.conflicts.probed();
         }
         let Ok(segment) = &self.segment else { return };
-        let vips = self.vip.advertised().iter().filter(|_| addresses);
+        let vips = self.vip.advertised().iter().filter(|_| probe_vips);
         let outcome = vips
-            .map(|vip| segment.ask(*vip))
-            .chain([segment.ask_arbiters()])
+            .map(|vip| segment.send_probe(*vip))
+            .chain([segment.probe_arbiters()])
             .fold(Ok(()), Result::and);
         if let Err(error) = outcome {
             tracing::debug!(vip = %self.vip.name, %error, "cannot send an ARP or NDP probe");
         }
     }
 
-    /// Makes a holder repeat its MASTER notice, once for each split.
-    pub(crate) fn note_other_master(&mut self, now: Mono) {
+    /// Records another active master. Each split brain counts once, and makes a holder repeat its MASTER notification.
+    pub(crate) fn record_other_master(&mut self, now: Mono) {
         let (count, last) = self.other_masters;
-        let is_new = last.is_none_or(|last| !self.is_recent(now, last));
+        let is_new = last.is_none_or(|last| !self.is_advert_recent(now, last));
         self.other_masters = (count + u64::from(is_new), Some(now));
     }
 
-    /// Tells the machine about an advert, whoever sent it.
-    pub(super) fn fallback_heard(
+    /// Passes an advert from any sender to the no-quorum state machine.
+    pub(super) fn pass_advert_to_fallback(
         &mut self,
         advert: &Advert,
         source: IpAddr,
-        member: bool,
-        tools: &mut Resources<'_>,
+        from_member: bool,
+        context: &mut GroupContext<'_>,
     ) {
         let priority = advert.priority;
         if priority != PRIORITY_GOODBYE {
-            self.note_other_master(tools.clock.now());
+            self.record_other_master(context.clock.now());
         }
-        if member {
-            self.member_heard = (priority != PRIORITY_GOODBYE).then(|| tools.clock.now());
+        if from_member {
+            self.last_member_advert_at =
+                (priority != PRIORITY_GOODBYE).then(|| context.clock.now());
         }
-        if !self.is_attached() {
-            // The claims so far were that holder's.
+        if !self.is_claimed() {
+            // The address claims recorded so far came from that master, so they are not conflicts.
             self.conflicts = AddressConflicts::default();
         }
         let input = if priority == PRIORITY_GOODBYE {
             Input::Goodbye
-        } else if member && priority <= Penalty::ceiling(self.vip.vrrp.priority) {
+        } else if from_member && priority <= Penalty::ceiling(self.vip.vrrp.priority) {
             Input::HeardUnfit { priority, source }
         } else {
             Input::Heard { priority, source }
@@ -114,56 +115,63 @@ impl Group {
             && (priority, source) > (self.fallback.terms().priority, self.fallback.terms().source)
             && let Ok(segment) = &self.segment
         {
-            // A last advert makes the winner of a split repeat its announcements and its MASTER notice.
-            let _sent = segment.advertise();
+            // One last advert makes the winner of a split brain repeat its announcements and its MASTER notification.
+            let _sent = segment.send_advert();
         }
-        self.step_fallback(input, tools);
+        self.step_fallback(input, context);
     }
 
-    /// Takes what this node may do without a quorum.
-    pub(crate) fn allow(&mut self, node_terms: &NodeTerms, tools: &mut Resources<'_>) {
-        let now = tools.clock.now();
-        let terms = node_terms.for_group(&self.vip, self.segment.as_ref().ok());
-        self.take_posture(node_terms, now);
+    /// Applies a changed no-quorum configuration, including this node's advert priority and eligibility.
+    pub(crate) fn apply_fallback_config(
+        &mut self,
+        node_config: &NodeFallbackConfig,
+        context: &mut GroupContext<'_>,
+    ) {
+        let now = context.clock.now();
+        let group_config = node_config.for_group(&self.vip, self.segment.as_ref().ok());
+        self.apply_takeover_policy(node_config, now);
         // A new priority needs only an advert. Announcements would draw clients to an unfit holder.
-        let effect = self.fallback.change(now, terms).filter(|effect| *effect != Effect::Claim);
-        self.perform_fallback(effect, tools);
-        let priority = if self.fallback.is_master() { terms.priority } else { self.priority };
-        if self.segment.as_mut().is_ok_and(|segment| segment.speak_as(&self.vip, priority))
+        let effect =
+            self.fallback.change(now, group_config).filter(|effect| *effect != Effect::Claim);
+        self.perform_fallback_effect(effect, context);
+        let priority =
+            if self.fallback.is_master() { group_config.priority } else { self.leased_priority };
+        if self.segment.as_mut().is_ok_and(|segment| segment.set_priority(&self.vip, priority))
             && let Some(schedule) = &mut self.schedule
         {
             tracing::info!(vip = %self.vip.name, priority, "changing the VRRP priority");
-            schedule.advertise(now);
+            schedule.advertise_now(now);
         }
-        let was_down = std::mem::replace(&mut self.down, node_terms.down.contains(&self.vip.name));
-        self.step_fallback(Input::Fit(node_terms.fit && !self.down), tools);
-        if was_down && !self.down {
-            // The network has missed the announcements.
-            self.advertised = now;
-            self.reassert(now);
+        let was_down =
+            std::mem::replace(&mut self.is_down, node_config.down_groups.contains(&self.vip.name));
+        self.step_fallback(Input::Fit(node_config.is_eligible && !self.is_down), context);
+        if was_down && !self.is_down {
+            // The announcements were lost while the group was down.
+            self.last_advert_at = now;
+            self.reassert_claim(now);
         }
     }
 
-    /// Releases a group that is held without a lease, because this node stops. Tells the others, so that they need not wait.
-    pub(crate) fn resign(&mut self, tools: &mut Resources<'_>) {
+    /// At shutdown, releases a group held without a lease, with a priority-0 advert so that others need not wait.
+    pub(crate) fn release_unleased_on_shutdown(&mut self, context: &mut GroupContext<'_>) {
         if self.fallback.is_master()
             && let Ok(segment) = &mut self.segment
-            && let Err(error) = segment.say_goodbye()
+            && let Err(error) = segment.send_priority_zero_advert()
         {
             tracing::debug!(vip = %self.vip.name, %error, "cannot send the priority-0 VRRP advert");
         }
-        self.step_fallback(Input::Fit(false), tools);
+        self.step_fallback(Input::Fit(false), context);
     }
 
-    /// Goes on without a lease as the group did that this one replaces.
-    pub(super) fn take_over_fallback(&mut self, old: &mut Self, tools: &mut Resources<'_>) {
-        let terms = *self.fallback.terms();
+    /// Continues to hold without a lease if `old`, the group being replaced, did so.
+    pub(super) fn inherit_fallback(&mut self, old: &mut Self, context: &mut GroupContext<'_>) {
+        let config = *self.fallback.terms();
         let mut fallback = old.fallback.clone();
-        let _ = fallback.step(tools.clock.now(), Input::Stance(self.stance));
-        let effect = fallback.change(tools.clock.now(), terms);
-        if fallback.is_master() && old.is_attached() {
+        let _ = fallback.step(context.clock.now(), Input::Stance(self.stance));
+        let effect = fallback.change(context.clock.now(), config);
+        if fallback.is_master() && old.is_claimed() {
             self.fallback = fallback;
-            self.perform_fallback(effect.or(Some(Effect::Claim)), tools);
+            self.perform_fallback_effect(effect.or(Some(Effect::Claim)), context);
         }
     }
 }

@@ -1,8 +1,9 @@
-//! Other programs that have a VIP on a machine of the fleet: a keepalived, for example, that lvsmesh is about to replace.
+//! Detects other programs that have a VIP on a fleet member, such as a keepalived that lvsmesh is about to replace (ADR
+//! 0007).
 //!
-//! Its adverts have the machine's own address as their source, like those of the agent. So agents mark theirs
-//! ([`Received::marked`](lvsmesh_kernel::raw::Received)). The agent on the same machine hears neither its adverts nor an answer to a question, and finds it by
-//! the VIP on the interface.
+//! Such a program's adverts have the same source address as the agent's, so agents mark their own
+//! ([`Received::marked`](lvsmesh_kernel::raw::Received)). The agent on the same machine receives neither its adverts
+//! nor replies to probes, and detects it by the VIP on the interface.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -13,45 +14,49 @@ use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE};
 
 use super::state::Group;
 
-/// Interfaces of this machine by name, with their addresses.
+/// This machine's addresses, as (interface name, address) pairs.
 pub(crate) type LocalAddresses = BTreeSet<(String, IpAddr)>;
 
 impl Group {
-    /// Checks whether another program has one of the VIPs on the group's interface.
-    pub(crate) fn look_at_home(&mut self, home: &LocalAddresses) {
-        self.lodged = self.conflict(home);
+    /// Records whether another program has one of the VIPs on the group's interface.
+    pub(crate) fn update_local_conflict(&mut self, local: &LocalAddresses) {
+        self.local_conflict = self.find_local_conflict(local);
     }
 
-    /// Whether [`Self::look_at_home`] would change anything.
-    pub(crate) fn has_new_conflict_state(&self, home: &LocalAddresses) -> bool {
-        self.lodged != self.conflict(home)
+    /// Whether [`Self::update_local_conflict`] would change anything.
+    pub(crate) fn has_local_conflict_changed(&self, local: &LocalAddresses) -> bool {
+        self.local_conflict != self.find_local_conflict(local)
     }
 
-    fn conflict(&self, home: &LocalAddresses) -> Option<IpAddr> {
-        let on_interface = self.segment.as_ref().is_ok_and(|segment| segment.responder.is_none());
-        if on_interface && !self.is_attached() && (self.is_checking() || self.armed.is_some()) {
-            // The address may be left from this group's predecessor.
-            return self.lodged;
+    fn find_local_conflict(&self, local: &LocalAddresses) -> Option<IpAddr> {
+        let is_address_mode =
+            self.segment.as_ref().is_ok_and(|segment| segment.responder.is_none());
+        if is_address_mode
+            && !self.is_claimed()
+            && (self.is_probing_with_lease() || self.armed_filter.is_some())
+        {
+            // The address may be left over from the group that this one replaced.
+            return self.local_conflict;
         }
-        let ours = self.is_attached() && on_interface;
-        let has = |vip: &&IpAddr| home.contains(&(self.vip.interface.clone(), **vip));
-        self.vip.addresses.iter().find(has).copied().filter(|_| !ours)
+        let added_by_agent = self.is_claimed() && is_address_mode;
+        let is_configured = |vip: &&IpAddr| local.contains(&(self.vip.interface.clone(), **vip));
+        self.vip.addresses.iter().find(is_configured).copied().filter(|_| !added_by_agent)
     }
 
-    /// The warning that another program on this machine has one of the VIPs.
-    pub(super) fn describe_lodger(&self) -> Option<String> {
-        let (vip, group, interface) = (self.lodged?, &self.vip.name, &self.vip.interface);
-        let then = if self.is_attached() {
+    /// Returns a warning if another program on this machine has one of the VIPs.
+    pub(super) fn local_conflict_warning(&self) -> Option<String> {
+        let (vip, group, interface) = (self.local_conflict?, &self.vip.name, &self.vip.interface);
+        let advice = if self.is_claimed() {
             "stop that program: it cannot receive the agent's VRRP adverts because both run on the same machine"
         } else {
             "this node will not take over this group's VIPs until that address is removed"
         };
-        Some(format!("vips/{group}: {}; {then}", lodged(vip, interface)))
+        Some(format!("vips/{group}: {}; {advice}", lodged(vip, interface)))
     }
 
-    /// Whether an advert from a member's address is an agent's although it has no mark, because that agent is older than the mark. Such an agent advertises
-    /// only while it holds, with the group's priority.
-    pub(super) fn is_an_older_agents(
+    /// Whether an unmarked advert from a member's address may come from an older agent that does not mark its adverts.
+    /// Such an agent advertises only while it holds, and with the group's priority.
+    pub(super) fn is_from_older_agent(
         &mut self,
         now: Mono,
         source: IpAddr,
@@ -61,9 +66,10 @@ impl Group {
         if advert.priority == PRIORITY_GOODBYE {
             return self.coexist.foreign(now).is_none_or(|foreign| foreign.source != source);
         }
-        // The last adverts of the previous holder may be read late.
+        // Allow one interval, because the previous holder's last adverts may be read late.
         let interval = self.vip.vrrp.advert_interval;
-        let this_one_holds = self.held_since.is_some_and(|since| now > since.after(interval));
-        advert.priority == self.vip.vrrp.priority && !this_one_holds
+        let is_established_holder =
+            self.leased_since.is_some_and(|since| now > since.after(interval));
+        advert.priority == self.vip.vrrp.priority && !is_established_holder
     }
 }

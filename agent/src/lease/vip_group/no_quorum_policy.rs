@@ -1,4 +1,4 @@
-//! What this node may do without a quorum.
+//! This node's configuration for holding VIPs without a quorum.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -10,50 +10,50 @@ use lvsmesh_core::vrrp::no_quorum_fallback::{Policy, Stance, Terms, patience, pr
 
 use crate::lease::sockets::Segment;
 
-/// The same for every VIP group of this node.
+/// The part of the no-quorum configuration that all VIP groups of this node share.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct NodeTerms {
+pub(crate) struct NodeFallbackConfig {
     pub(crate) policy: Policy,
-    /// Position among the directors.
+    /// This node's position among the directors; 0 is the most preferred.
     pub(crate) rank: u8,
-    /// The other directors that vote.
+    /// The other voting directors.
     pub(crate) directors: BTreeSet<NodeId>,
-    /// How long there must have been no sign of a majority.
-    pub(crate) patience: Duration,
-    /// This node could hold.
-    pub(crate) fit: bool,
-    /// Except for these groups.
-    pub(crate) down: BTreeSet<String>,
-    pub(crate) voters: usize,
+    /// Minimum time without a quorum before this node may take over.
+    pub(crate) quorum_timeout: Duration,
+    /// Whether this node is eligible to hold VIPs.
+    pub(crate) is_eligible: bool,
+    /// Groups that this node cannot serve even if it is eligible.
+    pub(crate) down_groups: BTreeSet<String>,
+    pub(crate) voter_count: usize,
     pub(crate) posture: Posture,
 }
 
-impl NodeTerms {
-    /// While nothing is known of the fleet. `promise`: how long a promise lasts.
-    pub(crate) fn unknown(promise: Duration) -> Self {
+impl NodeFallbackConfig {
+    /// Returns the configuration to use until the fleet's is known: the strict policy, and not eligible.
+    pub(crate) fn initial(promise: Duration) -> Self {
         Self {
             policy: Policy::Strict,
             rank: u8::MAX,
             directors: BTreeSet::new(),
-            patience: patience(0, promise),
-            fit: false,
-            down: BTreeSet::new(),
-            voters: 0,
+            quorum_timeout: patience(0, promise),
+            is_eligible: false,
+            down_groups: BTreeSet::new(),
+            voter_count: 0,
             posture: Posture::default(),
         }
     }
 
-    /// The advert priority of this node while it is unfit.
-    pub(super) fn lowered(&self, vip: &Vip) -> Option<u8> {
+    /// Returns the reduced advert priority if this node has a fitness penalty and the policy is `vrrp-fallback`.
+    pub(super) fn lowered_priority(&self, vip: &Vip) -> Option<u8> {
         self.posture.penalty.priority(vip.vrrp.priority).filter(|_| self.policy == Policy::Vrrp)
     }
 
-    pub(super) fn stance(&self, vip: &Vip) -> Stance {
+    pub(super) fn takeover_policy_for(&self, vip: &Vip) -> Stance {
         let stance = self.posture.stance(
             &vip.name,
             vip.vrrp.priority,
             !vip.arbiters.is_empty(),
-            self.voters,
+            self.voter_count,
         );
         Stance { addressless: vip.addresses.is_empty(), ..stance }
     }
@@ -62,8 +62,8 @@ impl NodeTerms {
         let interface = segment.map(|segment| &segment.interface);
         Terms {
             policy: self.policy,
-            patience: self.patience,
-            priority: self.lowered(vip).unwrap_or(priority(vip.vrrp.priority, self.rank)),
+            patience: self.quorum_timeout,
+            priority: self.lowered_priority(vip).unwrap_or(priority(vip.vrrp.priority, self.rank)),
             rank: self.rank,
             interval: vip.vrrp.advert_interval,
             source: interface

@@ -1,4 +1,4 @@
-//! What a group hears on its segment: other masters' adverts, and who says by ARP or neighbour discovery that it has a VIP.
+//! Receives a group's packets: adverts from other masters, and ARP or neighbour advertisements that claim a VIP.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -8,210 +8,247 @@ use lvsmesh_core::vrrp::foreign_master_coexistence::{Foreign, Input, State};
 use lvsmesh_core::vrrp::no_quorum_fallback::{self, Policy};
 use lvsmesh_core::vrrp::{Advert, PRIORITY_GOODBYE, TTL};
 
-use super::send_context::Resources;
+use super::send_context::GroupContext;
 use super::state::Group;
-use super::warnings::{Hex, UNRELATED};
+use super::warnings::{DisplayMac, UNRELATED_ROUTER_WARNING};
 use crate::lease::advert_mismatch::Reason;
-use crate::lease::sockets::{ForeignClaim, Transmission};
+use crate::lease::sockets::{ForeignClaim, NeighbourEvent};
 
-/// The longest advert that is read: 255 IPv6 addresses, or 255 of IPv4 behind the longest IP header.
-const LONGEST: usize = 8 + 255 * 16;
+/// Receive buffer size: fits an advert with 255 IPv6 addresses, or 255 IPv4 addresses and the longest IP header.
+const MAX_ADVERT_LEN: usize = 8 + 255 * 16;
 
-/// Adverts that are read at one go, so that a flood of them cannot keep the thread from its own.
-const AT_ONCE: usize = 32;
+/// Limit on packets of each kind read in one loop iteration, so that a flood cannot delay this node's own adverts. Also
+/// caps the learned member addresses.
+const MAX_PACKETS_PER_ITERATION: usize = 32;
 
 impl Group {
-    /// Reads what has come. Returns whether foreign masters may have changed.
-    pub(crate) fn listen(&mut self, members: &BTreeSet<IpAddr>, tools: &mut Resources<'_>) -> bool {
+    /// Processes the queued packets. Returns whether the group's status, such as its foreign masters, may have changed.
+    pub(crate) fn receive_packets(
+        &mut self,
+        members: &BTreeSet<IpAddr>,
+        context: &mut GroupContext<'_>,
+    ) -> bool {
         let before =
-            (self.coexist.state(), self.fallback.is_master(), self.rival(tools.clock.now()));
-        let sighted = self.look_around(tools);
-        let heard = self.hear(members, tools);
-        self.fallback.listened(tools.clock.now());
-        heard
-            || sighted
+            (self.coexist.state(), self.fallback.is_master(), self.rival(context.clock.now()));
+        let claims_changed = self.receive_arp_and_ndp(context);
+        let adverts_changed = self.receive_adverts(members, context);
+        self.fallback.listened(context.clock.now());
+        adverts_changed
+            || claims_changed
             || before
-                != (self.coexist.state(), self.fallback.is_master(), self.rival(tools.clock.now()))
+                != (
+                    self.coexist.state(),
+                    self.fallback.is_master(),
+                    self.rival(context.clock.now()),
+                )
     }
 
-    /// Reads ARP and neighbour discovery.
-    fn look_around(&mut self, tools: &mut Resources<'_>) -> bool {
-        let mut news = false;
-        for _ in 0..AT_ONCE {
-            let Ok(segment) = &self.segment else { return news };
-            let Some(said) = segment.sighted(self.is_attached()) else { return news };
-            let sighting = match said {
-                Transmission::Vip(_) if !self.vip.probe => continue,
-                Transmission::Vip(sighting) => sighting,
-                Transmission::Arbiter => {
-                    self.step_fallback(no_quorum_fallback::Input::Arbiter, tools);
+    /// Processes queued ARP packets and neighbour advertisements. Returns whether there is a new foreign claim.
+    fn receive_arp_and_ndp(&mut self, context: &mut GroupContext<'_>) -> bool {
+        let mut changed = false;
+        for _ in 0..MAX_PACKETS_PER_ITERATION {
+            let Ok(segment) = &self.segment else { return changed };
+            let Some(event) = segment.next_neighbour_event(self.is_claimed()) else {
+                return changed;
+            };
+            let claim = match event {
+                NeighbourEvent::VipClaimed(_) if !self.vip.probe => continue,
+                NeighbourEvent::VipClaimed(claim) => claim,
+                NeighbourEvent::ArbiterSeen => {
+                    self.step_fallback(no_quorum_fallback::Input::Arbiter, context);
                     continue;
                 }
             };
-            if !self.fallback.is_testing(tools.clock.now()) {
-                tools.counters.sightings.add();
+            if !self.fallback.is_testing(context.clock.now()) {
+                context.counters.sightings.add();
             }
-            if !self.note_claim(sighting.address, tools) {
+            if !self.record_foreign_claim(claim.address, context) {
                 continue;
             }
-            news |= self.sighting != Some(sighting);
-            self.sighting = Some(sighting);
-            let effect = self.coexist.step(tools.clock.now(), Input::Sighted);
+            changed |= self.last_foreign_claim != Some(claim);
+            self.last_foreign_claim = Some(claim);
+            let effect = self.coexist.step(context.clock.now(), Input::Sighted);
             if effect.is_some() {
-                let ForeignClaim { address, mac } = sighting;
-                tracing::warn!(vip = %self.vip.name, %address, mac = %Hex(mac), "another machine announced a VIP; announcing it again");
+                let ForeignClaim { address, mac } = claim;
+                tracing::warn!(vip = %self.vip.name, %address, mac = %DisplayMac(mac), "another machine announced a VIP; announcing it again");
             }
-            self.perform(effect, tools);
-            self.step_fallback(no_quorum_fallback::Input::Sighted, tools);
+            self.perform_coexist_effect(effect, context);
+            self.step_fallback(no_quorum_fallback::Input::Sighted, context);
         }
-        news
+        changed
     }
 
-    fn hear(&mut self, members: &BTreeSet<IpAddr>, tools: &mut Resources<'_>) -> bool {
-        let mut buffer = [0; LONGEST];
-        let mut news = false;
-        for _ in 0..AT_ONCE {
-            let Ok(segment) = &mut self.segment else { return news };
-            let heard = match segment.vrrp.receive(&mut buffer) {
-                Ok(Some(heard)) => heard,
-                Ok(None) => return news,
+    fn receive_adverts(
+        &mut self,
+        members: &BTreeSet<IpAddr>,
+        context: &mut GroupContext<'_>,
+    ) -> bool {
+        let mut buffer = [0; MAX_ADVERT_LEN];
+        let mut changed = false;
+        for _ in 0..MAX_PACKETS_PER_ITERATION {
+            let Ok(segment) = &mut self.segment else { return changed };
+            let packet = match segment.advert_socket.receive(&mut buffer) {
+                Ok(Some(packet)) => packet,
+                Ok(None) => return changed,
                 Err(error) => {
                     tracing::debug!(vip = %self.vip.name, %error, "cannot receive VRRP adverts");
-                    return news;
+                    return changed;
                 }
             };
-            let (source, ttl, marked) = (heard.source, heard.ttl, heard.marked);
-            // Another virtual router on the same segment.
-            let another = heard.payload.get(1).is_some_and(|vrid| *vrid != self.vip.vrrp.vrid);
-            if another || source == segment.interface.source {
+            let (source, ttl, marked) = (packet.source, packet.ttl, packet.marked);
+            let is_other_vrid =
+                packet.payload.get(1).is_some_and(|vrid| *vrid != self.vip.vrrp.vrid);
+            if is_other_vrid || source == segment.interface.source {
                 continue;
             }
-            let decoded = Advert::decode(heard.payload, source, heard.destination);
+            let decoded = Advert::decode(packet.payload, source, packet.destination);
             let advert = decoded.as_ref().ok().map(|received| received.advert.clone());
-            let agent = marked && (members.contains(&source) || self.kin.contains(&source));
+            let from_agent = marked
+                && (members.contains(&source) || self.learned_member_sources.contains(&source));
             if let Some(advert) =
-                advert.as_ref().filter(|advert| !agent && self.is_unrelated(advert))
+                advert.as_ref().filter(|advert| !from_agent && self.shares_only_vrid(advert))
             {
-                self.odd(source, Reason::Addresses, UNRELATED, tools);
-                news |=
-                    self.neighbour.replace((source, advert.priority, tools.clock.now())).is_none();
+                self.record_mismatch(source, Reason::Addresses, UNRELATED_ROUTER_WARNING, context);
+                changed |= self
+                    .unrelated_router
+                    .replace((source, advert.priority, context.clock.now()))
+                    .is_none();
                 continue;
             }
-            news |= self.is_unadvertised(tools.clock.now());
-            self.advertised = tools.clock.now();
+            changed |= self.is_missing_adverts(context.clock.now());
+            self.last_advert_at = context.clock.now();
             if marked
                 && !members.contains(&source)
                 && let Some(advert) = &advert
             {
-                self.adopt(source, advert);
+                self.learn_member_source(source, advert);
             }
-            let known = members.contains(&source) || self.kin.contains(&source);
-            if known && self.heard_a_member((source, marked), advert, tools) {
+            let is_member_source =
+                members.contains(&source) || self.learned_member_sources.contains(&source);
+            if is_member_source && self.handle_member_advert((source, marked), advert, context) {
                 continue;
             }
-            news = true;
-            // Routers that the document names may be further away, as with keepalived's unicast peers.
+            changed = true;
+            // Configured peers may be several hops away, as with keepalived's unicast peers.
             let peers = &self.vip.vrrp.peers;
             let is_peer = peers.listed().contains(&source)
                 || (*peers != Peers::Multicast && members.contains(&source));
             if ttl != TTL && !is_peer {
-                self.odd(source, Reason::Ttl, &format!("TTL {ttl} instead of {TTL}"), tools);
+                self.record_mismatch(
+                    source,
+                    Reason::Ttl,
+                    &format!("TTL {ttl} instead of {TTL}"),
+                    context,
+                );
                 continue;
             }
             match decoded {
                 Ok(received)
                     if (marked || source.is_ipv6())
-                        && self.is_a_members(source, &received.advert) =>
+                        && self.recognize_member_advert(source, &received.advert) =>
                 {
                     self.coexist.doubt();
-                    self.fallback_heard(&received.advert, source, true, tools);
+                    self.pass_advert_to_fallback(&received.advert, source, true, context);
                 }
                 Ok(received) => {
                     if let Some((reason, text)) = Advert::of(&self.vip).mismatch(&received.advert) {
-                        self.odd(source, reason.into(), &text, tools);
+                        self.record_mismatch(source, reason.into(), &text, context);
                     }
-                    self.heard(Foreign::of(&received.advert, source), tools);
-                    self.fallback_heard(&received.advert, source, false, tools);
+                    self.handle_foreign_advert(Foreign::of(&received.advert, source), context);
+                    self.pass_advert_to_fallback(&received.advert, source, false, context);
                 }
-                Err(error) => self.odd(source, Reason::Malformed, &error.to_string(), tools),
+                Err(error) => {
+                    self.record_mismatch(source, Reason::Malformed, &error.to_string(), context)
+                }
             }
         }
-        news
+        changed
     }
 
-    /// Whether the sender only shares the VRID. keepalived lists no addresses in version 2 over IPv6.
-    fn is_unrelated(&self, advert: &Advert) -> bool {
+    /// Whether the advert shares the group's VRID but none of its addresses. An empty list does not count, because
+    /// keepalived lists no addresses in version 2 over IPv6.
+    fn shares_only_vrid(&self, advert: &Advert) -> bool {
         !advert.addresses.is_empty()
             && !advert.addresses.iter().any(|it| self.vip.addresses.contains(it))
     }
 
-    /// Counts an odd advert, and logs it if it is new.
-    fn odd(&mut self, source: IpAddr, reason: Reason, text: &str, tools: &Resources<'_>) {
-        tools.counters.odd_adverts(reason).add();
-        if self.oddities.note(tools.clock.now(), source, reason, text) {
+    /// Counts an invalid or mismatched advert, and logs it if the mismatch is new.
+    fn record_mismatch(
+        &mut self,
+        source: IpAddr,
+        reason: Reason,
+        text: &str,
+        context: &GroupContext<'_>,
+    ) {
+        context.counters.odd_adverts(reason).add();
+        if self.mismatches.record(context.clock.now(), source, reason, text) {
             tracing::warn!(vip = %self.vip.name, %source, reason = reason.name(), text, "received an invalid VRRP advert");
         }
     }
 
-    /// Remembers the source of a marked advert as a member's, if the advert is that of a holder without a lease.
-    fn adopt(&mut self, source: IpAddr, advert: &Advert) {
-        let unleased = self.fallback.terms().policy != Policy::Strict
+    /// Remembers the source of a marked advert as a member's, if the advert matches that of a holder without a lease.
+    fn learn_member_source(&mut self, source: IpAddr, advert: &Advert) {
+        let is_unleased_holder = self.fallback.terms().policy != Policy::Strict
             && advert.priority < self.vip.vrrp.priority;
-        if unleased && self.kin.len() < AT_ONCE && advert.mismatch(&Advert::of(&self.vip)).is_none()
+        if is_unleased_holder
+            && self.learned_member_sources.len() < MAX_PACKETS_PER_ITERATION
+            && advert.mismatch(&Advert::of(&self.vip)).is_none()
         {
-            self.kin.insert(source);
+            self.learned_member_sources.insert(source);
         }
     }
 
-    /// Whether an advert from an unlisted address seems to be a member's: it is the same as this node's would be, and this node does not hold.
+    /// Whether an advert from an unlisted address appears to come from a member: it equals this node's own advert, and
+    /// this node does not hold. Remembers the source if so.
     ///
-    /// No configuration lists link-local addresses, or those of a second interface. A foreign router with the same adverts is noticed as soon as this node
-    /// holds, because members are silent then. Before that, its kernel answers questions for the addresses.
-    fn is_a_members(&mut self, source: IpAddr, advert: &Advert) -> bool {
+    /// The configuration lists neither link-local addresses nor those of a second interface. A foreign router with
+    /// identical adverts is detected as soon as this node holds, because members then send none. Before that, its
+    /// kernel answers the address probes.
+    fn recognize_member_advert(&mut self, source: IpAddr, advert: &Advert) -> bool {
         if !matches!(self.coexist.state(), State::NoLease | State::Checking) {
             return false;
         }
-        let own = Advert::of(&self.vip);
-        if *advert == own || *advert == own.goodbye() {
-            if self.kin.len() < AT_ONCE {
-                self.kin.insert(source);
+        let own_advert = Advert::of(&self.vip);
+        if *advert == own_advert || *advert == own_advert.goodbye() {
+            if self.learned_member_sources.len() < MAX_PACKETS_PER_ITERATION {
+                self.learned_member_sources.insert(source);
             }
             return true;
         }
-        // A member's adverts may differ for a moment, until all members have a new configuration.
-        self.kin.contains(&source)
+        // A member's adverts may differ briefly, until all members have applied a new configuration.
+        self.learned_member_sources.contains(&source)
     }
 
-    /// Takes an advert from what may be a member, with or without an agent's mark. Returns whether it is a member's.
-    fn heard_a_member(
+    /// Handles a marked or unmarked advert from a member's address. Returns whether it came from a member's agent.
+    fn handle_member_advert(
         &mut self,
         (source, marked): (IpAddr, bool),
         advert: Option<Advert>,
-        tools: &mut Resources<'_>,
+        context: &mut GroupContext<'_>,
     ) -> bool {
-        let now = tools.clock.now();
-        let own = self.vip.vrrp.priority;
+        let now = context.clock.now();
+        let configured_priority = self.vip.vrrp.priority;
         if !marked
             && source.is_ipv4()
             && let Some(advert) = &advert
-            && !self.is_an_older_agents(now, source, advert)
+            && !self.is_from_older_agent(now, source, advert)
         {
             return false;
         }
-        let held_without = advert.as_ref().filter(|advert| {
+        let unleased_advert = advert.as_ref().filter(|advert| {
             self.fallback.terms().policy != Policy::Strict
                 && advert.priority != PRIORITY_GOODBYE
-                && advert.priority < own
+                && advert.priority < configured_priority
         });
-        if held_without.is_none() {
+        if unleased_advert.is_none() {
             self.coexist.forget_member(now, source);
         }
-        if let Some(advert) = held_without {
+        if let Some(advert) = unleased_advert {
             let foreign = Foreign { member: true, ..Foreign::of(advert, source) };
             let effect = self.coexist.step(now, Input::Heard(foreign));
-            self.perform(effect, tools);
-        } else if self.kin.contains(&source) {
-            // An unlisted source proves nothing, so the caller has to compare the advert.
+            self.perform_coexist_effect(effect, context);
+        } else if self.learned_member_sources.contains(&source) {
+            // A learned source address proves nothing, so the caller must compare the advert's contents.
             return false;
         } else if self.fallback.terms().policy == Policy::Strict
             && let Some(advert) = &advert
@@ -219,11 +256,11 @@ impl Group {
             && advert.mismatch(&Advert::of(&self.vip)).is_none()
             && marked
         {
-            // Not under the other policies: there a member may also advertise while it only asks who has the addresses.
+            // Only under the strict policy. Under the others, a member may also advertise while it is only probing.
             self.coexist.vouched(now);
         }
         if let Some(advert) = &advert {
-            self.fallback_heard(advert, source, true, tools);
+            self.pass_advert_to_fallback(advert, source, true, context);
         }
         true
     }

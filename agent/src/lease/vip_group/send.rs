@@ -1,129 +1,132 @@
-//! A claimed group's packets: adverts, announcements, answers. [`Resources::may_emit`] is asked immediately before each.
+//! Sends a claimed group's adverts, announcements and ARP or NDP replies. [`GroupContext::may_emit`] is checked
+//! immediately before each packet.
 
-use crate::lease::advert_schedule::Due;
+use crate::lease::advert_schedule::DueActions;
 
-use super::send_context::Resources;
+use super::send_context::GroupContext;
 use super::state::Group;
 
-/// Questions that are looked at in one go, so that a flood of them cannot keep the thread from its adverts.
-const ANSWERS_AT_ONCE: usize = 32;
+/// Limit on ARP and NDP requests handled in one loop iteration, so that a flood cannot delay adverts.
+const MAX_REQUESTS_PER_ITERATION: usize = 32;
 
 impl Group {
-    /// Refreshes addresses, advertises and announces, as far as that is due.
-    pub(super) fn emit(&mut self, tools: &mut Resources<'_>) {
+    /// Performs the address refreshes, adverts and announcements that are due.
+    pub(super) fn emit_due(&mut self, context: &mut GroupContext<'_>) {
         let (Some(schedule), Ok(segment)) = (&mut self.schedule, &mut self.segment) else { return };
-        if self.fallback.is_master() && !self.fallback.may_emit(tools.clock.now()) {
-            // It stays due until the next round, which listens to the segment first.
+        if self.fallback.is_master() && !self.fallback.may_emit(context.clock.now()) {
+            // The actions stay due until the next iteration, which first reads from the segment.
             return;
         }
-        let due = schedule.take(tools.clock.now(), self.announcing.is_some());
-        let mut trouble = None;
+        let due = schedule.take_due(context.clock.now(), self.pending_announcement.is_some());
+        let mut failure = None;
         if due.refresh {
-            // Never due if the agent answers for the VIPs.
-            self.refused = None;
+            // Never due with `attach: responder`.
+            self.address_error = None;
             for address in
                 segment.addresses.iter_mut().filter(|it| !self.conflicts.contains(it.address()))
             {
-                if !tools.may_emit(&self.fallback, self.armed.as_ref()) {
+                if !context.may_emit(&self.fallback, self.armed_filter.as_ref()) {
                     return;
                 }
-                match tools.routes.claim(address, self.armed.is_some()) {
-                    Ok(()) => tools.counters.address_refreshes.add(),
-                    Err(error) => trouble = Some(format!("adding {}: {error}", address.address())),
+                match context.address_manager.claim(address, self.armed_filter.is_some()) {
+                    Ok(()) => context.counters.address_refreshes.add(),
+                    Err(error) => failure = Some(format!("adding {}: {error}", address.address())),
                 }
             }
-            self.refused.clone_from(&trouble);
+            self.address_error.clone_from(&failure);
         }
         if due.advert {
-            if !tools.may_emit(&self.fallback, self.armed.as_ref()) {
+            if !context.may_emit(&self.fallback, self.armed_filter.as_ref()) {
                 return;
             }
-            self.advertised = tools.clock.now();
-            match segment.advertise_claim() {
-                Ok(()) => tools.counters.adverts_sent.add(),
-                Err(error) => trouble = Some(format!("sending an advert: {error}")),
+            self.last_advert_at = context.clock.now();
+            match segment.send_holder_advert() {
+                Ok(()) => context.counters.adverts_sent.add(),
+                Err(error) => failure = Some(format!("sending an advert: {error}")),
             }
         }
         if due.announcement {
-            self.announcing = Some((0, tools.clock.now()));
+            self.pending_announcement = Some((0, context.clock.now()));
         }
-        let announced = self.announcing.is_some_and(|(_, at)| at <= tools.clock.now());
-        if announced && let Some(fault) = self.announce(tools) {
-            trouble = Some(fault);
+        let is_announcement_due =
+            self.pending_announcement.is_some_and(|(_, at)| at <= context.clock.now());
+        if is_announcement_due && let Some(fault) = self.continue_announcement(context) {
+            failure = Some(fault);
         }
-        if due == Due::default() && !announced {
+        if due == DueActions::default() && !is_announcement_due {
             return;
         }
-        if let Some(trouble) = &trouble {
-            self.complain(trouble, tools);
+        if let Some(failure) = &failure {
+            self.report_error(failure, context);
         }
-        self.trouble = trouble;
+        self.last_error = failure;
     }
 
-    /// Goes on with the announcement that is under way, as fast as the interface's limit permits. Returns what went wrong.
-    fn announce(&mut self, tools: &mut Resources<'_>) -> Option<String> {
+    /// Continues the current announcement, as fast as the interface's GARP interval allows. Returns the last error.
+    fn continue_announcement(&mut self, context: &mut GroupContext<'_>) -> Option<String> {
         let Ok(segment) = &self.segment else { return None };
-        let pace = self.vip.garp.interval;
-        let mut trouble = None;
-        while let Some((index, _)) = self.announcing.take() {
+        let min_interval = self.vip.garp.interval;
+        let mut failure = None;
+        while let Some((index, _)) = self.pending_announcement.take() {
             let Some(address) = segment.addresses.get(index) else { break };
             if self.conflicts.contains(address.address()) {
-                self.announcing = Some((index + 1, tools.clock.now()));
+                self.pending_announcement = Some((index + 1, context.clock.now()));
                 continue;
             }
-            let now = tools.clock.now();
-            let last = tools.announced.get(&segment.interface.index);
-            let free = last.map_or(now, |last| last.after(pace));
-            if !pace.is_zero() && free > now {
-                self.announcing = Some((index, free));
+            let now = context.clock.now();
+            let last_sent_at = context.last_announced_at.get(&segment.interface.index);
+            let next_allowed_at =
+                last_sent_at.map_or(now, |last_sent_at| last_sent_at.after(min_interval));
+            if !min_interval.is_zero() && next_allowed_at > now {
+                self.pending_announcement = Some((index, next_allowed_at));
                 break;
             }
-            if !tools.may_emit(&self.fallback, self.armed.as_ref()) {
+            if !context.may_emit(&self.fallback, self.armed_filter.as_ref()) {
                 break;
             }
-            match segment.announce(index) {
-                Ok(()) => tools.counters.garps_sent.add(),
-                Err(error) => trouble = Some(format!("announcing {}: {error}", address.address())),
+            match segment.send_announcement(index) {
+                Ok(()) => context.counters.garps_sent.add(),
+                Err(error) => failure = Some(format!("announcing {}: {error}", address.address())),
             }
-            tools.announced.insert(segment.interface.index, now);
-            self.announcing = Some((index + 1, now));
+            context.last_announced_at.insert(segment.interface.index, now);
+            self.pending_announcement = Some((index + 1, now));
         }
-        trouble
+        failure
     }
 
-    /// Counts a failure, and logs it unless it is the same as before.
-    pub(super) fn complain(&self, trouble: &str, tools: &Resources<'_>) {
-        tools.counters.emission_errors.add();
-        if self.trouble.as_deref() != Some(trouble) {
-            tracing::error!(vip = %self.vip.name, interface = %self.vip.interface, error = %trouble, "cannot claim or announce a VIP, or answer ARP or NDP requests for it");
+    /// Counts an emission error, and logs it unless it repeats the previous one.
+    pub(super) fn report_error(&self, message: &str, context: &GroupContext<'_>) {
+        context.counters.emission_errors.add();
+        if self.last_error.as_deref() != Some(message) {
+            tracing::error!(vip = %self.vip.name, interface = %self.vip.interface, error = %message, "cannot claim or announce a VIP, or answer ARP or NDP requests for it");
         }
     }
 
-    /// Answers questions for the VIPs. Those beyond the limit wait for the next round.
-    pub(crate) fn answer(&mut self, tools: &mut Resources<'_>) {
-        let (true, Ok(segment)) = (self.is_attached(), &self.segment) else { return };
+    /// Answers ARP and NDP requests for the VIPs. Requests beyond the limit wait for the next iteration.
+    pub(crate) fn answer_requests(&mut self, context: &mut GroupContext<'_>) {
+        let (true, Ok(segment)) = (self.is_claimed(), &self.segment) else { return };
         let Some(responder) = &segment.responder else { return };
-        let mut budget = ANSWERS_AT_ONCE;
-        let mut trouble = None;
+        let mut budget = MAX_REQUESTS_PER_ITERATION;
+        let mut failure = None;
         while budget > 0 {
-            let sent = match responder.next(&mut budget, &self.conflicts) {
+            let sent = match responder.next_reply(&mut budget, &self.conflicts) {
                 Ok(None) => break,
-                Ok(Some(answer)) => {
-                    if !tools.may_emit(&self.fallback, self.armed.as_ref()) {
+                Ok(Some(reply)) => {
+                    if !context.may_emit(&self.fallback, self.armed_filter.as_ref()) {
                         return;
                     }
-                    responder.send(&answer)
+                    responder.send(&reply)
                 }
                 Err(error) => Err(error),
             };
             match sent {
-                Ok(()) => tools.counters.answers_sent.add(),
-                Err(error) => trouble = Some(format!("answering for the VIPs: {error}")),
+                Ok(()) => context.counters.answers_sent.add(),
+                Err(error) => failure = Some(format!("answering for the VIPs: {error}")),
             }
         }
-        if let Some(trouble) = trouble {
-            self.complain(&trouble, tools);
-            self.trouble = Some(trouble);
+        if let Some(failure) = failure {
+            self.report_error(&failure, context);
+            self.last_error = Some(failure);
         }
     }
 }

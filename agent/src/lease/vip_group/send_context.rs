@@ -1,4 +1,4 @@
-//! What a group acts with. [`Resources::may_emit`] is the one place that decides whether a packet may be sent.
+//! The resources that VIP groups share. Only [`GroupContext::may_emit`] decides whether a packet may be sent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,61 +10,62 @@ use lvsmesh_kernel::vip_netlink_socket::PreparedAddress;
 use tokio::sync::watch;
 
 use crate::crash_guard::Guard;
-use crate::lease::address_renewal::Addresses;
+use crate::lease::address_renewal::AddressManager;
 use crate::lease::clock::Clock;
 use crate::lease::counters::Counters;
-use crate::lease::egress_filter::{Armed, Gates};
+use crate::lease::egress_filter::{ArmedFilter, FilterManager};
 use crate::lease::status::LeaseStatus;
 
-/// What a group needs to act.
-pub(crate) struct Resources<'a> {
+/// The parts of the lease thread that a group borrows in order to send packets and change kernel state.
+pub(crate) struct GroupContext<'a> {
     pub(crate) lease: &'a Lease,
     pub(crate) clock: &'a Clock,
-    pub(crate) routes: &'a mut Addresses,
-    pub(crate) gates: &'a mut Gates,
+    pub(crate) address_manager: &'a mut AddressManager,
+    pub(crate) egress_filter: &'a mut FilterManager,
     pub(crate) counters: &'a Counters,
     pub(crate) guard: Option<&'a Guard>,
-    pub(crate) outlook: &'a watch::Sender<LeaseStatus>,
-    /// When the last announcement went out on an interface.
-    pub(crate) announced: &'a mut BTreeMap<u32, Mono>,
+    pub(crate) status: &'a watch::Sender<LeaseStatus>,
+    /// When the last announcement was sent, by interface index.
+    pub(crate) last_announced_at: &'a mut BTreeMap<u32, Mono>,
 }
 
-impl Resources<'_> {
-    /// Whether a packet may be sent now. Reads the clock, and checks the lease or what replaces it without a quorum. Also moves the gate's deadline to the same moment.
-    pub(super) fn may_emit(&self, fallback: &Fallback, armed: Option<&Armed>) -> bool {
-        let until = self.until(fallback);
+impl GroupContext<'_> {
+    /// Whether a packet may be sent now. Reads the clock and checks the lease, or the no-quorum fallback (ADR 0002 rule
+    /// 4). Also moves the egress filter's deadline to match.
+    pub(super) fn may_emit(&self, fallback: &Fallback, armed: Option<&ArmedFilter>) -> bool {
+        let until = self.emit_deadline(fallback);
         match (until, armed) {
-            (Some(until), Some(armed)) => self.gates.open(armed, until),
+            (Some(until), Some(armed)) => self.egress_filter.set_deadline(armed, until),
             (Some(_), None) => {}
             (None, _) => self.counters.withheld.add(),
         }
         until.is_some()
     }
 
-    /// Until when packets may be sent if nothing changes; `None`: none may.
-    pub(super) fn until(&self, fallback: &Fallback) -> Option<Mono> {
-        /// The gate's deadline without a lease. The thread moves it at least every half lease.
-        const UNLEASED: Duration = Duration::from_secs(2);
+    /// Returns until when packets may be sent if nothing changes, or `None` if none may be sent now.
+    pub(super) fn emit_deadline(&self, fallback: &Fallback) -> Option<Mono> {
+        /// The egress filter's timeout without a lease. The thread renews it at least every half lease.
+        const UNLEASED_FILTER_TIMEOUT: Duration = Duration::from_secs(2);
         if self.clock.was_suspended() {
-            // The next round of the loop releases everything.
+            // The next loop iteration releases all groups.
             return None;
         }
         let now = self.clock.now();
         if self.lease.may_emit(now) {
             return self.lease.lease_until();
         }
-        fallback.may_emit(now).then(|| now.after(UNLEASED))
+        fallback.may_emit(now).then(|| now.after(UNLEASED_FILTER_TIMEOUT))
     }
 
-    /// Removes an address from its interface, which is always allowed. Publishes that first, so that the reconciler does not take it for a change by someone
-    /// else. Returns whether the address is gone.
-    pub(super) fn remove(&mut self, address: &mut PreparedAddress) -> bool {
+    /// Removes an address from its interface, which needs no lease. Publishes the removal first, so that the reconciler
+    /// does not report it as drift. Returns whether it succeeded.
+    pub(super) fn remove_address(&mut self, address: &mut PreparedAddress) -> bool {
         let vip = address.address();
-        self.outlook.send_if_modified(|outlook| outlook.attached.remove(&vip));
-        match self.routes.release(address) {
+        self.status.send_if_modified(|status| status.attached.remove(&vip));
+        match self.address_manager.release(address) {
             Ok(()) => true,
             Err(error) => {
-                // It expires soon.
+                // The address's lifetime expires soon anyway.
                 tracing::error!(%vip, %error, "cannot remove a VIP");
                 false
             }

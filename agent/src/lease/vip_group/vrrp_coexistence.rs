@@ -1,40 +1,43 @@
-//! A group that holds a lease, beside foreign VRRP masters: the machine of [`lvsmesh_core::vrrp::foreign_master_coexistence`], and what it asks for.
+//! Holds a group with a lease beside foreign VRRP masters: drives the state machine of
+//! [`lvsmesh_core::vrrp::foreign_master_coexistence`] and performs its effects (ADR 0007).
 
 use lvsmesh_core::vrrp::foreign_master_coexistence::{Effect, Foreign, Input, State};
 use lvsmesh_core::vrrp::no_quorum_fallback;
 
-use super::send_context::Resources;
+use super::send_context::GroupContext;
 use super::state::Group;
 
 impl Group {
-    /// There is a lease: claims, unless a foreign master is in the way.
-    pub(crate) fn acquired(&mut self, alone: bool, tools: &mut Resources<'_>) {
-        let now = tools.clock.now();
-        let held = self.fallback.is_master();
-        if held {
+    /// Claims the group under a new or renewed lease, unless a foreign master prevents it. `alone` is true if no other
+    /// director can hold without a lease.
+    pub(crate) fn on_lease_acquired(&mut self, alone: bool, context: &mut GroupContext<'_>) {
+        let now = context.clock.now();
+        let was_held_without_lease = self.fallback.is_master();
+        if was_held_without_lease {
             self.coexist.goes_on();
         }
         let _ = self.fallback.step(now, no_quorum_fallback::Input::Lease);
-        self.held_since = self.held_since.or(Some(now));
-        if self.lodged.is_some() && !self.is_attached() {
-            // The other program is on this machine, so a question on the segment would find nobody.
+        self.leased_since = self.leased_since.or(Some(now));
+        if self.local_conflict.is_some() && !self.is_claimed() {
+            // Force a check. A probe cannot find a local program, so `probe_addresses` reports it directly.
             self.coexist.doubt();
         }
         if let Ok(segment) = &mut self.segment {
-            segment.speak_as(&self.vip, self.priority);
+            segment.set_priority(&self.vip, self.leased_priority);
         }
-        // Under `vrrp-fallback` a member may acknowledge heartbeats and still hold.
-        let contested = self.fallback.terms().policy == no_quorum_fallback::Policy::Vrrp;
-        if contested {
+        // Under `vrrp-fallback`, a member may acknowledge heartbeats and still hold the group.
+        let may_be_contested = self.fallback.terms().policy == no_quorum_fallback::Policy::Vrrp;
+        if may_be_contested {
             self.coexist.doubt();
         }
         let alone = alone
-            && !(contested && self.coexist.foreign(now).is_some_and(|foreign| foreign.member));
+            && !(may_be_contested
+                && self.coexist.foreign(now).is_some_and(|foreign| foreign.member));
         let effect = self.coexist.step(now, Input::Acquired { alone });
-        if self.is_attached() && self.coexist.state() != State::Active {
-            self.detach(tools);
+        if self.is_claimed() && self.coexist.state() != State::Active {
+            self.release_vips(context);
         }
-        self.perform(effect, tools);
+        self.perform_coexist_effect(effect, context);
         let foreign = self.coexist.foreign(now).is_some_and(|foreign| !foreign.member);
         if foreign && matches!(self.coexist.state(), State::Yielding | State::Contesting) {
             let state = self.coexist.state().name();
@@ -42,33 +45,38 @@ impl Group {
         }
     }
 
-    /// The lease has run out, and another is asked for. A foreign backup may take the addresses meanwhile; after the renewal it is treated as at any claim.
-    pub(crate) fn lapsed(&mut self, tools: &mut Resources<'_>) {
-        let now = tools.clock.now();
-        let beside = self.is_attached() && self.coexist.foreign(now).is_some();
+    /// Handles an expired lease that may still be renewed. A foreign backup may take the addresses meanwhile; after the
+    /// renewal it is handled as at any claim.
+    pub(crate) fn on_lease_lapsed(&mut self, context: &mut GroupContext<'_>) {
+        let now = context.clock.now();
+        let has_foreign_master = self.is_claimed() && self.coexist.foreign(now).is_some();
         let _ = self.coexist.step(now, Input::Lost);
-        if beside {
+        if has_foreign_master {
             self.coexist.goes_on();
         }
     }
 
-    /// Releases the group. `goodbye`: the lease still runs, so foreign backups are told that they can take over.
-    pub(crate) fn lost(&mut self, goodbye: bool, tools: &mut Resources<'_>) {
-        if goodbye
-            && self.is_attached()
+    /// Releases the group. `send_priority_zero`, only for a valid lease, lets foreign backups take over immediately.
+    pub(crate) fn release(&mut self, send_priority_zero: bool, context: &mut GroupContext<'_>) {
+        if send_priority_zero
+            && self.is_claimed()
             && let Ok(segment) = &mut self.segment
-            && let Err(error) = segment.say_goodbye()
+            && let Err(error) = segment.send_priority_zero_advert()
         {
             tracing::debug!(vip = %self.vip.name, %error, "cannot send the priority-0 VRRP advert");
         }
-        let _ = self.coexist.step(tools.clock.now(), Input::Lost);
-        self.held_since = None;
-        self.detach(tools);
+        let _ = self.coexist.step(context.clock.now(), Input::Lost);
+        self.leased_since = None;
+        self.release_vips(context);
     }
 
-    pub(super) fn heard(&mut self, foreign: Foreign, tools: &mut Resources<'_>) {
-        tools.counters.foreign_adverts.add();
-        if self.logged.insert(foreign.source) {
+    pub(super) fn handle_foreign_advert(
+        &mut self,
+        foreign: Foreign,
+        context: &mut GroupContext<'_>,
+    ) {
+        context.counters.foreign_adverts.add();
+        if self.logged_foreign_masters.insert(foreign.source) {
             tracing::warn!(
                 vip = %self.vip.name,
                 source = %foreign.source,
@@ -76,44 +84,48 @@ impl Group {
                 "received a VRRP advert from outside the fleet"
             );
         }
-        let effect = self.coexist.step(tools.clock.now(), Input::Heard(foreign));
-        self.perform(effect, tools);
+        let effect = self.coexist.step(context.clock.now(), Input::Heard(foreign));
+        self.perform_coexist_effect(effect, context);
     }
 
-    pub(super) fn perform(&mut self, effect: Option<Effect>, tools: &mut Resources<'_>) {
+    pub(super) fn perform_coexist_effect(
+        &mut self,
+        effect: Option<Effect>,
+        context: &mut GroupContext<'_>,
+    ) {
         match effect {
             None => {}
-            Some(Effect::Claim) => self.attach(tools),
+            Some(Effect::Claim) => self.claim_vips(context),
             Some(Effect::Silence) => {
-                if self.coexist.foreign(tools.clock.now()).is_some_and(|foreign| foreign.member) {
+                if self.coexist.foreign(context.clock.now()).is_some_and(|foreign| foreign.member) {
                     tracing::warn!(vip = %self.vip.name, "preempted by a healthier director");
                 } else {
                     let message =
                         "yielding to an external VRRP master until it stops sending adverts";
                     tracing::warn!(vip = %self.vip.name, "{message}");
                 }
-                self.detach(tools);
+                self.release_vips(context);
             }
             Some(Effect::Reassert) => {
-                self.reassert(tools.clock.now());
-                self.emit(tools);
+                self.reassert_claim(context.clock.now());
+                self.emit_due(context);
             }
-            Some(Effect::Ask { advert }) => self.ask(advert, tools),
+            Some(Effect::Ask { advert }) => self.probe_addresses(advert, context),
         }
     }
 
-    /// Asks who has the addresses that adverts name. A foreign master has all of them or none.
-    fn ask(&mut self, advert: bool, tools: &mut Resources<'_>) {
-        if self.lodged.is_some() {
-            self.sighting = None;
-            let effect = self.coexist.step(tools.clock.now(), Input::Sighted);
+    /// Probes the advertised addresses, of which a foreign master has all or none. Optionally sends an advert first.
+    fn probe_addresses(&mut self, with_advert: bool, context: &mut GroupContext<'_>) {
+        if self.local_conflict.is_some() {
+            self.last_foreign_claim = None;
+            let effect = self.coexist.step(context.clock.now(), Input::Sighted);
             debug_assert_eq!(effect, None, "who asks has claimed nothing");
             return;
         }
         let Ok(segment) = &self.segment else { return };
-        if advert && tools.may_emit(&self.fallback, self.armed.as_ref()) {
-            match segment.advertise() {
-                Ok(()) => tools.counters.adverts_sent.add(),
+        if with_advert && context.may_emit(&self.fallback, self.armed_filter.as_ref()) {
+            match segment.send_advert() {
+                Ok(()) => context.counters.adverts_sent.add(),
                 Err(error) => {
                     tracing::debug!(vip = %self.vip.name, %error, "cannot send a VRRP advert");
                 }
@@ -121,10 +133,10 @@ impl Group {
         }
         self.conflicts.probed();
         for address in self.vip.probed() {
-            if !tools.may_emit(&self.fallback, self.armed.as_ref()) {
+            if !context.may_emit(&self.fallback, self.armed_filter.as_ref()) {
                 return;
             }
-            if let Err(error) = segment.ask(*address) {
+            if let Err(error) = segment.send_probe(*address) {
                 tracing::debug!(vip = %self.vip.name, %address, %error, "cannot send an ARP or NDP probe");
             }
         }

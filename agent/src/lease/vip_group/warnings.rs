@@ -1,4 +1,4 @@
-//! What an operator is told about a group.
+//! Builds a group's status and warnings for operators.
 
 use std::fmt;
 
@@ -10,110 +10,125 @@ use lvsmesh_core::vrrp::foreign_master_coexistence::State;
 use lvsmesh_core::vrrp::no_quorum_fallback::{self, Policy};
 
 use super::state::Group;
-use crate::lease::egress_filter::Gates;
+use crate::lease::egress_filter::FilterManager;
 use crate::lease::sockets::ForeignClaim;
-use crate::lease::status::{Foreign, LeaseStatus, Ungated, Unleased};
+use crate::lease::status::{FilterFault, Foreign, LeaseStatus, Unleased};
 
-pub(super) const UNRELATED: &str = "it shares the VRID but none of the addresses, and is ignored";
+pub(super) const UNRELATED_ROUTER_WARNING: &str =
+    "it shares the VRID but none of the addresses, and is ignored";
 
 impl Group {
-    /// The member that advertises below the group's priority.
+    /// Returns the member that advertises below the group's configured priority, if any.
     pub(super) fn rival(&self, now: Mono) -> Option<Rival> {
         let member = self.coexist.foreign(now).filter(|foreign| foreign.member)?;
         Some(Rival::of(member.priority, self.vip.vrrp.priority, self.coexist.outranked(now)))
     }
 
-    /// Why it cannot be claimed here.
-    pub(crate) fn fault(&self) -> Option<String> {
-        let lodged = || self.describe_lodger().filter(|_| !self.is_attached());
-        self.segment.as_ref().err().cloned().or_else(lodged)
+    pub(crate) fn unclaimable_reason(&self) -> Option<String> {
+        let local_conflict = || self.local_conflict_warning().filter(|_| !self.is_claimed());
+        self.segment.as_ref().err().cloned().or_else(local_conflict)
     }
 
-    /// Adds the group to the outlook.
-    pub(crate) fn describe(&self, now: Mono, gates: &Gates, outlook: &mut LeaseStatus) {
+    pub(crate) fn add_to_status(&self, now: Mono, gates: &FilterManager, status: &mut LeaseStatus) {
         if let Some(ifindex) = self.ifindex() {
             let fault = gates.fault(ifindex);
-            // A group that was claimed before there was a gate, or for which the gate has no room, is not armed.
-            let gated = fault.is_none() && (self.armed.is_some() || !self.is_attached());
-            if gated {
-                outlook.gated.insert(self.vip.name.clone());
+            // A group is not armed if it was claimed before the filter was attached, or if the filter is full.
+            let is_filtered =
+                fault.is_none() && (self.armed_filter.is_some() || !self.is_claimed());
+            if is_filtered {
+                status.gated.insert(self.vip.name.clone());
             } else {
-                outlook.gate_faults.insert(fault.unwrap_or(Ungated::Unarmed));
+                status.gate_faults.insert(fault.unwrap_or(FilterFault::Unarmed));
             }
         }
-        outlook.unclaimable.extend(self.fault().map(|fault| (self.vip.name.clone(), fault)));
-        if self.is_unadvertised(now) {
-            outlook.unadvertised.insert(self.vip.name.clone());
+        status
+            .unclaimable
+            .extend(self.unclaimable_reason().map(|fault| (self.vip.name.clone(), fault)));
+        if self.is_missing_adverts(now) {
+            status.unadvertised.insert(self.vip.name.clone());
         }
-        outlook.faults.extend(self.segment.as_ref().err().cloned());
-        outlook.faults.extend(self.describe_lodger());
-        let trouble = self.trouble.as_ref().filter(|_| self.is_attached());
-        outlook.faults.extend(trouble.map(|trouble| format!("vips/{}: {trouble}", self.vip.name)));
-        outlook.faults.extend(self.oddities.lines(now, &self.vip.name));
-        outlook.faults.extend(self.standing(now));
-        self.describe_fallback(now, outlook);
-        let claim = match (self.is_attached(), self.is_checking()) {
+        status.faults.extend(self.segment.as_ref().err().cloned());
+        status.faults.extend(self.local_conflict_warning());
+        let error = self.last_error.as_ref().filter(|_| self.is_claimed());
+        status.faults.extend(error.map(|error| format!("vips/{}: {error}", self.vip.name)));
+        status.faults.extend(self.mismatches.warnings(now, &self.vip.name));
+        status.faults.extend(self.advert_warnings(now));
+        self.add_fallback_to_status(now, status);
+        let claim = match (self.is_claimed(), self.is_probing_with_lease()) {
             (true, _) => Claim::Held(self.other_masters.0),
             (false, true) => Claim::Pending,
             (false, false) => Claim::Released,
         };
-        outlook.claims.insert(self.vip.name.clone(), claim);
-        outlook.blocked.extend(self.blocker(now).map(|why| (self.vip.name.clone(), why)));
-        outlook.local_conflicts.extend(self.lodged.map(|_| self.vip.name.clone()));
-        outlook.rival = outlook.rival.max(self.rival(now));
-        outlook.yielding |= self.coexist.state() == State::Yielding;
-        outlook.hears_member |= self.member_heard.is_some_and(|at| self.is_recent(now, at));
+        status.claims.insert(self.vip.name.clone(), claim);
+        status
+            .blocked
+            .extend(self.blocked_reason(now).map(|reason| (self.vip.name.clone(), reason)));
+        status.local_conflicts.extend(self.local_conflict.map(|_| self.vip.name.clone()));
+        status.rival = status.rival.max(self.rival(now));
+        status.yielding |= self.coexist.state() == State::Yielding;
+        status.hears_member |=
+            self.last_member_advert_at.is_some_and(|at| self.is_advert_recent(now, at));
         if let Some((source, priority, _)) =
-            self.neighbour.filter(|(.., at)| self.is_recent(now, *at))
+            self.unrelated_router.filter(|(.., at)| self.is_advert_recent(now, *at))
         {
-            let (vip, misfit) = (self.vip.name.clone(), Some(UNRELATED.to_owned()));
-            outlook.neighbours.push(Foreign { vip, source, priority, yielding: false, misfit });
+            let (vip, mismatch) =
+                (self.vip.name.clone(), Some(UNRELATED_ROUTER_WARNING.to_owned()));
+            status.neighbours.push(Foreign {
+                vip,
+                source,
+                priority,
+                yielding: false,
+                misfit: mismatch,
+            });
         }
         if let Some(foreign) = self.coexist.foreign(now).filter(|foreign| !foreign.member) {
-            outlook.foreign.push(Foreign {
+            status.foreign.push(Foreign {
                 vip: self.vip.name.clone(),
                 source: foreign.source,
                 priority: foreign.priority,
                 yielding: self.coexist.state() == State::Yielding,
-                misfit: self.oddities.of(foreign.source).map(str::to_owned),
+                misfit: self.mismatches.description_for(foreign.source).map(str::to_owned),
             });
         }
-        if self.is_attached() {
-            let by_agent = self.segment.as_ref().is_ok_and(|segment| segment.responder.is_some());
-            let which = if by_agent { &mut outlook.answering } else { &mut outlook.attached };
-            which.extend(self.vip.addresses.iter().filter(|it| !self.conflicts.contains(**it)));
-            outlook
-                .unserved_addresses
-                .extend(self.unserved_address().map(|why| (self.vip.name.clone(), why)));
+        if self.is_claimed() {
+            let has_responder =
+                self.segment.as_ref().is_ok_and(|segment| segment.responder.is_some());
+            let served_vips =
+                if has_responder { &mut status.answering } else { &mut status.attached };
+            served_vips
+                .extend(self.vip.addresses.iter().filter(|it| !self.conflicts.contains(**it)));
+            status.unserved_addresses.extend(
+                self.unserved_address_reason().map(|reason| (self.vip.name.clone(), reason)),
+            );
         }
     }
 
-    fn blocker(&self, now: Mono) -> Option<String> {
-        let waits = !matches!(self.coexist.state(), State::NoLease | State::Active);
-        (waits && self.coexist.foreign(now).is_none()).then(|| match self.sighting {
+    fn blocked_reason(&self, now: Mono) -> Option<String> {
+        let is_waiting = !matches!(self.coexist.state(), State::NoLease | State::Active);
+        (is_waiting && self.coexist.foreign(now).is_none()).then(|| match self.last_foreign_claim {
             Some(ForeignClaim { address, mac }) => {
-                format!("{} answers ARP or NDP for {address}", Hex(mac))
+                format!("{} answers ARP or NDP for {address}", DisplayMac(mac))
             }
             None => "it is checking for another master".to_owned(),
         })
     }
 
-    /// Warnings about adverts and foreign masters, one line each.
-    fn standing(&self, now: Mono) -> Vec<String> {
+    /// Returns one-line warnings about adverts and foreign masters.
+    fn advert_warnings(&self, now: Mono) -> Vec<String> {
         let group = &self.vip.name;
         let mut lines = Vec::new();
         if let Ok(segment) = &self.segment
-            && segment.is_alone()
+            && segment.has_no_advert_recipients()
         {
             lines.push(format!(
                 "vips/{group}: unicast VRRP adverts have no recipient: no other director has an address in the same address family, and `unicast_peers` is empty"
             ));
         }
-        if let Some(sighting) = self.sighting.filter(|_| self.coexist.is_occupied()) {
-            let ForeignClaim { address, mac } = sighting;
+        if let Some(claim) = self.last_foreign_claim.filter(|_| self.coexist.is_occupied()) {
+            let ForeignClaim { address, mac } = claim;
             lines.push(format!(
                 "vips/{group}: {} answers ARP or NDP for {address} but sends no VRRP adverts; not claiming the VIPs until it stops answering",
-                Hex(mac)
+                DisplayMac(mac)
             ));
         }
         if self.coexist.state() == State::Contesting {
@@ -124,34 +139,36 @@ impl Group {
         if let Some(source) = self.coexist.unimpressed()
             && self.coexist.foreign(now).is_some_and(|foreign| foreign.source == source)
         {
-            let why = self.oddities.of(source).unwrap_or(
+            let reason = self.mismatches.description_for(source).unwrap_or(
                 "its VRRP settings seem to match this group's; check the log on that machine",
             );
-            lines
-                .push(format!("vips/{group}: {source} ignores our higher-priority adverts: {why}"));
+            lines.push(format!(
+                "vips/{group}: {source} ignores our higher-priority adverts: {reason}"
+            ));
         }
         lines
     }
 
-    /// Adds the group to the outlook.
-    fn describe_fallback(&self, now: Mono, outlook: &mut LeaseStatus) {
-        let held = match self.fallback.state() {
+    /// Adds the no-quorum state to `status`, with a warning if a takeover depends on the arbiters.
+    fn add_fallback_to_status(&self, now: Mono, status: &mut LeaseStatus) {
+        let unleased = match self.fallback.state() {
             no_quorum_fallback::State::Master { sticky: true } => Some(Unleased::Sticky),
             no_quorum_fallback::State::Master { sticky: false } => Some(Unleased::Vrrp),
             no_quorum_fallback::State::Idle | no_quorum_fallback::State::Probing { .. } => None,
         };
-        outlook.unleased = outlook.unleased.max(held);
-        let waits = self.fallback.terms().policy == Policy::Vrrp && self.fallback.is_orphan(now);
+        status.unleased = status.unleased.max(unleased);
+        let awaits_takeover =
+            self.fallback.terms().policy == Policy::Vrrp && self.fallback.is_orphan(now);
         if let Ok(segment) = &self.segment
-            && waits
+            && awaits_takeover
             && !self.stance.gateway_optional
-            && held.is_none()
-            && !self.is_attached()
+            && unleased.is_none()
+            && !self.is_claimed()
             && !segment.interface.arbiters.is_empty()
         {
             let arbiters: Vec<_> =
                 segment.interface.arbiters.iter().map(ToString::to_string).collect();
-            outlook.faults.push(format!(
+            status.faults.push(format!(
                 "vips/{}: no quorum; will take over if no host answers ARP or NDP for the VIP and an arbiter is reachable ({})",
                 self.vip.name,
                 arbiters.join(", ")
@@ -160,10 +177,9 @@ impl Group {
     }
 }
 
-/// A hardware address as text.
-pub(super) struct Hex(pub(super) Mac);
+pub(super) struct DisplayMac(pub(super) Mac);
 
-impl fmt::Display for Hex {
+impl fmt::Display for DisplayMac {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [a, b, c, d, e, last] = self.0;
         write!(f, "{a:02x}:{b:02x}:{c:02x}:{d:02x}:{e:02x}:{last:02x}")
