@@ -1,9 +1,9 @@
-//! Which director serves best, and when the holder hands over to it.
+//! Ranks directors by their ability to serve, and decides when the holder hands over to a better one.
 //!
-//! *In*: each director's [`Fitness`]. *Out*: comparisons with their reasons, and damped decisions to move.
+//! Input: each director's [`Fitness`]. Outputs: comparisons with reasons, and damped decisions to move.
 //!
-//! A holder steps down only for a better director, so a fault that all directors share moves nothing, and neither does anything that is unknown.
-//! Preference plays no part here: see [`crate::failback`].
+//! A holder steps down only for a better director, so neither a fault that all directors share nor an unknown result
+//! moves the VIPs. Configured preference is handled by [`crate::failback`].
 
 mod damping;
 #[cfg(test)]
@@ -11,109 +11,114 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-pub use damping::{CONFIRM, Damping};
+pub use damping::{CONFIRM_DELAY, Damping};
 
 use crate::health_probes::HealthView;
 use crate::vrrp::no_quorum_fallback::Policy;
 
-/// What a director knows about its own ability to serve.
+/// A director's own assessment of its ability to serve.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fitness {
-    /// VIP groups that it cannot claim, each with the reason.
+    /// VIP groups that the director cannot claim, each with the reason.
     pub unclaimable: BTreeMap<String, String>,
-    /// By VIP group, whether the gateway or one of the `arbiters` answers on the group's interface. Unknown for absent groups.
+    /// For each VIP group, whether the gateway or one of the `arbiters` answers on its interface. Absent if unknown.
     pub connected: BTreeMap<String, bool>,
-    /// Its tracked programs.
+    /// The combined result of the tracked items.
     pub programs: Programs,
-    /// How many of them fail, and their weights.
+    /// The number of failing tracked items, and the sum of their weights.
     pub score: Score,
-    /// Which real servers it reaches, compared with the leader.
+    /// The director's health check results, compared with the leader's.
     pub real_servers: HealthView,
-    /// Why its log cannot be written.
+    /// The error, if the Raft log cannot be written.
     pub log: Option<String>,
-    /// VIP groups of which its kernel refuses some addresses, each with the reason.
+    /// VIP groups with some addresses that the kernel rejects, each with the reason.
     pub incomplete: BTreeMap<String, String>,
-    /// An operator has drained it.
+    /// Whether an operator has drained the director.
     pub drained: bool,
 }
 
-/// The result of a director's tracked programs.
+/// The combined result of a director's tracked items.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Programs {
     /// All pass, or there are none.
     #[default]
     Pass,
-    /// None fails, and one has no result yet.
+    /// None fails, but at least one has no result yet.
     Unknown,
-    /// One fails, for this reason.
+    /// A tracked item fails for this reason.
     Fail(String),
 }
 
-/// What a director's tracked programs, processes, files and links add up to.
+/// The score of a director's tracked programs, processes, files and links.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Score {
-    /// How many without a weight fail. An older agent says 0.
+    /// Number of failing items without a weight. Older agents report 0.
     pub failing: u32,
-    /// `track.priority`.
+    /// The configured `track.priority`.
     pub priority: Option<u8>,
     /// The sum of the weights that apply.
     pub adjustment: i32,
-    /// Why that sum is less than it could be.
+    /// The reason why `adjustment` is below its maximum.
     pub lowered: Option<String>,
 }
 
 impl Score {
-    /// The priority with its weights, within VRRP's range.
+    /// Returns the priority plus the weights, clamped to VRRP's range of 1 to 254.
     #[must_use]
     pub fn effective(&self) -> Option<i32> {
         self.priority.map(|priority| (i32::from(priority) + self.adjustment).clamp(1, 254))
     }
 
-    /// Why weights put this director behind `other`. They must outweigh a lead in priority, and priority alone moves nothing.
-    fn behind(&self, other: &Self) -> Option<String> {
-        let overtaken =
-            self.effective().zip(other.effective()).is_none_or(|(own, others)| own < others);
-        let why = || {
+    /// Returns why weights rank this director below `other`, if they do. Weights must overcome a lead in priority, and
+    /// priority alone never moves the VIPs.
+    fn weight_deficit(&self, other: &Self) -> Option<String> {
+        let overtaken = self
+            .effective()
+            .zip(other.effective())
+            .is_none_or(|(own_priority, other_priority)| own_priority < other_priority);
+        let reason = || {
             self.lowered.clone().unwrap_or_else(|| {
                 "the weights of its `track` entries give it a lower priority".to_owned()
             })
         };
-        (self.adjustment < other.adjustment && overtaken).then(why)
+        (self.adjustment < other.adjustment && overtaken).then(reason)
     }
 }
 
-/// What directors are compared by, the most important first.
+/// The criteria by which a director can rank below another, the most important first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Criterion {
-    /// One serves no VIP group, and the other some.
+    /// The director serves no VIP group, and the other serves some.
     AnyGroup,
-    /// More unweighted tracked items fail on one.
+    /// More unweighted tracked items fail on the director.
     Programs,
-    /// One serves fewer VIP groups, or fewer of them completely.
+    /// The director serves fewer VIP groups, or fewer of them completely.
     Groups,
-    /// One is drained.
+    /// The director is drained.
     Drained,
-    /// The weights of its tracked items put one behind the other.
+    /// The weights of the director's tracked items give it a lower priority.
     Weights,
-    /// One is cut off from at least half of the real servers.
+    /// The director is cut off from at least half of the real servers.
     RealServers,
-    /// One cannot write its log.
+    /// The director cannot write its Raft log.
     Log,
 }
 
-/// Why one director is worse than another.
+/// The reason why one director ranks below another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deficit {
-    /// The first criterion in which they differ.
+    /// The most important criterion in which the directors differ.
     pub criterion: Criterion,
-    /// What is wrong with the worse one, in one line.
+    /// One-line description of the worse director's fault.
     pub reason: String,
-    /// It serves a VIP group whose arbiters answer neither director. Nobody may hold that group without a lease.
+    /// Whether the worse director serves a VIP group whose arbiters answer neither director. Such a group can only be
+    /// held under a lease.
     pub needs_lease: bool,
 }
 
 impl Deficit {
-    /// Whether the holder gives up its lease even if no successor can be elected: it fails a VIP group, and the policy lets the other take that over without one.
+    /// Returns whether the holder releases its lease even if no successor can be elected. It does if it cannot serve a
+    /// VIP group and `policy` lets the other director take over without a lease.
     #[must_use]
     pub fn outweighs_lease(&self, policy: Policy) -> bool {
         matches!(self.criterion, Criterion::AnyGroup | Criterion::Groups)
@@ -123,7 +128,7 @@ impl Deficit {
 }
 
 impl Fitness {
-    /// Whether nothing is known against this director, so that only its peers' view of the real servers can show a better one.
+    /// Returns whether this director has no known fault, so that only a peer's health check results can outrank it.
     #[must_use]
     pub fn is_flawless(&self) -> bool {
         self.serves_all_groups()
@@ -139,21 +144,28 @@ impl Fitness {
             && self.connected.values().all(|connected| *connected)
     }
 
-    /// Why this director is worse than `other`, in a fleet with that many VIP groups; `None` if it is as good or better.
+    /// Returns why this director ranks below `other`, or `None` if it is at least as good. `group_count` is the number
+    /// of VIP groups in the fleet.
     #[must_use]
-    pub fn deficit(&self, other: &Self, groups: usize) -> Option<Deficit> {
-        let (own, others) = (self.first_deficit(other, groups)?, other.first_deficit(self, groups));
-        others.is_none_or(|others| own.criterion < others.criterion).then_some(own)
+    pub fn deficit(&self, other: &Self, group_count: usize) -> Option<Deficit> {
+        let (own_deficit, other_deficit) =
+            (self.first_deficit(other, group_count)?, other.first_deficit(self, group_count));
+        other_deficit
+            .is_none_or(|other_deficit| own_deficit.criterion < other_deficit.criterion)
+            .then_some(own_deficit)
     }
 
-    fn first_deficit(&self, other: &Self, groups: usize) -> Option<Deficit> {
-        let (own, others) = (self.unserved(other), other.unserved(self));
-        let lacking = own.iter().find(|(group, _)| !others.contains_key(*group));
-        let lacking =
-            lacking.filter(|_| own.len() > others.len()).map(|(_, reason)| reason.clone());
+    fn first_deficit(&self, other: &Self, group_count: usize) -> Option<Deficit> {
+        let (own_unserved, other_unserved) =
+            (self.unserved_groups(other), other.unserved_groups(self));
+        let unserved_reason =
+            own_unserved.iter().find(|(group, _)| !other_unserved.contains_key(*group));
+        let unserved_reason = unserved_reason
+            .filter(|_| own_unserved.len() > other_unserved.len())
+            .map(|(_, reason)| reason.clone());
         let failing = match (&self.programs, &other.programs) {
             (Programs::Fail(reason), Programs::Pass) => Some(reason.clone()),
-            // A drained director is the last resort only if nothing fails on it.
+            // Prefer a drained director as a last resort only if nothing fails on it.
             (Programs::Fail(reason), Programs::Fail(_))
                 if !other.drained && (1..self.score.failing).contains(&other.score.failing) =>
             {
@@ -161,33 +173,40 @@ impl Fitness {
             }
             _ => None,
         };
-        let outweighed = match (&self.programs, &other.programs) {
-            (Programs::Pass, Programs::Pass) => self.score.behind(&other.score),
+        let weight_reason = match (&self.programs, &other.programs) {
+            (Programs::Pass, Programs::Pass) => self.score.weight_deficit(&other.score),
             (Programs::Fail(_), Programs::Fail(_)) if self.score.failing == other.score.failing => {
-                self.score.behind(&other.score)
+                self.score.weight_deficit(&other.score)
             }
             _ => None,
         };
-        let cut_off = (self.reach() < other.reach()).then(|| {
-            let unreached = || "it is cut off from most real servers".to_owned();
-            let told = self.real_servers.told().filter(|_| self.real_servers.is_cut_off());
-            told.map_or_else(unreached, |told| format!("it {told}"))
+        let cut_off = (self.reachability_vs_leader() < other.reachability_vs_leader()).then(|| {
+            let default_reason = || "it is cut off from most real servers".to_owned();
+            let summary = self.real_servers.told().filter(|_| self.real_servers.is_cut_off());
+            summary.map_or_else(default_reason, |summary| format!("it {summary}"))
         });
         let needs_lease = self
             .connected
             .iter()
-            .any(|(group, connected)| !connected && !own.contains_key(group.as_str()));
-        let less_complete =
-            own.len() == others.len() && self.incomplete.len() > other.incomplete.len();
+            .any(|(group, connected)| !connected && !own_unserved.contains_key(group.as_str()));
+        let less_complete = own_unserved.len() == other_unserved.len()
+            && self.incomplete.len() > other.incomplete.len();
         let incomplete = self.incomplete.values().next().filter(|_| less_complete).cloned();
-        let relieved =
-            !other.drained && other.programs != Programs::Unknown && other.reach() >= self.reach();
+        let other_can_replace = !other.drained
+            && other.programs != Programs::Unknown
+            && other.reachability_vs_leader() >= self.reachability_vs_leader();
         let deficits = [
-            (Criterion::AnyGroup, lacking.clone().filter(|_| own.len() >= groups)),
+            (
+                Criterion::AnyGroup,
+                unserved_reason.clone().filter(|_| own_unserved.len() >= group_count),
+            ),
             (Criterion::Programs, failing),
-            (Criterion::Groups, lacking.or(incomplete)),
-            (Criterion::Drained, (self.drained && relieved).then(|| "it is drained".to_owned())),
-            (Criterion::Weights, outweighed),
+            (Criterion::Groups, unserved_reason.or(incomplete)),
+            (
+                Criterion::Drained,
+                (self.drained && other_can_replace).then(|| "it is drained".to_owned()),
+            ),
+            (Criterion::Weights, weight_reason),
             (Criterion::RealServers, cut_off),
             (Criterion::Log, self.log.clone().filter(|_| other.log.is_none())),
         ];
@@ -196,57 +215,61 @@ impl Fitness {
         })
     }
 
-    /// The groups that it would not serve. Silent arbiters count only where `other` has an answer: otherwise they may be down themselves.
-    fn unserved(&self, other: &Self) -> BTreeMap<&str, String> {
+    /// Returns the groups that this director would not serve, with reasons. Silent arbiters count only if they answer
+    /// `other`, because they may be down themselves.
+    fn unserved_groups(&self, other: &Self) -> BTreeMap<&str, String> {
         let cut_off = self.connected.iter().filter(|(group, connected)| {
             !**connected && other.connected.get(*group) == Some(&true)
         });
         let cut_off = cut_off.map(|(group, _)| (group.as_str(), disconnected(group)));
-        let unclaimable = self.unclaimable.iter().map(|(group, why)| (group.as_str(), why.clone()));
+        let unclaimable =
+            self.unclaimable.iter().map(|(group, reason)| (group.as_str(), reason.clone()));
         cut_off.chain(unclaimable).collect()
     }
 
-    /// Compared with the leader's.
-    fn reach(&self) -> std::cmp::Ordering {
-        let opinion = &self.real_servers;
-        opinion
-            .finds_leader_cut_off()
-            .cmp(&(opinion.is_cut_off() && !opinion.finds_leader_cut_off()))
+    /// Compares the real servers that this director reaches with those that the leader reaches.
+    fn reachability_vs_leader(&self) -> std::cmp::Ordering {
+        let health = &self.real_servers;
+        health.finds_leader_cut_off().cmp(&(health.is_cut_off() && !health.finds_leader_cut_off()))
     }
 }
 
-/// The line for a VIP group whose arbiters are silent.
+/// Returns the fault message for a VIP group whose gateway and arbiters do not answer.
 #[must_use]
 pub fn disconnected(group: &str) -> String {
     format!("vips/{group}: neither the gateway nor an arbiter answers on its interface")
 }
 
-/// The best of the other directors, given by preference, that is better than the holder and could take over. `majority`: a majority of voters can
-/// write their logs. The lease needs no disk, but an election does.
+/// Returns the best of `others` (in order of preference) that outranks the holder and could take over.
+/// `quorum_writable` is whether a majority of voters can write their logs: an election needs that, but the lease does
+/// not.
 #[doc(hidden)]
 #[must_use]
 pub fn successor<T>(
     holder: &Fitness,
     mut others: Vec<(T, Fitness)>,
-    groups: usize,
-    majority: bool,
+    group_count: usize,
+    quorum_writable: bool,
     policy: Policy,
 ) -> Option<(T, Deficit)> {
-    rank(&mut others, groups);
+    rank(&mut others, group_count);
     others.into_iter().find_map(|(other, fitness)| {
-        let deficit = holder.deficit(&fitness, groups)?;
-        let electable = majority && fitness.log.is_none();
+        let deficit = holder.deficit(&fitness, group_count)?;
+        let electable = quorum_writable && fitness.log.is_none();
         (electable || deficit.outweighs_lease(policy)).then_some((other, deficit))
     })
 }
 
-/// Sorts directors, the best first. Equally good ones keep their order.
-pub fn rank<T>(directors: &mut Vec<(T, Fitness)>, groups: usize) {
+/// Sorts directors from best to worst. Equally good directors keep their order.
+pub fn rank<T>(directors: &mut Vec<(T, Fitness)>, group_count: usize) {
     let beaten = |fitness: &Fitness| {
-        directors.iter().filter(|(_, other)| fitness.deficit(other, groups).is_some()).count()
+        directors.iter().filter(|(_, other)| fitness.deficit(other, group_count).is_some()).count()
     };
     let beaten: Vec<usize> = directors.iter().map(|(_, fitness)| beaten(fitness)).collect();
     let mut ranked: Vec<_> = beaten.into_iter().zip(directors.drain(..)).collect();
     ranked.sort_by_key(|(beaten, _)| *beaten);
     directors.extend(ranked.into_iter().map(|(_, director)| director));
 }
+
+#[doc(hidden)]
+pub use CONFIRM_DELAY as CONFIRM;

@@ -1,10 +1,11 @@
-//! When the VIPs move back to a director that is preferred to their holder.
+//! Failback: decides when the VIPs move back to a director that is preferred to the holder.
 //!
-//! *In*: looks at the preferred directors, made by the holder; what became of its moves; what operators asked for. *Out*: whether to move, and
-//! else what is waited for. The holder alone decides, and by nothing but what it has seen in its present tenure, except that a director which came
-//! back in vain is tried less and less often.
+//! Inputs: the holder's polls of the preferred directors, the results of its moves, and manual moves. Output: whether
+//! to move, or what to wait for. The holder decides alone, from observations in its current tenure. Only the backoff
+//! after failed failbacks outlives a tenure.
 //!
-//! A move that an operator asked for is not undone: until the holder changes, a director is moved to only once it was unfit.
+//! A manual move is not undone: until the holder changes, a director is a failback target only after it has been
+//! ineligible or has restarted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -14,158 +15,166 @@ use crate::lease::wire::fleet_hash;
 use crate::model::{Failback, NodeId};
 use crate::time::Mono;
 
-/// Between two looks, as far as the caller can help it.
-pub const LOOK: Duration = Duration::from_millis(500);
-/// Who was not looked at for this long may have been anything meanwhile: that it was fit all the time is not known.
-pub const BLIND: Duration = Duration::from_secs(5);
-/// A director that was given the VIPs and has lost them to the same holder within this was given them in vain.
-pub const RELAPSE: Duration = Duration::from_secs(60);
-/// After the first vain move; doubled after each further one.
+/// Nominal interval at which the holder polls the preferred directors.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum time between two polls for a director to count as continuously eligible.
+pub const MAX_POLL_GAP: Duration = Duration::from_secs(5);
+/// A failback counts as failed if the VIPs return to the same holder within this time.
+pub const FLAP_WINDOW: Duration = Duration::from_secs(60);
+/// Backoff after the first failed failback. Doubles after each further failure.
 pub const FIRST_PAUSE: Duration = Duration::from_secs(10);
-/// The longest pause.
+/// Maximum backoff after failed failbacks.
 pub const LONGEST_PAUSE: Duration = Duration::from_secs(640);
-/// An operator's move that was announced has this long to give this node the VIPs.
-pub const ANNOUNCED: Duration = Duration::from_secs(20);
+/// Time within which this node must get the VIPs for an announced manual move to count.
+pub const MANUAL_MOVE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What was seen of one preferred director.
+/// The result of polling one preferred director.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sight {
-    /// Which.
+pub struct Observation {
     pub node: NodeId,
-    /// Which run of its agent answered; 0 if none did. Another run than before is no uninterrupted fitness.
+    /// Identifies the run of the director's agent, or 0 if it did not respond. A change interrupts its eligibility.
     pub run: u64,
-    /// Whether it could hold now, or why not.
+    /// `Ok` if the director could hold the VIPs now, or the reason why it cannot.
     pub fit: Result<(), String>,
 }
 
-/// What to do now.
+/// The next failback action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nothing: the policy asks for none, or nobody is preferred.
+    /// Keep the VIPs, because failback is off or no director is preferred.
     Stay,
-    /// Not yet.
+    /// A failback is pending, but a condition is not met yet.
     Wait(Waiting),
-    /// Compare connections with that director's, and say with [`Machine::compared`] what came out.
+    /// Compare connection tables with this director, and report the result to [`Machine::on_sync_checked`].
     Compare(NodeId),
-    /// Move the VIPs there, and say with [`Machine::moved`] or [`Machine::failed`] what became of it.
+    /// Move the VIPs to this director, and then call [`Machine::record_move`] or [`Machine::record_failure`].
     Move(NodeId),
 }
 
-/// What a move waits for.
+/// A pending failback and the condition that it waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
-    /// Where the VIPs would go.
+    /// The target director.
     pub to: NodeId,
-    /// What is missing.
     pub until: Until,
 }
 
-/// What is missing.
+/// The condition that a pending failback waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Until {
-    /// It could not hold, for this reason.
+    /// The target is ineligible for this reason.
     Fit(String),
-    /// It must be fit for so much longer.
+    /// The target must stay eligible for this much longer.
     Proven(Duration),
-    /// It does not know enough of the holder's connections.
+    /// The target has not synchronized enough of the holder's connections.
     Synchronised(String),
-    /// An operator moved the VIPs here while it was fit: until it was unfit once, or an operator moves them.
+    /// An operator moved the VIPs here while the target was eligible. They stay until the target has been ineligible,
+    /// or an operator moves them again.
     Operator,
-    /// It had the VIPs in vain; it is tried again after this.
+    /// A failback to the target has failed. It is retried after this backoff.
     Pause(Duration),
 }
 
-/// What is known of one preferred director.
+/// The poll history of one preferred director.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Candidate {
-    run: u64,
-    /// Since the first of an uninterrupted row of looks at which it was fit; and how many there were.
-    fit: Option<(Mono, u32)>,
-    seen: Mono,
+    agent_run: u64,
+    /// Start time and number of the consecutive polls that found the director eligible.
+    eligible_streak: Option<(Mono, u32)>,
+    polled_at: Mono,
 }
 
-/// Failbacks to one director that did not last.
+/// Backoff state after failed failbacks to one director.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct FailedAttempts {
-    pause: Duration,
-    until: Mono,
+    backoff: Duration,
+    retry_at: Mono,
 }
 
-/// The decisions of one node.
+/// The failback state machine of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
     tenure: Option<u64>,
-    /// When an operator's move to this node was announced, while it did not hold.
-    announced: Option<Mono>,
-    /// The present tenure was an operator's wish.
-    asked_for: bool,
-    /// Who was unfit since.
-    freed: BTreeSet<NodeId>,
+    /// When a manual move to this node was announced, while it was not the holder.
+    manual_move_announced_at: Option<Mono>,
+    /// Whether an operator requested the current tenure.
+    is_manual_tenure: bool,
+    /// Directors that have been ineligible or have restarted since the manual move, and so are targets again.
+    rearmed_targets: BTreeSet<NodeId>,
     candidates: BTreeMap<NodeId, Candidate>,
-    vain: BTreeMap<NodeId, FailedAttempts>,
-    /// The last move that succeeded, until it is known to have lasted.
-    given: Option<(NodeId, Mono)>,
+    failed_attempts: BTreeMap<NodeId, FailedAttempts>,
+    /// Target and time of the last successful move, kept until it is clear whether the move lasted.
+    last_move: Option<(NodeId, Mono)>,
 }
 
 impl Machine {
-    /// An operator wants this node to hold: it is about to be given the VIPs, or has them already.
-    pub fn announce(&mut self, now: Mono) {
+    /// Records that an operator wants this node to hold the VIPs, which it is about to get or already has.
+    pub fn announce_manual_move(&mut self, now: Mono) {
         match self.tenure {
-            Some(_) => self.ask_for(),
-            None => self.announced = Some(now),
+            Some(_) => self.mark_manual_tenure(),
+            None => self.manual_move_announced_at = Some(now),
         }
     }
 
-    /// This node does not hold.
+    /// Resets the per-tenure state when this node is not the holder.
     pub fn released(&mut self) {
         self.tenure = None;
-        self.asked_for = false;
-        self.freed.clear();
+        self.is_manual_tenure = false;
+        self.rearmed_targets.clear();
         self.candidates.clear();
     }
 
-    /// This node holds in that tenure, and sees that of the directors that are preferred to it, the most preferred first. `synchronised`: a
-    /// synchronisation daemon runs, so that there is something to compare.
-    pub fn look(
+    /// Processes one poll by the holder and returns the next action. `observations` covers the directors that are
+    /// preferred to this node, the most preferred first. `sync_enabled` is whether an IPVS sync daemon runs, so that
+    /// connections can be compared.
+    pub fn decide(
         &mut self,
         now: Mono,
         policy: Failback,
         tenure: u64,
-        sights: &[Sight],
-        synchronised: bool,
+        observations: &[Observation],
+        sync_enabled: bool,
     ) -> Verdict {
         if self.tenure != Some(tenure) {
-            self.begin(now, tenure);
+            self.begin_tenure(now, tenure);
         }
-        self.note(now, sights);
+        self.record_observations(now, observations);
         if policy == Failback::Never {
             return Verdict::Stay;
         }
-        // The first that is fit and not tired: a better one that is still being proven is waited for, so that the VIPs move once.
-        let ready = |sight: &&Sight| sight.fit.is_ok() && self.pause(now, sight.node).is_none();
-        let Some(sight) = sights.iter().find(ready).or(sights.first()) else {
+        // Pick the first eligible director without a backoff. Wait for it even if a less preferred one is ready sooner,
+        // so that the VIPs move only once.
+        let is_available = |observation: &&Observation| {
+            observation.fit.is_ok() && self.remaining_backoff(now, observation.node).is_none()
+        };
+        let Some(observation) = observations.iter().find(is_available).or(observations.first())
+        else {
             return Verdict::Stay;
         };
-        let to = sight.node;
-        if let Err(reason) = &sight.fit {
+        let to = observation.node;
+        if let Err(reason) = &observation.fit {
             return wait(to, Until::Fit(reason.clone()));
         }
-        if self.asked_for && !self.freed.contains(&to) {
+        if self.is_manual_tenure && !self.rearmed_targets.contains(&to) {
             return wait(to, Until::Operator);
         }
-        if let Some(pause) = self.pause(now, to) {
-            return wait(to, Until::Pause(pause));
+        if let Some(backoff) = self.remaining_backoff(now, to) {
+            return wait(to, Until::Pause(backoff));
         }
-        let (since, looks) = self.candidates.get(&to).and_then(|seen| seen.fit).unwrap_or((now, 1));
+        let (eligible_since, polls) = self
+            .candidates
+            .get(&to)
+            .and_then(|candidate| candidate.eligible_streak)
+            .unwrap_or((now, 1));
         match policy {
             Failback::Never => Verdict::Stay,
-            Failback::Immediate if looks < 2 => wait(to, Until::Proven(LOOK)),
+            Failback::Immediate if polls < 2 => wait(to, Until::Proven(POLL_INTERVAL)),
             Failback::Immediate => Verdict::Move(to),
             Failback::Delayed(delay) => {
-                let left = delay.saturating_sub(now.since(since));
-                if !left.is_zero() {
-                    wait(to, Until::Proven(left))
-                } else if synchronised {
+                let remaining = delay.saturating_sub(now.since(eligible_since));
+                if !remaining.is_zero() {
+                    wait(to, Until::Proven(remaining))
+                } else if sync_enabled {
                     Verdict::Compare(to)
                 } else {
                     Verdict::Move(to)
@@ -174,122 +183,140 @@ impl Machine {
         }
     }
 
-    /// What a comparison of connections came to: nothing against a move, or why not to.
+    /// Returns the next action after a comparison of connection tables. An `Err` gives the reason not to move.
     #[must_use]
-    pub fn compared(&self, to: NodeId, outcome: Result<(), String>) -> Verdict {
+    pub fn on_sync_checked(&self, to: NodeId, outcome: Result<(), String>) -> Verdict {
         match outcome {
             Ok(()) => Verdict::Move(to),
             Err(reason) => wait(to, Until::Synchronised(reason)),
         }
     }
 
-    /// The VIPs are there.
-    pub fn moved(&mut self, to: NodeId, now: Mono) {
-        self.given = Some((to, now));
+    /// Records that the VIPs were moved to `to`.
+    pub fn record_move(&mut self, to: NodeId, now: Mono) {
+        self.last_move = Some((to, now));
     }
 
-    /// They are not.
-    pub fn failed(&mut self, to: NodeId, now: Mono) {
-        let pause = match self.vain.get(&to) {
-            Some(vain) => (vain.pause * 2).min(LONGEST_PAUSE),
+    /// Records that a failback to `to` failed, and doubles its backoff.
+    pub fn record_failure(&mut self, to: NodeId, now: Mono) {
+        let backoff = match self.failed_attempts.get(&to) {
+            Some(previous) => (previous.backoff * 2).min(LONGEST_PAUSE),
             None => FIRST_PAUSE,
         };
-        self.vain.insert(to, FailedAttempts { pause, until: now.after(pause) });
-        // What it was before the attempt says nothing about what it is after.
+        self.failed_attempts.insert(to, FailedAttempts { backoff, retry_at: now.after(backoff) });
+        // Polls from before the failed attempt no longer count.
         self.candidates.remove(&to);
     }
 
-    fn begin(&mut self, now: Mono, tenure: u64) {
+    fn begin_tenure(&mut self, now: Mono, tenure: u64) {
         self.released();
         self.tenure = Some(tenure);
-        if self.announced.take().is_some_and(|at| now.since(at) <= ANNOUNCED) {
-            self.ask_for();
+        if self
+            .manual_move_announced_at
+            .take()
+            .is_some_and(|at| now.since(at) <= MANUAL_MOVE_TIMEOUT)
+        {
+            self.mark_manual_tenure();
         }
-        if let Some((to, at)) = self.given.take() {
-            // An operator may take back what the policy gave; that is nobody's failure.
-            if now.since(at) <= RELAPSE && !self.asked_for {
-                self.failed(to, now);
-            } else if now.since(at) > RELAPSE {
-                self.vain.remove(&to);
+        if let Some((to, at)) = self.last_move.take() {
+            // An operator who undoes a failback does not make it a failure.
+            if now.since(at) <= FLAP_WINDOW && !self.is_manual_tenure {
+                self.record_failure(to, now);
+            } else if now.since(at) > FLAP_WINDOW {
+                self.failed_attempts.remove(&to);
             }
         }
     }
 
-    fn ask_for(&mut self) {
-        self.asked_for = true;
-        self.freed.clear();
+    fn mark_manual_tenure(&mut self) {
+        self.is_manual_tenure = true;
+        self.rearmed_targets.clear();
     }
 
-    fn note(&mut self, now: Mono, sights: &[Sight]) {
-        self.candidates.retain(|node, _| sights.iter().any(|sight| sight.node == *node));
-        for sight in sights {
-            let before = self.candidates.get(&sight.node);
-            let known = before.filter(|before| before.run == sight.run);
-            let other_run = before.is_some_and(|before| before.run != sight.run);
-            if sight.fit.is_err() || other_run {
-                self.freed.insert(sight.node);
+    fn record_observations(&mut self, now: Mono, observations: &[Observation]) {
+        self.candidates
+            .retain(|node, _| observations.iter().any(|observation| observation.node == *node));
+        for observation in observations {
+            let previous = self.candidates.get(&observation.node);
+            let same_run = previous.filter(|previous| previous.agent_run == observation.run);
+            let restarted = previous.is_some_and(|previous| previous.agent_run != observation.run);
+            if observation.fit.is_err() || restarted {
+                self.rearmed_targets.insert(observation.node);
             }
-            let fit = sight.fit.is_ok().then(|| {
-                let row = known.filter(|known| now.since(known.seen) <= BLIND);
-                let (since, looks) = row.and_then(|known| known.fit).unwrap_or((now, 0));
-                (since, looks.saturating_add(1))
+            let eligible_streak = observation.fit.is_ok().then(|| {
+                let recent =
+                    same_run.filter(|same_run| now.since(same_run.polled_at) <= MAX_POLL_GAP);
+                let (since, polls) =
+                    recent.and_then(|same_run| same_run.eligible_streak).unwrap_or((now, 0));
+                (since, polls.saturating_add(1))
             });
-            self.candidates.insert(sight.node, Candidate { run: sight.run, fit, seen: now });
+            self.candidates.insert(
+                observation.node,
+                Candidate { agent_run: observation.run, eligible_streak, polled_at: now },
+            );
         }
     }
 
-    fn pause(&self, now: Mono, node: NodeId) -> Option<Duration> {
-        let left = self.vain.get(&node)?.until.remaining(now);
-        (!left.is_zero()).then_some(left)
+    fn remaining_backoff(&self, now: Mono, node: NodeId) -> Option<Duration> {
+        let remaining = self.failed_attempts.get(&node)?.retry_at.remaining(now);
+        (!remaining.is_zero()).then_some(remaining)
     }
 }
 
-/// Connections that are compared: all of them up to this many, else as many of them, drawn by their digests.
+/// Maximum number of connections to compare. Of more connections, those with the lowest digests are sampled.
 pub const SAMPLE: usize = 1024;
 
-/// Which of a holder's connections are compared, drawn while they are read.
+/// A sample of the holder's connections, built while the connection table is read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sample(BTreeSet<u64>);
 
 impl Sample {
-    /// Takes one more into account. The lowest digests stay: of connections that come twice, and on directors that know the same ones, the same.
-    pub fn take(&mut self, digest: u64) {
+    /// Adds a connection's digest. Keeping the lowest digests makes the sample independent of order and duplicates, so
+    /// directors with the same connections draw the same sample.
+    pub fn insert(&mut self, digest: u64) {
         self.0.insert(digest);
         if self.0.len() > SAMPLE {
             self.0.pop_last();
         }
     }
 
-    /// What was drawn, by rising digest.
+    /// Returns the sampled digests in ascending order.
     #[must_use]
     pub fn digests(&self) -> Vec<u64> {
         self.0.iter().copied().collect()
     }
 }
 
-/// What stands for a connection in a comparison; the same on every director and in every version.
+/// Returns the hash that identifies a connection in a comparison. It is the same on every director and in every
+/// version.
 #[must_use]
 pub fn digest(protocol: &str, client: SocketAddr, virtual_address: SocketAddr) -> u64 {
     fleet_hash(&format!("{protocol} {client} {virtual_address}"))
 }
 
-/// Whether a director that knows so many of the holder's established connections has caught up: nineteen of twenty. The daemon sends a
-/// connection from its third packet on, up to two seconds late, so that a few of those that come and go are always missing.
+/// Checks that a director has at least 95 % of the holder's `sampled` established connections. The sync daemon sends a
+/// connection from its third packet on, up to two seconds late, so a few short-lived ones are always missing.
 ///
 /// # Errors
 ///
-/// How many it knows, if they are too few.
-pub fn enough(known: usize, asked: usize) -> Result<(), String> {
-    if known * 20 >= asked * 19 {
+/// A message with both counts, if too few connections are synchronized.
+pub fn check_sync_ratio(synced: usize, sampled: usize) -> Result<(), String> {
+    if synced * 20 >= sampled * 19 {
         return Ok(());
     }
-    let of = if asked == SAMPLE { format!("{asked} sampled") } else { asked.to_string() };
-    Err(format!("it has synchronized {known} of {of} established connections, and needs 95 %"))
+    let total = if sampled == SAMPLE { format!("{sampled} sampled") } else { sampled.to_string() };
+    Err(format!("it has synchronized {synced} of {total} established connections, and needs 95 %"))
 }
 
 fn wait(to: NodeId, until: Until) -> Verdict {
     Verdict::Wait(Waiting { to, until })
 }
+
+#[doc(hidden)]
+pub use {
+    FLAP_WINDOW as RELAPSE, MANUAL_MOVE_TIMEOUT as ANNOUNCED, MAX_POLL_GAP as BLIND,
+    Observation as Sight, POLL_INTERVAL as LOOK, check_sync_ratio as enough,
+};
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! The one answer to "who can serve the VIPs?".
+//! The single source of decisions about which director can serve the VIPs.
 //!
 //! [`FleetView`] is the live fleet. The [`Controller`] of each voter acts on it, and a [`Handover`] carries out a
 //! planned move. `status`, `can-stop`, `node remove`, `failover` and `simulate` query the same view, and the simulator

@@ -1,4 +1,4 @@
-//! The interface of 0.2.0 to [`FleetView::outage`].
+//! Compatibility wrapper that provides the 0.2.0 API on top of [`FleetView::outage`].
 
 #[cfg(test)]
 mod tests;
@@ -10,34 +10,33 @@ pub use crate::failover::{Loss, Outage};
 use crate::model::NodeId;
 use crate::vrrp::no_quorum_fallback::Policy;
 
-/// A node that answers.
+/// The state of a reachable node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Node {
-    /// Of a director that could hold: the VIP groups that it would not serve. `None`: it cannot hold.
+    /// The VIP groups that this director would not serve, or `None` if the node cannot hold VIPs.
     pub unserved: Option<BTreeSet<String>>,
-    /// Its log cannot be written, so that it takes no part in elections.
+    /// Whether the node cannot write its Raft log, and so takes no part in elections.
     pub log_failed: bool,
 }
 
-/// The fleet as it is.
+/// The current state of the fleet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fleet {
-    /// The nodes that answer.
+    /// The reachable nodes.
     pub nodes: BTreeMap<NodeId, Node>,
-    /// Whether they answer or not.
+    /// All voters, reachable or not.
     pub voters: BTreeSet<NodeId>,
-    /// Who holds the VIPs.
     pub holder: Option<NodeId>,
-    /// What directors do without a quorum.
+    /// The `no_quorum` policy.
     pub policy: Policy,
     /// Pairs of voters between which lease datagrams are lost, in either direction.
     pub no_lease: BTreeSet<(NodeId, NodeId)>,
-    /// The same for calls.
+    /// Pairs of voters between which gRPC calls fail, in either direction.
     pub no_calls: BTreeSet<(NodeId, NodeId)>,
 }
 
 impl Fleet {
-    /// What the loss of that node would do to VIPs that are served now.
+    /// Returns the outage that losing node `lost` would cause for the VIPs that are served now, if any.
     #[must_use]
     pub fn outage(&self, lost: NodeId, loss: Loss) -> Option<Outage> {
         let (voters, groups) = (self.voters.clone(), vec![String::new()]);

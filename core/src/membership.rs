@@ -1,34 +1,36 @@
-//! Who votes: the fleet's members against Raft's configuration.
+//! Reconciles the Raft configuration with the fleet's members, one change at a time.
 //!
-//! *In*: the members, the configuration that is in force, and how far each log has come. *Out*: the next single change, or none.
+//! Inputs: the members, the current configuration and each node's replication progress. Output: the next change, if
+//! any.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::{Member, NodeId};
 
-/// At most this many directors vote: a sixth would make every commit wait for a fourth disk and tolerate no more failures than five do.
-pub const MOST_DIRECTORS: usize = 5;
+/// Maximum number of voting directors. A sixth would make each commit wait for a fourth disk, without tolerating more
+/// failures than five.
+pub const MAX_VOTING_DIRECTORS: usize = 5;
 
-/// With fewer directors than this, realservers vote as witnesses: two voters tolerate no failure, three tolerate one.
+/// With fewer directors than this, real servers vote as witnesses, because it takes three voters to tolerate a failure.
 pub const FEWEST_VOTERS: usize = 3;
 
-/// A learner may be made a voter when at most this many committed entries are missing from its log. Until then its vote would only be another
-/// one to wait for.
-pub const CAUGHT_UP: u64 = 64;
+/// Maximum number of committed entries that a learner may lack when it is promoted. A voter that lags further would
+/// only delay commits.
+pub const MAX_PROMOTION_LAG: u64 = 64;
 
-/// One step from one configuration to the next. Each changes at most one voter, so that majorities before and after it share a node
-/// (Ongaro, *Consensus: Bridging Theory and Practice*, §4.1).
+/// A single membership change. Each affects at most one voter, so that the old and new majorities overlap (Ongaro,
+/// *Consensus: Bridging Theory and Practice*, §4.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Change {
-    /// Send the log to a node, without a vote.
+    /// Add a node as a non-voting learner.
     AddLearner(NodeId),
-    /// Give a learner a vote.
+    /// Make a learner a voter.
     Promote(NodeId),
-    /// Take a voter's vote, and keep sending it the log.
+    /// Make a voter a learner.
     Demote(NodeId),
-    /// Forget a node.
+    /// Remove a node from the configuration.
     Remove(NodeId),
-    /// Lead no more, in favour of this voter: the leader is the one to be removed or demoted, and its successor will do that.
+    /// Transfer leadership to this voter, which will then remove or demote the current leader.
     HandOver(NodeId),
 }
 
@@ -44,138 +46,147 @@ impl std::fmt::Display for Change {
     }
 }
 
-/// Raft's view of a configuration, on the leader.
+/// The leader's view of the Raft configuration and of replication progress.
 #[derive(Clone, Copy, Debug)]
 pub struct Configuration<'a> {
-    /// Who votes.
     pub voters: &'a BTreeSet<NodeId>,
-    /// Who gets the log without a vote.
     pub learners: &'a BTreeSet<NodeId>,
-    /// Who leads; the one that asks.
+    /// The leader, which is the local node.
     pub leader: NodeId,
-    /// Newest entry of each node's log that the leader knows to be its own; a node that it has not heard from is absent or at 0.
+    /// Each node's match index. Absent or 0 for a node that has not responded.
     pub matched: &'a BTreeMap<NodeId, u64>,
-    /// Whom the leader has heard from lately, itself included. What is known of the log of any other is how it was once.
+    /// The recently active nodes, including the leader. The match index of any other node may be stale.
     pub heard: &'a BTreeSet<NodeId>,
-    /// The commit index.
     pub commit: u64,
 }
 
-/// Members that should not have a vote at the moment.
+/// Members that should not currently be voters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Away {
-    /// Silent for so long that they may be dead. Their votes go to live members, if there are any.
+pub struct UnavailableMembers {
+    /// Members that have been unreachable long enough to be presumed dead. Their votes move to live members, if there
+    /// are any.
     pub silent: BTreeSet<NodeId>,
-    /// They have announced a clean stop. One of two voters gives its vote up, so that the other keeps a majority.
+    /// Members that have announced a clean shutdown. One of two voters is demoted, so that the other keeps a majority.
     pub stopping: BTreeSet<NodeId>,
 }
 
-/// Who ought to vote if all members are alive: the directors with the lowest ids, up to [`MOST_DIRECTORS`], and
-/// realservers from the lowest id if they complete [`FEWEST_VOTERS`]. Empty only if there are no members.
+/// Returns the desired voters if all members are alive: up to [`MAX_VOTING_DIRECTORS`] directors, plus real servers if
+/// they complete [`FEWEST_VOTERS`], lowest IDs first. Empty only if there are no members.
 #[must_use]
 pub fn voters<'a>(members: impl IntoIterator<Item = &'a Member>) -> BTreeSet<NodeId> {
-    wanted(members, &BTreeSet::new(), &BTreeSet::new())
+    desired_voters(members, &BTreeSet::new(), &BTreeSet::new())
 }
 
-/// As [`voters`], with silent members last. A witness keeps its vote when one with a lower id returns: no witness is better than another.
-fn wanted<'a>(
+/// Like [`voters`], but prefers reachable members. A witness keeps its vote when one with a lower ID returns, because
+/// all witnesses are equivalent.
+fn desired_voters<'a>(
     members: impl IntoIterator<Item = &'a Member>,
     silent: &BTreeSet<NodeId>,
-    voting: &BTreeSet<NodeId>,
+    current_voters: &BTreeSet<NodeId>,
 ) -> BTreeSet<NodeId> {
-    let (mut directors, mut others): (Vec<&Member>, Vec<&Member>) =
+    let (mut directors, mut witnesses): (Vec<&Member>, Vec<&Member>) =
         members.into_iter().partition(|member| member.is_director());
     directors.sort_by_key(|member| (silent.contains(&member.id), member.id));
-    others.sort_by_key(|member| {
-        (silent.contains(&member.id), !voting.contains(&member.id), member.id)
+    witnesses.sort_by_key(|member| {
+        (silent.contains(&member.id), !current_voters.contains(&member.id), member.id)
     });
-    directors.truncate(MOST_DIRECTORS);
-    others.truncate(FEWEST_VOTERS.saturating_sub(directors.len()));
+    directors.truncate(MAX_VOTING_DIRECTORS);
+    witnesses.truncate(FEWEST_VOTERS.saturating_sub(directors.len()));
     // As a second voter, a witness would only be one more machine whose failure ends the quorum.
-    if !directors.is_empty() && directors.len() + others.len() < FEWEST_VOTERS {
-        others.clear();
+    if !directors.is_empty() && directors.len() + witnesses.len() < FEWEST_VOTERS {
+        witnesses.clear();
     }
-    directors.iter().chain(&others).map(|member| member.id).collect()
+    directors.iter().chain(&witnesses).map(|member| member.id).collect()
 }
 
-/// The change that brings Raft's configuration one step closer to the members; `None` if it is there, or must wait for a learner to catch up.
+/// Returns the next change that moves the Raft configuration towards the members. Returns `None` if it has converged,
+/// or must wait for a learner to catch up.
 ///
-/// Adds before it takes away, so that the number of failures that the fleet survives is on no step lower than before and after it:
+/// Nodes are added before any are removed, so that no step tolerates fewer failures than the start and the end:
 ///
-/// 1. members that Raft does not know become learners;
-/// 2. learners that ought to vote, have caught up and are heard from become voters, a witness only if that leads to
-///    three; one of two voters that is stopping becomes a learner;
-/// 3. nodes that are no members are removed, learners first, and of the voters first those that are silent. This does not wait for a learner that
-///    has not caught up: what was removed may be dead, and then it only makes majorities harder to reach;
-/// 4. voters that ought not to vote become learners, once everyone who ought to vote does.
+/// 1. Members that are not in the configuration become learners.
+/// 2. Desired voters that are active, caught-up learners are promoted; a witness only if that leads to three voters.
+///    One of two voters that is stopping is demoted.
+/// 3. Non-members are removed: learners first, then inactive voters, then active voters. This does not wait for a
+///    lagging learner, because a removed node may be dead and then only makes a majority harder to reach.
+/// 4. Surplus voters are demoted once all desired voters vote.
 ///
-/// No vote is taken if too few of those who keep theirs are heard from: what is left could decide nothing. The leader never takes away its own
-/// vote; it hands over first, to a voter that it hears, the one whose log is closest to its own. The last voter stays.
+/// No voter is removed or demoted unless a majority of the remaining voters is active. The leader never removes its own
+/// vote; it first transfers leadership to the active voter with the most up-to-date log. The last voter always stays.
 #[must_use]
 pub fn next_change<'a>(
     members: impl IntoIterator<Item = &'a Member>,
-    now: Configuration<'_>,
-    away: &Away,
+    config: Configuration<'_>,
+    unavailable: &UnavailableMembers,
 ) -> Option<Change> {
     let members: Vec<&Member> = members.into_iter().collect();
-    let wanted = wanted(members.iter().copied(), &away.silent, now.voters);
+    let desired = desired_voters(members.iter().copied(), &unavailable.silent, config.voters);
     let directors: BTreeSet<NodeId> =
         members.iter().filter(|it| it.is_director()).map(|it| it.id).collect();
-    let directs = directors.contains(&now.leader);
+    let leader_is_director = directors.contains(&config.leader);
     let members: BTreeSet<NodeId> = members.iter().map(|member| member.id).collect();
 
     if let Some(unknown) =
-        members.iter().find(|id| !now.voters.contains(id) && !now.learners.contains(id))
+        members.iter().find(|id| !config.voters.contains(id) && !config.learners.contains(id))
     {
         return Some(Change::AddLearner(*unknown));
     }
-    let staying = wanted.difference(&away.stopping).copied();
-    let ready: Vec<NodeId> =
-        staying.filter(|id| now.learners.contains(id) && now.has_caught_up(*id)).collect();
-    let witnesses_help = now.voters.len() + ready.len() >= FEWEST_VOTERS || !directs;
-    if let Some(id) = ready.iter().find(|id| directors.contains(id) || witnesses_help) {
+    let staying = desired.difference(&unavailable.stopping).copied();
+    let promotable: Vec<NodeId> =
+        staying.filter(|id| config.learners.contains(id) && config.has_caught_up(*id)).collect();
+    let may_promote_witness =
+        config.voters.len() + promotable.len() >= FEWEST_VOTERS || !leader_is_director;
+    if let Some(id) = promotable.iter().find(|id| directors.contains(id) || may_promote_witness) {
         return Some(Change::Promote(*id));
     }
-    let stopping = now.voters.intersection(&away.stopping).find(|id| **id != now.leader);
-    if let Some(stopping) = stopping.filter(|_| now.voters.len() == 2 && directs) {
+    let stopping =
+        config.voters.intersection(&unavailable.stopping).find(|id| **id != config.leader);
+    if let Some(stopping) = stopping.filter(|_| config.voters.len() == 2 && leader_is_director) {
         return Some(Change::Demote(*stopping));
     }
-    if let Some(gone) = now.learners.iter().find(|id| !members.contains(id)) {
-        return Some(Change::Remove(*gone));
+    if let Some(non_member) = config.learners.iter().find(|id| !members.contains(id)) {
+        return Some(Change::Remove(*non_member));
     }
-    // The leader goes last: its removal waits for a successor, and nobody else's should wait for that.
-    let last = |id: &NodeId| (*id == now.leader, now.heard.contains(id), *id);
-    if let Some(gone) =
-        now.voters.iter().filter(|id| !members.contains(id)).copied().min_by_key(last)
+    // Remove the leader last, because its removal waits for a successor and must not delay the others.
+    let removal_order = |id: &NodeId| (*id == config.leader, config.heard.contains(id), *id);
+    if let Some(non_member) =
+        config.voters.iter().filter(|id| !members.contains(id)).copied().min_by_key(removal_order)
     {
-        return now.take_vote(gone, Change::Remove(gone), &wanted);
+        return config.plan_voter_removal(non_member, Change::Remove(non_member), &desired);
     }
-    if !wanted.is_subset(now.voters) {
+    if !desired.is_subset(config.voters) {
         return None;
     }
-    let surplus = now.voters.iter().filter(|id| !wanted.contains(id)).copied().min_by_key(last)?;
-    now.take_vote(surplus, Change::Demote(surplus), &wanted)
+    let surplus = config
+        .voters
+        .iter()
+        .filter(|id| !desired.contains(id))
+        .copied()
+        .min_by_key(removal_order)?;
+    config.plan_voter_removal(surplus, Change::Demote(surplus), &desired)
 }
 
 impl Configuration<'_> {
     fn has_caught_up(&self, id: NodeId) -> bool {
         let matched = self.matched.get(&id).copied().unwrap_or(0);
-        self.heard.contains(&id) && matched > 0 && matched.saturating_add(CAUGHT_UP) >= self.commit
+        self.heard.contains(&id)
+            && matched > 0
+            && matched.saturating_add(MAX_PROMOTION_LAG) >= self.commit
     }
 
-    /// Whether those who still vote without that voter could decide anything: whether a majority of them is heard from.
+    /// Returns whether a majority of the other voters is active, so that a quorum would remain without `voter`.
     #[must_use]
     pub fn can_spare(&self, voter: NodeId) -> bool {
-        let left = self.voters.iter().filter(|id| **id != voter);
-        let heard = left.clone().filter(|id| self.heard.contains(id)).count();
-        heard > left.count() / 2
+        let remaining = self.voters.iter().filter(|id| **id != voter);
+        let active = remaining.clone().filter(|id| self.heard.contains(id)).count();
+        active > remaining.count() / 2
     }
 
-    fn take_vote(
+    fn plan_voter_removal(
         &self,
         voter: NodeId,
         change: Change,
-        wanted: &BTreeSet<NodeId>,
+        desired: &BTreeSet<NodeId>,
     ) -> Option<Change> {
         if voter != self.leader {
             return self.can_spare(voter).then_some(change);
@@ -185,11 +196,17 @@ impl Configuration<'_> {
             .filter(|id| **id != self.leader && self.has_caught_up(**id))
             .max_by_key(|id| {
                 let matched = self.matched.get(id).copied().unwrap_or(0);
-                (wanted.contains(id), matched, std::cmp::Reverse(**id))
+                (desired.contains(id), matched, std::cmp::Reverse(**id))
             })
             .map(|successor| Change::HandOver(*successor))
     }
 }
+
+#[doc(hidden)]
+pub use {
+    MAX_PROMOTION_LAG as CAUGHT_UP, MAX_VOTING_DIRECTORS as MOST_DIRECTORS,
+    UnavailableMembers as Away,
+};
 
 #[cfg(test)]
 mod tests {
@@ -208,16 +225,16 @@ mod tests {
         }
     }
 
-    /// `1d 2r 3dr`: directors, realservers, both.
-    fn fleet(text: &str) -> Vec<Member> {
+    /// Parses members such as `1d 2r 3dr`: an ID followed by `d` for director and `r` for real server.
+    fn parse_members(text: &str) -> Vec<Member> {
         text.split_whitespace()
-            .map(|word| {
-                let id = word.trim_end_matches(['d', 'r']).parse().unwrap();
+            .map(|token| {
+                let id = token.trim_end_matches(['d', 'r']).parse().unwrap();
                 let mut roles = Vec::new();
-                if word.contains('d') {
+                if token.contains('d') {
                     roles.push(Role::Director);
                 }
-                if word.contains('r') {
+                if token.contains('r') {
                     roles.push(Role::RealServer);
                 }
                 member(id, &roles)
@@ -225,11 +242,11 @@ mod tests {
             .collect()
     }
 
-    fn ids(text: &str) -> BTreeSet<NodeId> {
+    fn parse_ids(text: &str) -> BTreeSet<NodeId> {
         text.split_whitespace().map(|id| NodeId(id.parse().unwrap())).collect()
     }
 
-    fn change(text: &str) -> Option<Change> {
+    fn parse_change(text: &str) -> Option<Change> {
         let (verb, id) = text.split_once(' ')?;
         let id = NodeId(id.parse().unwrap());
         Some(match verb {
@@ -242,8 +259,8 @@ mod tests {
         })
     }
 
-    /// The next change where everything up to entry 100 is committed.
-    fn next_of(
+    /// Returns the next change with a commit index of 100.
+    fn next_change_for(
         members: &str,
         voters: &str,
         learners: &str,
@@ -251,19 +268,19 @@ mod tests {
         matched: &BTreeMap<NodeId, u64>,
         heard: &BTreeSet<NodeId>,
     ) -> Option<Change> {
-        let now = Configuration {
-            voters: &ids(voters),
-            learners: &ids(learners),
+        let config = Configuration {
+            voters: &parse_ids(voters),
+            learners: &parse_ids(learners),
             leader: NodeId(leader),
             matched,
             heard,
             commit: 100,
         };
-        next_change(&fleet(members), now, &Away::default())
+        next_change(&parse_members(members), config, &UnavailableMembers::default())
     }
 
     #[test]
-    fn votes_leave_silent_and_stopping_members() {
+    fn votes_move_away_from_unreachable_and_stopping_members() {
         #[rustfmt::skip]
         let table = [
             // members              voters          learners    silent  stopping    change
@@ -284,22 +301,23 @@ mod tests {
             ("1r 2d",               "1 2",          "",         "",     "",         "hand-over 2"),
         ];
         for (members, voters, learners, silent, stopping, expected) in table {
-            let away = Away { silent: ids(silent), stopping: ids(stopping) };
-            let (voters, learners) = (&ids(voters), &ids(learners));
-            let heard = &(&(voters | learners) - &away.silent);
+            let unavailable =
+                UnavailableMembers { silent: parse_ids(silent), stopping: parse_ids(stopping) };
+            let (voters, learners) = (&parse_ids(voters), &parse_ids(learners));
+            let heard = &(&(voters | learners) - &unavailable.silent);
             let matched = &heard.iter().map(|id| (*id, 100)).collect();
-            let now =
+            let config =
                 Configuration { voters, learners, leader: NodeId(1), matched, heard, commit: 100 };
             assert_eq!(
-                next_change(&fleet(members), now, &away),
-                change(expected),
-                "{members}: {away:?}"
+                next_change(&parse_members(members), config, &unavailable),
+                parse_change(expected),
+                "{members}: {unavailable:?}"
             );
         }
     }
 
     #[test]
-    fn directors_vote_and_realservers_fill_up_to_three() {
+    fn directors_vote_and_witnesses_fill_up_to_three_voters() {
         let table = [
             ("", ""),
             ("1d", "1"),
@@ -314,13 +332,13 @@ mod tests {
             ("7d 6d 5d 4d 3d 2d 1r", "2 3 4 5 6"),
         ];
         for (members, expected) in table {
-            assert_eq!(voters(&fleet(members)), ids(expected), "members {members}");
+            assert_eq!(voters(&parse_members(members)), parse_ids(expected), "members {members}");
         }
     }
 
     #[test]
-    fn changes_come_one_at_a_time_and_add_before_they_take_away() {
-        // members, voters, learners, leader, whose log is at the commit index (100), expected
+    fn voters_are_added_before_others_are_removed() {
+        // members, voters, learners, leader, nodes at the commit index (100), expected
         let table = [
             ("1d", "1", "", 1, "1", "-"),
             ("1d 2d", "1", "", 1, "1", "learn 2"),
@@ -328,19 +346,19 @@ mod tests {
             ("1d 2d", "1", "2", 1, "1 2", "promote 2"),
             ("1d 2d 3r", "1 2", "3", 1, "1 2 3", "promote 3"),
             ("1d 2d 3r 4r", "1 2 3", "4", 1, "1 2 3 4", "-"),
-            // An emptied disk came back as 4: learn, then vote, then the old id goes.
+            // Node 3 was wiped and rejoined as 4: add it, promote it, then remove the old ID.
             ("1d 2d 4r", "1 2 3", "", 1, "1 2", "learn 4"),
             ("1d 2d 4r", "1 2 3", "4", 1, "1 2 4", "promote 4"),
             ("1d 2d 4r", "1 2 3 4", "", 1, "1 2 4", "remove 3"),
-            // A dead node's vote is not kept for a learner that does not catch up.
+            // Removal of a dead voter does not wait for a lagging learner.
             ("1d 2d 4r", "1 2 3", "4", 1, "1 2", "remove 3"),
-            // Learners go before voters.
+            // Learners are removed before voters.
             ("1d 2d", "1 2 3", "4", 1, "1 2 3 4", "remove 4"),
-            // A third director makes the witness a learner, but only once it votes itself.
+            // The witness is demoted only after the third director is promoted.
             ("1d 2d 3r 4d", "1 2 3", "4", 1, "1 2 3", "-"),
             ("1d 2d 3r 4d", "1 2 3", "4", 1, "1 2 3 4", "promote 4"),
             ("1d 2d 3r 4d", "1 2 3 4", "", 1, "1 2 3 4", "demote 3"),
-            // The leader hands over before its vote goes, and after everyone else's.
+            // The leader is removed last, after transferring leadership.
             ("2d 3r", "1 2 3", "", 1, "1 2 3", "hand-over 2"),
             ("2d 3r", "1 2 3", "", 1, "1 3", "hand-over 3"),
             ("2d 3r", "1 2 3", "", 1, "1", "-"),
@@ -350,75 +368,76 @@ mod tests {
             ("2d", "1", "2", 1, "1", "-"),
             ("2d", "1", "2", 1, "1 2", "promote 2"),
         ];
-        for (members, voters, learners, leader, level, expected) in table {
+        for (members, voters, learners, leader, caught_up, expected) in table {
             let matched: BTreeMap<NodeId, u64> =
-                ids(level).into_iter().map(|id| (id, 100)).collect();
-            let heard = ids(&format!("{voters} {learners}"));
-            let found = next_of(members, voters, learners, leader, &matched, &heard);
+                parse_ids(caught_up).into_iter().map(|id| (id, 100)).collect();
+            let heard = parse_ids(&format!("{voters} {learners}"));
+            let found = next_change_for(members, voters, learners, leader, &matched, &heard);
             assert_eq!(
                 found,
-                change(expected),
-                "members {members}, voters {voters}, learners {learners}, leader {leader}, level {level}"
+                parse_change(expected),
+                "members {members}, voters {voters}, learners {learners}, leader {leader}, level {caught_up}"
             );
         }
     }
 
     #[test]
-    fn a_learner_far_behind_gets_no_vote() {
+    fn lagging_learner_is_not_promoted() {
         let propose = |matched| {
             next_change(
-                &fleet("1d 2d"),
+                &parse_members("1d 2d"),
                 Configuration {
-                    voters: &ids("1"),
-                    learners: &ids("2"),
+                    voters: &parse_ids("1"),
+                    learners: &parse_ids("2"),
                     leader: NodeId(1),
                     matched: &BTreeMap::from([(NodeId(1), 1000), (NodeId(2), matched)]),
-                    heard: &ids("1 2"),
+                    heard: &parse_ids("1 2"),
                     commit: 1000,
                 },
-                &Away::default(),
+                &UnavailableMembers::default(),
             )
         };
-        assert_eq!(propose(1000 - CAUGHT_UP), Some(Change::Promote(NodeId(2))));
-        assert_eq!(propose(1000 - CAUGHT_UP - 1), None);
+        assert_eq!(propose(1000 - MAX_PROMOTION_LAG), Some(Change::Promote(NodeId(2))));
+        assert_eq!(propose(1000 - MAX_PROMOTION_LAG - 1), None);
     }
 
     #[test]
-    fn who_is_silent_gets_no_vote_and_loses_it_first_and_nobody_is_spared_whom_the_others_need() {
-        // members, voters, learners, leader, heard, expected; everybody's log was at the commit index once
+    fn inactive_nodes_are_not_promoted_and_removals_keep_an_active_majority() {
+        // members, voters, learners, leader, active nodes, expected. All match indexes are at the commit index.
         let table = [
-            // The witness 3 is dead and removed, and the one that would follow it reboots.
+            // Witness 3 is dead and removed, and its replacement is rebooting.
             ("1d 2d 4r", "1 2 3", "4", 1, "1 2", "remove 3"),
             ("1d 2d 4r", "1 2", "4", 1, "1 2", "-"),
             ("1d 2d 4r", "1 2", "4", 1, "1 2 4", "promote 4"),
-            // Of two that go the silent one goes first, and is not waited for.
+            // Of two non-members, the inactive one is removed first, without waiting for it.
             ("1d 4d", "1 2 3 4", "", 1, "1 2 4", "remove 3"),
             ("1d 4d", "1 2 4", "", 1, "1 2 4", "remove 2"),
-            // 3 is dead: without 2 the leader would be alone of two.
+            // Node 3 is dead, so removing 2 would leave the leader without a quorum.
             ("1d 3d", "1 2 3", "", 1, "1 2", "-"),
             ("1d 2d", "1 2 3", "", 1, "1 2", "remove 3"),
             ("1d", "1 2", "", 1, "1 2", "remove 2"),
-            // Five directors, two dead: a witness that votes still is needed until one is back.
+            // Five voters, two dead: the surplus witness is needed until one of them returns.
             ("1d 2d 3d 4d 6r", "1 2 3 4 6", "", 1, "1 2 6", "-"),
             ("1d 2d 3d 4d 6r", "1 2 3 4 6", "", 1, "1 2 3 6", "demote 6"),
-            // Nobody hands over to a dead one, however good its log was.
+            // Leadership is never transferred to a dead node, even with an up-to-date log.
             ("2d 3r", "1 2 3", "", 1, "1 3", "hand-over 3"),
             ("2d 3r", "1 2 3", "", 1, "1", "-"),
         ];
         for (members, voters, learners, leader, heard, expected) in table {
             let matched = (1..=6).map(|id| (NodeId(id), 100)).collect();
-            let found = next_of(members, voters, learners, leader, &matched, &ids(heard));
+            let found =
+                next_change_for(members, voters, learners, leader, &matched, &parse_ids(heard));
             assert_eq!(
                 found,
-                change(expected),
+                parse_change(expected),
                 "members {members}, voters {voters}, learners {learners}, heard {heard}"
             );
         }
     }
 
     #[test]
-    fn every_fleet_settles_and_its_leader_never_loses_its_vote() {
-        // Every pair of fleets of up to four nodes with these roles: from one's configuration to the other's.
+    fn membership_always_converges_and_leader_keeps_its_vote() {
+        // Check the transition between every pair of fleets with up to four nodes and these roles.
         let kinds = ["", "d", "r", "dr"];
         let fleets: Vec<Vec<Member>> = (1..256usize)
             .map(|code| {
@@ -428,17 +447,17 @@ mod tests {
                         (!kind.is_empty()).then(|| format!("{}{kind}", node + 1))
                     })
                     .collect();
-                fleet(&text.join(" "))
+                parse_members(&text.join(" "))
             })
             .collect();
         for from in &fleets {
             for to in &fleets {
-                settle(from, to);
+                assert_converges(from, to);
             }
         }
     }
 
-    fn settle(from: &[Member], to: &[Member]) {
+    fn assert_converges(from: &[Member], to: &[Member]) {
         let mut voting = voters(from);
         let mut learning: BTreeSet<NodeId> =
             from.iter().map(|member| member.id).filter(|id| !voting.contains(id)).collect();
@@ -446,7 +465,7 @@ mod tests {
         for _ in 0..32 {
             let matched: BTreeMap<NodeId, u64> =
                 voting.iter().chain(&learning).map(|id| (*id, 10)).collect();
-            let now = Configuration {
+            let config = Configuration {
                 voters: &voting,
                 learners: &learning,
                 leader,
@@ -454,7 +473,7 @@ mod tests {
                 heard: &matched.keys().copied().collect(),
                 commit: 10,
             };
-            let Some(next) = next_change(to, now, &Away::default()) else { break };
+            let Some(next) = next_change(to, config, &UnavailableMembers::default()) else { break };
             match next {
                 Change::AddLearner(id) => assert!(!voting.contains(&id) && learning.insert(id)),
                 Change::Promote(id) => assert!(learning.remove(&id) && voting.insert(id)),

@@ -1,56 +1,58 @@
-//! When the only voter of a fleet with other directors may elect itself.
+//! Rules for when the sole voter of a fleet with other directors may elect itself.
 //!
-//! A log that has one voter proves nothing: the disk may be a restored image, and another director may have led since.
-//! Such a node campaigns only if it has led alone during this boot, or once every other director has consented.
+//! A log with one voter is no proof: the disk may be a restored image, and another director may have led since. Such a
+//! node campaigns only if it has led alone during this boot, or once every other director has consented.
 
 use crate::model::NodeId;
 
-/// The last entry of a log, in the order in which Raft compares logs.
+/// Term and index of a log's last entry, ordered as Raft compares logs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LogPosition {
-    /// Its term.
     pub term: u64,
-    /// Its index.
     pub index: u64,
 }
 
-/// A director that is asked for consent.
+/// The state of a director that receives a consent request.
 #[derive(Clone, Copy, Debug)]
 pub struct Responder {
-    /// Its ID.
     pub id: NodeId,
-    /// The end of its log.
+    /// The last entry of the director's log.
     pub last: LogPosition,
-    /// It is the leader.
     pub leading: bool,
-    /// Its own log has it as the only voter.
+    /// Whether the director is the sole voter according to its own log.
     pub sole_voter: bool,
 }
 
-/// Why a director does not consent.
+/// The reason why a director refuses consent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Objection {
-    /// The requester will follow it.
+    /// The responder is the leader, so the requester will follow it.
     #[error("it is the leader")]
     Leading,
-    /// A sole voter has every entry, so the requester's disk was restored.
+    /// The responder's log is newer. A sole voter has every entry, so the requester's disk was restored.
     #[error("its Raft log is newer")]
     Ahead,
-    /// Both are sole voters with equally new logs.
+    /// Both are sole voters with equally up-to-date logs, and the responder has the lower node ID.
     #[error("it has the lower node ID, and campaigns itself")]
     Tie,
 }
 
 impl Responder {
-    /// `None`: it consents, and must first give up its own right to lead alone.
+    /// Returns the objection to `requester` leading alone. On `None` the responder consents, and must first give up its
+    /// own right to lead alone.
     #[must_use]
-    pub fn objection(&self, requester: NodeId, last: LogPosition) -> Option<Objection> {
+    pub fn objection(
+        &self,
+        requester: NodeId,
+        requester_last_log: LogPosition,
+    ) -> Option<Objection> {
         if self.leading {
             Some(Objection::Leading)
-        } else if self.last > last {
+        } else if self.last > requester_last_log {
             Some(Objection::Ahead)
         } else {
-            (self.sole_voter && self.last == last && self.id < requester).then_some(Objection::Tie)
+            (self.sole_voter && self.last == requester_last_log && self.id < requester)
+                .then_some(Objection::Tie)
         }
     }
 }
@@ -62,18 +64,21 @@ mod tests {
     #[test]
     fn of_two_sole_voters_exactly_one_gets_consent() {
         let logs = [(1, 9), (2, 3), (2, 4)].map(|(term, index)| LogPosition { term, index });
-        let voter = |id: u64, last: LogPosition| Responder {
+        let sole_voter = |id: u64, last: LogPosition| Responder {
             id: NodeId(id),
             last,
             leading: false,
             sole_voter: true,
         };
         for (first, second) in logs.into_iter().flat_map(|one| logs.map(|other| (one, other))) {
-            let first_may = voter(2, second).objection(NodeId(1), first).is_none();
-            let second_may = voter(1, first).objection(NodeId(2), second).is_none();
-            assert_eq!((first_may, second_may), (first >= second, first < second));
+            let first_gets_consent = sole_voter(2, second).objection(NodeId(1), first).is_none();
+            let second_gets_consent = sole_voter(1, first).objection(NodeId(2), second).is_none();
+            assert_eq!(
+                (first_gets_consent, second_gets_consent),
+                (first >= second, first < second)
+            );
         }
-        let learner = Responder { sole_voter: false, ..voter(1, logs[0]) };
+        let learner = Responder { sole_voter: false, ..sole_voter(1, logs[0]) };
         assert_eq!(learner.objection(NodeId(2), logs[0]), None);
         let leader = Responder { leading: true, ..learner };
         assert_eq!(leader.objection(NodeId(2), logs[2]), Some(Objection::Leading));

@@ -1,42 +1,42 @@
-//! The only notion of time in this crate: nanoseconds of `CLOCK_MONOTONIC_RAW`, handed in by the caller.
+//! Monotonic time. This crate reads no clock: the caller passes in nanoseconds of `CLOCK_MONOTONIC_RAW`.
 
 use std::time::Duration;
 
-/// A moment on one machine's `CLOCK_MONOTONIC_RAW`, in nanoseconds.
+/// An instant of one machine's `CLOCK_MONOTONIC_RAW`, in nanoseconds.
 ///
-/// Not slewed by NTP, stops during suspend, means nothing on another machine. Exhaustive checks use a few ticks instead of
-/// nanoseconds: nothing here assumes a unit except the conversions from [`Duration`].
+/// The clock is not slewed by NTP, stops during suspend, and is not comparable between machines. Exhaustive tests use
+/// small tick counts instead of nanoseconds, so only the conversions from [`Duration`] assume a unit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Mono(pub u64);
 
 impl Mono {
-    /// The moment `span` later; saturates at the end of time (584 years of uptime).
+    /// Returns the instant `duration` later, saturating at 584 years of uptime.
     #[must_use]
-    pub fn after(self, span: Duration) -> Self {
-        Self(self.0.saturating_add(nanos(span)))
+    pub fn after(self, duration: Duration) -> Self {
+        Self(self.0.saturating_add(nanos(duration)))
     }
 
-    /// The moment `span` earlier; saturates at boot.
+    /// Returns the instant `duration` earlier, saturating at boot.
     #[must_use]
-    pub fn before(self, span: Duration) -> Self {
-        Self(self.0.saturating_sub(nanos(span)))
+    pub fn before(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(nanos(duration)))
     }
 
-    /// How long ago `earlier` was; zero if it lies in the future.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
-    /// How long until this moment, seen from `now`; zero if it has passed.
+    /// Returns the time from `now` until this instant, or zero if it has passed.
     #[must_use]
     pub fn remaining(self, now: Self) -> Duration {
         self.since(now)
     }
 }
 
-/// A span in nanoseconds; spans over 584 years saturate.
+/// Converts `duration` to nanoseconds, saturating at 584 years.
 #[must_use]
-pub fn nanos(span: Duration) -> u64 {
-    u64::try_from(span.as_nanos()).unwrap_or(u64::MAX)
+pub fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }

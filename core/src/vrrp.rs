@@ -1,9 +1,14 @@
-//! What VRRP is to us: announced, never obeyed.
+//! VRRP compatibility: the holder sends adverts, but adverts do not elect it.
 //!
-//! The lease decides who holds; adverts tell switches, keepalived backups and packet captures about it. Implemented: the packet formats
-//! of RFC 3768 §5.3 (version 2, with the authentication types 0 and 1 of RFC 2338 §5.3.6) and RFC 9568 §5.2 (version 3 over IPv4 and
-//! IPv6), and what keepalived makes of version 2 over IPv6, which is only read; the order of routers and the timers of RFC 9568 §6. Not implemented, on purpose: the election (§6.4), because no node takes or
-//! gives an address by adverts, except without a majority where the fleet's policy allows it ([`no_quorum_fallback`]); virtual MACs (§7.3).
+//! The lease decides the holder. Adverts announce it to switches, keepalived backups and packet captures.
+//!
+//! Implemented:
+//! - Version 2 packets (RFC 3768 §5.3), with authentication types 0 and 1 (RFC 2338 §5.3.6).
+//! - Version 3 packets over IPv4 and IPv6 (RFC 9568 §5.2), and decoding of keepalived's version 2 over IPv6.
+//! - Priority comparison and timers (RFC 9568 §6).
+//!
+//! Deliberately not implemented: virtual MACs (§7.3) and the election (§6.4). Adverts move a VIP between nodes only if
+//! the fleet's `no_quorum` policy allows it ([`no_quorum_fallback`]).
 
 pub mod address_conflicts;
 pub mod foreign_master_coexistence;
@@ -25,13 +30,13 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// IP protocol number.
 pub const PROTOCOL: u8 = 112;
 
-/// Where adverts go.
+/// IPv4 multicast group for adverts.
 pub const GROUP: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 18);
 
-/// Where adverts over IPv6 go.
+/// IPv6 multicast group for adverts.
 pub const GROUP_V6: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0x12);
 
-/// Where adverts from that address go.
+/// Returns the VRRP multicast group for the address family of `source`.
 #[must_use]
 pub const fn group(source: IpAddr) -> IpAddr {
     match source {
@@ -40,11 +45,11 @@ pub const fn group(source: IpAddr) -> IpAddr {
     }
 }
 
-/// Adverts with another TTL or hop limit come from beyond the segment and are void (RFC 9568 §5.1.1.3).
+/// Required TTL or hop limit. An advert with any other value was routed and is invalid (RFC 9568 §5.1.1.3).
 pub const TTL: u8 = 255;
 
-/// Priority of a router that stops: its backups take over after the skew time (RFC 9568 §5.2.4).
+/// Priority 0: the master is shutting down, and its backups take over after the skew time (RFC 9568 §5.2.4).
 pub const PRIORITY_GOODBYE: u8 = 0;
 
-/// Priority of the router whose own address the VIP is; it wins against every other.
+/// Priority of the IP address owner, which preempts every other router.
 pub const PRIORITY_OWNER: u8 = 255;

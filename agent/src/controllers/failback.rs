@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lvsmesh_core::failback::{self as core, LOOK, Machine, Sample, Sight, Until, Verdict, Waiting};
+use lvsmesh_core::failback::{
+    self as core, Machine, Observation, POLL_INTERVAL, Sample, Until, Verdict, Waiting,
+};
 use lvsmesh_core::kernel_planner;
 use lvsmesh_core::model::{Failback, Member};
 use lvsmesh_core::plan::SyncRole;
@@ -42,7 +44,7 @@ pub async fn run(handover: Handover, shutdown: CancellationToken) {
 async fn watch_over(handover: &Handover) {
     let mut wishes = handover.failback.wishes();
     let mut tenure = handover.fleet.lease.tenure.clone();
-    let mut looks = interval(LOOK);
+    let mut looks = interval(POLL_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut guide = FailbackController::default();
     let mut heard = 0;
@@ -57,7 +59,7 @@ async fn watch_over(handover: &Handover) {
         let wished = *wishes.borrow_and_update();
         if wished > heard {
             heard = wished;
-            guide.machine.announce(raw_now());
+            guide.machine.announce_manual_move(raw_now());
         }
         guide.turn(handover).await;
     }
@@ -103,10 +105,11 @@ impl FailbackController {
             .zip(answers)
             .map(|(member, answer)| Seen { member, answer })
             .collect();
-        let sights: Vec<Sight> = seen.iter().map(|seen| seen.sight(&handover.fleet)).collect();
+        let sights: Vec<Observation> =
+            seen.iter().map(|seen| seen.sight(&handover.fleet)).collect();
         let synchronised = state.document().fleet.ipvs.sync.is_some();
         let now = raw_now();
-        let verdict = self.machine.look(now, policy, epoch, &sights, synchronised);
+        let verdict = self.machine.decide(now, policy, epoch, &sights, synchronised);
         let of = |id| seen.iter().find(|seen| seen.member.id == id);
         let verdict = match verdict {
             Verdict::Move(to) | Verdict::Compare(to) => {
@@ -121,7 +124,7 @@ impl FailbackController {
             Verdict::Compare(to) => match of(to) {
                 Some(seen) => {
                     let outcome = self.compare(&handover.fleet, &seen.member).await;
-                    self.machine.compared(to, outcome)
+                    self.machine.on_sync_checked(to, outcome)
                 }
                 None => Verdict::Stay,
             },
@@ -150,11 +153,11 @@ impl FailbackController {
         match vip_handover::to(handover, name, Instant::now() + MOVE, Trigger::Failback).await {
             Ok(moved) => {
                 tracing::info!(to = name, epoch = moved.epoch, "failback complete");
-                self.machine.moved(to.id, raw_now());
+                self.machine.record_move(to.id, raw_now());
             }
             Err(error) => {
                 tracing::warn!(to = name, error = chain(&error), "failback failed");
-                self.machine.failed(to.id, raw_now());
+                self.machine.record_failure(to.id, raw_now());
             }
         }
         handover.failback.show(None);
@@ -181,8 +184,8 @@ struct Seen {
 }
 
 impl Seen {
-    fn sight(&self, fleet: &FleetHandle) -> Sight {
-        Sight {
+    fn sight(&self, fleet: &FleetHandle) -> Observation {
+        Observation {
             node: self.member.id,
             run: self.answer.as_ref().map_or(0, |answer| answer.incarnation),
             fit: self
@@ -227,7 +230,7 @@ async fn knows(fleet: &FleetHandle, with: &Member) -> Result<(), String> {
     if !answer.receiving {
         return Err("its IPVS sync daemon is not running".to_owned());
     }
-    core::enough(usize::try_from(answer.known).unwrap_or(usize::MAX), asked)
+    core::check_sync_ratio(usize::try_from(answer.known).unwrap_or(usize::MAX), asked)
 }
 
 /// A sample of the connections that a failover would break. Blocks.
@@ -237,7 +240,7 @@ fn established() -> Result<Vec<u64>, KernelError> {
         let connection = connection?;
         if connection.state == "ESTABLISHED" {
             let (client, address) = (connection.client, connection.virtual_address);
-            sample.take(core::digest(&connection.protocol, client, address));
+            sample.insert(core::digest(&connection.protocol, client, address));
         }
     }
     Ok(sample.digests())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lvsmesh_core::command::Command;
 use lvsmesh_core::fleet_id::FleetId;
-use lvsmesh_core::membership::{self, Away, Change};
+use lvsmesh_core::membership::{self, Change, UnavailableMembers};
 use lvsmesh_core::model::NodeId;
 use lvsmesh_core::version::Feature;
 use lvsmesh_kernel::chain;
@@ -55,7 +55,7 @@ async fn keep(task: &Membership) {
             continue;
         }
         let stopping = resignations.borrow_and_update().keys().copied().collect();
-        let away = Away { silent: silent(&status, &mut silent_since), stopping };
+        let away = UnavailableMembers { silent: silent(&status, &mut silent_since), stopping };
         // Before a new leader has committed an entry, it may know an old configuration.
         let due = status
             .settled

@@ -20,7 +20,7 @@ impl FleetHandle {
         let other =
             status.voters.iter().find(|id| **id != status.id).and_then(|id| state.member(*id));
         let Some(other) = other.filter(|other| other.is_director()) else { return false };
-        let takes_alone = Policy::of(state.document().fleet.no_quorum, 2) == Policy::Vrrp;
+        let takes_alone = Policy::resolve(state.document().fleet.no_quorum, 2) == Policy::Vrrp;
         if status.voters.len() != 2
             || !status.votes()
             || takes_alone

@@ -180,7 +180,7 @@ impl Segment {
 
     /// Encodes the adverts for their current destinations.
     pub(super) fn encode_adverts(&mut self, vip: &Vip, directors: &[BTreeSet<IpAddr>]) {
-        let advert = Advert { priority: self.priority, ..Advert::of(vip) };
+        let advert = Advert { priority: self.priority, ..Advert::from_vip(vip) };
         let source = self.interface.source;
         let advert_for = |to: Option<IpAddr>| {
             let destination = to.unwrap_or_else(|| group(source));
@@ -209,7 +209,8 @@ impl Segment {
             return false;
         }
         self.priority = priority;
-        let (advert, source) = (Advert { priority, ..Advert::of(vip) }, self.interface.source);
+        let (advert, source) =
+            (Advert { priority, ..Advert::from_vip(vip) }, self.interface.source);
         for addressed in &mut self.adverts {
             let destination = addressed.to.unwrap_or_else(|| group(source));
             addressed.advert = advert.encode(source, destination, vip.vrrp.checksum);

@@ -156,7 +156,7 @@ fn run_neighbour(
     let own = std::net::Ipv4Addr::new(192, 168, 3, 3);
     let mut buffer = [0; 2048];
     let advertise = |priority| {
-        let advert = Advert { priority, ..Advert::of(&vip()) };
+        let advert = Advert { priority, ..Advert::from_vip(&vip()) };
         vrrp.send(&advert.encode(own, GROUP, vip().vrrp.checksum)).unwrap();
     };
     let (mut repeated_priority, mut last_advert_at) = (None, Instant::now());

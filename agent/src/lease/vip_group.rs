@@ -63,13 +63,13 @@ impl Group {
         members: &BTreeSet<IpAddr>,
         context: &mut GroupContext<'_>,
     ) -> bool {
-        if !self.is_claimed() || self.fallback.terms().policy == Policy::Strict {
+        if !self.is_claimed() || self.fallback.config().policy == Policy::Strict {
             return false;
         }
         // If this thread was stalled, another node may hold by now. Its adverts would be queued, so read them first.
         let started_at = context.clock.now();
         self.receive_packets(members, context);
-        if !self.is_claimed() || self.fallback.last_sign() >= started_at {
+        if !self.is_claimed() || self.fallback.holder_seen_at() >= started_at {
             return false;
         }
         let _ = self.coexist.step(context.clock.now(), Input::Lost);
@@ -89,11 +89,11 @@ impl Group {
             (group.vip.interface.clone(), group.vip.vrrp.vrid, over_ipv6)
         };
         if old.segment.is_ok() && virtual_router(old) == virtual_router(self) {
-            self.coexist.succeed(&old.coexist);
+            self.coexist.inherit_from(&old.coexist);
             let was_in_old_group = |address: &IpAddr| old.vip.addresses.contains(address);
             if !old.is_claimed() && !self.vip.addresses.iter().all(was_in_old_group) {
                 // The current holder's adverts do not show who has the new addresses, so probe before claiming.
-                self.coexist.doubt();
+                self.coexist.require_probes();
             }
             self.conflicts = std::mem::take(&mut old.conflicts);
             self.learned_member_sources = std::mem::take(&mut old.learned_member_sources);
@@ -106,7 +106,7 @@ impl Group {
                 context.egress_filter.inherit(self.armed_filter.take(), old.armed_filter.take());
             return;
         }
-        if self.coexist.stands_back() {
+        if self.coexist.should_hand_back() {
             tracing::warn!(vip = %self.vip.name, "releasing the VIPs so that an external VRRP backup can take over");
             old.release(true, context);
             return;

@@ -29,7 +29,7 @@ pub(super) fn stop_warning(state: &State, raft: &RaftStatus, member: &Member) ->
     let (name, survivor, document) =
         (&member.name, survivor(state, raft, member)?, state.document());
     let resigns =
-        Policy::of(document.fleet.no_quorum, 2) != Policy::Vrrp && !document.vips.is_empty();
+        Policy::resolve(document.fleet.no_quorum, 2) != Policy::Vrrp && !document.vips.is_empty();
     resigns.then(|| {
         format!(
             "{survivor} is the only voter while {name} is stopped; {}",

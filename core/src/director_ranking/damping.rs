@@ -1,5 +1,5 @@
-//! Delays a move to a better director until the difference has lasted. After recent moves, a director that has just
-//! recovered or has failed to take over waits longer. One that has stayed healthy never does.
+//! Flap damping: delays a move to a better director until the difference has persisted. After recent moves, a director
+//! that has just recovered or has failed to take over waits longer. A continuously healthy one does not.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,100 +8,112 @@ use super::Criterion;
 use crate::model::NodeId;
 use crate::time::Mono;
 
-/// A fault that all directors share reaches them within this time of each other.
-pub const CONFIRM: Duration = Duration::from_millis(700);
+/// Time for which a difference must persist. A fault that all directors share reaches them all within this time.
+pub const CONFIRM_DELAY: Duration = Duration::from_millis(700);
 
-/// Real servers count once the holder has held for so long: its own first health checks have decided by then.
-const SETTLED: Duration = Duration::from_secs(60);
+/// Time for which a node must hold before real server reachability counts, so that its first health checks are done.
+const HEALTH_CHECK_WARMUP: Duration = Duration::from_secs(60);
 
-/// Between two moves because of real servers. Each director may reach a different half.
-const REAL_SERVERS_PAUSE: Duration = Duration::from_secs(300);
+/// Minimum time between moves for real server reachability, because each director may reach a different half.
+const MIN_REAL_SERVER_MOVE_INTERVAL: Duration = Duration::from_secs(300);
 
-/// The penalty after one move. It doubles with each further one.
-const FIRST_PENALTY: Duration = Duration::from_secs(2);
-const LONGEST_PENALTY: Duration = Duration::from_secs(32);
+/// The penalty after one move. Doubles with each further move.
+const MIN_PENALTY: Duration = Duration::from_secs(2);
+const MAX_PENALTY: Duration = Duration::from_secs(32);
 
-/// The longest that a recovered director must have been healthy. Clients may be failing meanwhile.
-const LONGEST_PROBATION: Duration = Duration::from_secs(8);
-/// The penalty ends when this node has made no move for so long.
-const CALM: Duration = Duration::from_secs(120);
+/// Maximum time for which a recovered director must stay healthy before a move. Clients may be failing meanwhile.
+const MAX_PROBATION: Duration = Duration::from_secs(8);
+/// Time without a move by this node after which the penalty is reset.
+const PENALTY_RESET_DELAY: Duration = Duration::from_secs(120);
 
-/// One director's memory of its moves.
+/// One director's flap damping state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damping {
-    /// Between two runs of a tracked program.
+    /// Interval between runs of a tracked item.
     pub(crate) track_interval: Duration,
     holding_since: Option<Mono>,
-    /// Who has been better at every look, why, and since when.
-    better: Option<(NodeId, Criterion, Mono)>,
-    /// When this node last tried to move, and the penalty for the next try.
-    moved: Option<(Mono, Duration)>,
-    /// The targets of recent moves that have not been seen to hold since, and when each was last tried.
-    awaited: BTreeMap<NodeId, Mono>,
+    /// The director that has been better at every check, by which criterion, and since when.
+    better_director: Option<(NodeId, Criterion, Mono)>,
+    /// Time of this node's last move attempt, and the penalty for the next attempt.
+    last_attempt: Option<(Mono, Duration)>,
+    /// Targets of recent moves that have not held the lease since, each with the time of the last attempt.
+    unconfirmed_moves: BTreeMap<NodeId, Mono>,
     /// When each director last recovered from a fault.
-    recoveries: BTreeMap<NodeId, Mono>,
+    recovered_at: BTreeMap<NodeId, Mono>,
 }
 
 impl Damping {
-    /// For a director whose tracked programs run at that interval.
+    /// Creates the state for a director whose tracked items run every `track_interval`.
     #[must_use]
     pub const fn new(track_interval: Duration) -> Self {
         Self {
             track_interval,
             holding_since: None,
-            better: None,
-            moved: None,
-            awaited: BTreeMap::new(),
-            recoveries: BTreeMap::new(),
+            better_director: None,
+            last_attempt: None,
+            unconfirmed_moves: BTreeMap::new(),
+            recovered_at: BTreeMap::new(),
         }
     }
 
-    pub(crate) fn recovered(&mut self, now: Mono, node: NodeId) {
-        self.recoveries.insert(node, now);
+    pub(crate) fn record_recovery(&mut self, now: Mono, node: NodeId) {
+        self.recovered_at.insert(node, now);
     }
 
-    /// That director holds the lease.
-    pub(crate) fn arrived(&mut self, node: NodeId) {
-        self.awaited.remove(&node);
+    /// Records that `node` holds the lease, so a move to it has succeeded.
+    pub(crate) fn confirm_move(&mut self, node: NodeId) {
+        self.unconfirmed_moves.remove(&node);
     }
 
-    /// When a handover to that director last failed, if that was recent.
+    /// Returns when a handover to `node` last failed, if that was recent.
     pub(crate) fn last_failure(&self, now: Mono, node: NodeId) -> Option<Mono> {
-        self.awaited.get(&node).copied().filter(|at| now.since(*at) < CALM)
+        self.unconfirmed_moves.get(&node).copied().filter(|at| now.since(*at) < PENALTY_RESET_DELAY)
     }
 
-    /// This node does not hold under a lease.
+    /// Resets the timers when this node does not hold under a lease.
     pub const fn released(&mut self) {
-        (self.holding_since, self.better) = (None, None);
+        (self.holding_since, self.better_director) = (None, None);
     }
 
-    /// This node holds, and that director is better. Returns whether to move now, which counts as a move whatever comes of it.
-    pub fn look(&mut self, now: Mono, better: Option<(NodeId, Criterion)>) -> bool {
-        let held = now.since(*self.holding_since.get_or_insert(now));
-        let before = self.better.take();
+    /// Returns whether the holder should move the VIPs to the `better` director now. A `true` result counts as an
+    /// attempt, whatever its outcome.
+    pub fn should_move(&mut self, now: Mono, better: Option<(NodeId, Criterion)>) -> bool {
+        let held_for = now.since(*self.holding_since.get_or_insert(now));
+        let previous = self.better_director.take();
         let Some((node, criterion)) = better else { return false };
-        let same = before.filter(|(known, why, _)| (*known, *why) == (node, criterion));
-        let since = same.map_or(now, |(.., since)| since);
-        let calm = self.moved.map_or(Duration::MAX, |(at, _)| now.since(at));
-        let penalty = self.moved.filter(|_| calm < CALM).map_or(Duration::ZERO, |(_, it)| it);
+        let unchanged = previous.filter(|(previous_node, previous_criterion, _)| {
+            (*previous_node, *previous_criterion) == (node, criterion)
+        });
+        let since = unchanged.map_or(now, |(.., since)| since);
+        let since_last_attempt = self.last_attempt.map_or(Duration::MAX, |(at, _)| now.since(at));
+        let penalty = self
+            .last_attempt
+            .filter(|_| since_last_attempt < PENALTY_RESET_DELAY)
+            .map_or(Duration::ZERO, |(_, it)| it);
         let backoff = self.last_failure(now, node).map_or(Duration::ZERO, |_| penalty);
-        let proven = self
-            .recoveries
+        let probation_passed = self
+            .recovered_at
             .get(&node)
-            .is_none_or(|at| now.since(*at) >= penalty.min(LONGEST_PROBATION));
-        let lasted = |delay: Duration| proven && now.since(since) >= delay + backoff;
+            .is_none_or(|at| now.since(*at) >= penalty.min(MAX_PROBATION));
+        let has_persisted =
+            |delay: Duration| probation_passed && now.since(since) >= delay + backoff;
         let due = match criterion {
             Criterion::AnyGroup | Criterion::Groups | Criterion::Drained | Criterion::Log => {
-                lasted(CONFIRM)
+                has_persisted(CONFIRM_DELAY)
             }
-            Criterion::Programs | Criterion::Weights => lasted(CONFIRM + self.track_interval),
-            Criterion::RealServers => held >= SETTLED && calm >= REAL_SERVERS_PAUSE,
+            Criterion::Programs | Criterion::Weights => {
+                has_persisted(CONFIRM_DELAY + self.track_interval)
+            }
+            Criterion::RealServers => {
+                held_for >= HEALTH_CHECK_WARMUP
+                    && since_last_attempt >= MIN_REAL_SERVER_MOVE_INTERVAL
+            }
         };
         if due {
-            self.awaited.insert(node, now);
-            self.moved = Some((now, (penalty * 2).clamp(FIRST_PENALTY, LONGEST_PENALTY)));
+            self.unconfirmed_moves.insert(node, now);
+            self.last_attempt = Some((now, (penalty * 2).clamp(MIN_PENALTY, MAX_PENALTY)));
         } else {
-            self.better = Some((node, criterion, since));
+            self.better_director = Some((node, criterion, since));
         }
         due
     }

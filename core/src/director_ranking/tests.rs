@@ -7,13 +7,14 @@ use crate::health_probes::Differing;
 use crate::model::NodeId;
 use crate::time::Mono;
 
-/// In a fleet with the groups `a` and `b`. `-a`: cannot claim it; `+a`, `!a`: its arbiters answer, or not.
-fn fitness(words: &str) -> Fitness {
+/// Parses the fitness of a director in a fleet with groups `a` and `b`. `-a`: it cannot claim `a`; `+a` and `!a`: the
+/// arbiters of `a` answer, or do not.
+fn parse_fitness(spec: &str) -> Fitness {
     let mut fitness = Fitness::default();
     let differing = |count| Differing { count, first: "192.0.2.3:80: refused".into() };
     fitness.real_servers.probed = 4;
-    for word in words.split_whitespace() {
-        match (word, word.split_at(1)) {
+    for token in spec.split_whitespace() {
+        match (token, token.split_at(1)) {
             ("fails", _) => fitness.programs = Programs::Fail("haproxy is not running".into()),
             ("starting", _) => fitness.programs = Programs::Unknown,
             ("misses", _) => fitness.real_servers.missed = differing(2),
@@ -64,74 +65,76 @@ fn the_first_criterion_that_differs_decides() {
         ("a failed log",                        "disk",         "",             Some(Log)),
         ("serving outweighs the log",           "disk",         "misses",       None),
     ];
-    for (why, holder, other, expected) in cases {
-        let deficit = fitness(holder).deficit(&fitness(other), 2);
-        assert_eq!(deficit.map(|it| it.criterion), expected, "{why}");
+    for (description, holder, other, expected) in cases {
+        let deficit = parse_fitness(holder).deficit(&parse_fitness(other), 2);
+        assert_eq!(deficit.map(|it| it.criterion), expected, "{description}");
     }
 }
 
 #[test]
 fn equally_good_directors_keep_their_order() {
-    let mut directors = ["-b", "", "fails", " "].map(|words| (words, fitness(words))).to_vec();
+    let mut directors =
+        ["-b", "", "fails", " "].map(|words| (words, parse_fitness(words))).to_vec();
     rank(&mut directors, 2);
     assert_eq!(directors.iter().map(|(it, _)| *it).collect::<Vec<_>>(), ["", " ", "-b", "fails"]);
 }
 
 proptest! {
-    /// Otherwise two directors could hand the VIPs back and forth for ever.
+    /// Otherwise two directors could hand the VIPs back and forth forever.
     #[test]
-    fn of_two_directors_at_most_one_is_worse(words in prop::array::uniform2(prop::sample::subsequence(
+    fn deficit_is_asymmetric_and_irreflexive(words in prop::array::uniform2(prop::sample::subsequence(
         vec!["-a", "-b", "+a", "!a", "+b", "!b", "fails", "starting", "misses", "reaches", "disk"], 0..6,
     ))) {
-        let [one, other] = words.map(|words| fitness(&words.join(" ")));
+        let [one, other] = words.map(|words| parse_fitness(&words.join(" ")));
         prop_assert!(one.deficit(&other, 2).is_none() || other.deficit(&one, 2).is_none());
         prop_assert_eq!(one.deficit(&one, 2), None);
     }
 }
 
-/// Milliseconds from `from` until the move, with a look every 100 ms.
-fn delay(damping: &mut Damping, from: u64, criterion: Criterion) -> u64 {
+/// Returns the milliseconds from `from` until the move is due, checking every 100 ms.
+fn time_until_move(damping: &mut Damping, from: u64, criterion: Criterion) -> u64 {
     let better = Some((NodeId(2), criterion));
     let at = |ms: u64| Mono((from + ms) * 1_000_000);
-    let delay = (0..4000).map(|look| look * 100).find(|ms| damping.look(at(*ms), better)).unwrap();
+    let delay =
+        (0..4000).map(|step| step * 100).find(|ms| damping.should_move(at(*ms), better)).unwrap();
     damping.released();
     delay
 }
 
 #[test]
-fn each_failed_move_delays_the_next_attempt_longer() {
+fn each_failed_move_doubles_the_backoff() {
     let mut damping = Damping::new(Duration::from_secs(1));
     let delays = [0, 1, 2, 3, 4, 5, 6, 10]
-        .map(|minute| delay(&mut damping, minute * 60_000, Criterion::Groups));
+        .map(|minute| time_until_move(&mut damping, minute * 60_000, Criterion::Groups));
     assert_eq!(delays, [700, 2700, 4700, 8700, 16_700, 32_700, 32_700, 700]);
-    assert_eq!(delay(&mut damping, 1_000_000, Criterion::Programs), 1700);
-    assert_eq!(delay(&mut damping, 2_000_000, Criterion::RealServers), 60_000);
-    assert_eq!(delay(&mut damping, 2_060_000, Criterion::RealServers), 300_000);
+    assert_eq!(time_until_move(&mut damping, 1_000_000, Criterion::Programs), 1700);
+    assert_eq!(time_until_move(&mut damping, 2_000_000, Criterion::RealServers), 60_000);
+    assert_eq!(time_until_move(&mut damping, 2_060_000, Criterion::RealServers), 300_000);
 }
 
 #[test]
-fn a_difference_that_does_not_last_moves_nothing() {
+fn transient_difference_does_not_trigger_a_move() {
     let mut damping = Damping::new(Duration::ZERO);
-    for look in 0..100 {
-        let better = (look % 7 != 0).then_some((NodeId(2), Criterion::Groups));
-        assert!(!damping.look(Mono(look * 100_000_000), better), "{look}");
+    for step in 0..100 {
+        let better = (step % 7 != 0).then_some((NodeId(2), Criterion::Groups));
+        assert!(!damping.should_move(Mono(step * 100_000_000), better), "{step}");
     }
 }
 
 #[test]
-fn a_better_director_succeeds_only_if_it_and_a_majority_can_write_their_logs() {
+fn successor_and_a_majority_must_be_able_to_write_their_logs() {
     let holder = Fitness { programs: Programs::Fail("haproxy".into()), ..Fitness::default() };
-    let succeeds = |log: Option<&str>, majority| {
+    let has_successor = |log: Option<&str>, quorum_writable| {
         let other = Fitness { log: log.map(str::to_owned), ..Fitness::default() };
-        successor(&holder, vec![((), other)], 1, majority, Policy::Strict).is_some()
+        successor(&holder, vec![((), other)], 1, quorum_writable, Policy::Strict).is_some()
     };
-    assert!(succeeds(None, true));
-    assert!(!succeeds(None, false));
-    assert!(!succeeds(Some("the disk is full"), true));
+    assert!(has_successor(None, true));
+    assert!(!has_successor(None, false));
+    assert!(!has_successor(Some("the disk is full"), true));
 }
 
 #[test]
-fn without_an_election_only_vrrp_fallback_moves_a_group_that_the_holder_cannot_serve() {
+fn without_an_election_only_vrrp_fallback_moves_an_unserved_group() {
     let unclaimable = [("web".to_owned(), "no carrier".to_owned())].into();
     let cut_off = Fitness { unclaimable, ..Fitness::default() };
     let failing = Fitness { programs: Programs::Fail("haproxy".into()), ..Fitness::default() };
@@ -147,21 +150,21 @@ fn without_an_election_only_vrrp_fallback_moves_a_group_that_the_holder_cannot_s
 }
 
 #[test]
-fn the_director_on_which_fewer_programs_fail_is_better() {
-    let with = |failing| Fitness {
+fn director_with_fewer_failing_tracked_items_ranks_higher() {
+    let with_failing = |failing| Fitness {
         programs: Programs::Fail("proxy".into()),
         score: Score { failing, ..Score::default() },
         ..Fitness::default()
     };
-    assert!(with(2).deficit(&with(1), 1).is_some());
-    assert_eq!(with(1).deficit(&with(2), 1), None);
-    assert_eq!(with(2).deficit(&with(2), 1), None);
-    assert_eq!(with(2).deficit(&with(0), 1), None, "an older agent does not count");
+    assert!(with_failing(2).deficit(&with_failing(1), 1).is_some());
+    assert_eq!(with_failing(1).deficit(&with_failing(2), 1), None);
+    assert_eq!(with_failing(2).deficit(&with_failing(2), 1), None);
+    assert_eq!(with_failing(2).deficit(&with_failing(0), 1), None, "an older agent does not count");
 }
 
 #[test]
 fn weights_must_outweigh_a_lead_in_priority() {
-    let with = |priority, adjustment| Fitness {
+    let with_score = |priority, adjustment| Fitness {
         score: Score { priority, adjustment, ..Score::default() },
         ..Fitness::default()
     };
@@ -173,7 +176,7 @@ fn weights_must_outweigh_a_lead_in_priority() {
         ((None, -1), (None, 0), true),
     ] {
         assert_eq!(
-            with(own.0, own.1).deficit(&with(other.0, other.1), 1).is_some(),
+            with_score(own.0, own.1).deficit(&with_score(other.0, other.1), 1).is_some(),
             worse,
             "{own:?} {other:?}"
         );
@@ -185,11 +188,11 @@ fn damping_delays_only_the_return_to_a_recovered_director() {
     let delays = |recovers: bool| {
         let mut damping = Damping::new(Duration::ZERO);
         [0, 1, 2, 3, 4].map(|minute: u64| {
-            damping.arrived(NodeId(2));
+            damping.confirm_move(NodeId(2));
             if recovers {
-                damping.recovered(Mono(minute * 60_000_000_000), NodeId(2));
+                damping.record_recovery(Mono(minute * 60_000_000_000), NodeId(2));
             }
-            delay(&mut damping, minute * 60_000, Criterion::Groups)
+            time_until_move(&mut damping, minute * 60_000, Criterion::Groups)
         })
     };
     assert_eq!(delays(false), [700; 5]);

@@ -1,4 +1,5 @@
-//! A planned move. The holder gives up its lease only after checking that the successor can be elected at once.
+//! State machine for a planned handover. The holder releases its lease only after checking that the successor can be
+//! elected at once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,29 +8,29 @@ use super::view::Route;
 use crate::model::NodeId;
 use crate::time::Mono;
 
-/// How long to wait for the log entry that gives the reason.
-const EXPLAIN_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long voters may take for a test write.
-const SYNC_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long the successor may take to catch up, beyond what slow disks need.
+/// Maximum wait for the log entry that records the reason for the move.
+const REASON_ENTRY_TIMEOUT: Duration = Duration::from_millis(500);
+/// Maximum wait for the voters' test writes.
+const TEST_WRITE_TIMEOUT: Duration = Duration::from_secs(4);
+/// Maximum wait for the successor's log to catch up, not counting the allowance for slow disks.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the leader knows so far.
+/// The leader's observations during a handover.
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
-    /// The entry that gives the reason, which the caller proposes first, is no longer pending.
+    /// Whether the entry that records the reason for the move, which the caller proposes first, is no longer pending.
     pub explained: bool,
-    /// By voter: whether its test write succeeded.
+    /// For each voter that has responded: whether its test write succeeded.
     pub synced: BTreeMap<NodeId, bool>,
     /// The leader's commit index.
     pub commit: u64,
-    /// How far each log matches the leader's.
+    /// Each node's match index.
     pub matched: BTreeMap<NodeId, u64>,
-    /// The leader cannot write its log, so it replicates nothing.
+    /// Whether the leader cannot write its log, and so replicates nothing.
     pub log_failed: bool,
 }
 
-/// Why the holder keeps the VIPs.
+/// The reason why a handover is refused and the holder keeps the VIPs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// Test writes failed or timed out.
@@ -38,113 +39,114 @@ pub enum Refusal {
          their disks with `lvsctl doctor`"
     )]
     Disks,
-    /// The successor lacks that entry.
+    /// The successor's log lacks the entry with this index.
     #[error("its Raft log has not caught up to entry {0}")]
     Behind(u64),
 }
 
-/// What the caller does next.
+/// The caller's next action in a handover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Step again after any progress, or at this time.
+    /// Call [`Handover::step`] again after any progress, or at this deadline.
     Wait(Mono),
-    /// Ask every voter for a test write. A frozen or full disk shows no fault before it is used.
+    /// Request a test write from every voter, because a frozen or full disk shows no fault until it is used.
     SyncLogs,
-    /// Give up the lease in favour of this voter. The handover is complete.
+    /// Relinquish the lease in favour of this voter. The handover is complete.
     Abdicate(NodeId),
-    /// Nothing was changed.
+    /// Abort the handover. Nothing was changed.
     Refuse(Refusal),
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Phase {
-    Explaining,
-    Syncing,
-    /// Raft does not transfer leadership while an entry is on its way to a slow disk.
+    RecordingReason,
+    TestingDisks,
+    /// Waiting for the reason entry to commit. Raft does not transfer leadership while a slow disk is writing an entry.
     Committing,
     CatchingUp(u64),
     Done,
 }
 
-/// The state machine of one move.
+/// The state machine of one handover.
 #[derive(Clone, Debug)]
 pub struct Handover {
     next_leader: NodeId,
-    voters: usize,
+    voter_count: usize,
     tests_disks: bool,
     phase: Phase,
-    since: Mono,
-    /// Extra time for slow disks.
-    allowance: Duration,
+    phase_started_at: Mono,
+    slow_disk_allowance: Duration,
 }
 
 impl Handover {
-    /// A move to `to` in a fleet with that many voters.
+    /// Starts a handover to `to` over `route`.
     #[must_use]
-    pub const fn new(now: Mono, to: NodeId, route: Route, voters: usize) -> Self {
+    pub const fn new(now: Mono, to: NodeId, route: Route, voter_count: usize) -> Self {
         let (next_leader, phase) = match route {
-            Route::Direct => (to, Phase::Explaining),
-            Route::Via(relay) => (relay, Phase::Explaining),
+            Route::Direct => (to, Phase::RecordingReason),
+            Route::Via(relay) => (relay, Phase::RecordingReason),
             Route::Election => (to, Phase::Done),
         };
         Self {
             next_leader,
-            voters,
+            voter_count,
             tests_disks: true,
             phase,
-            since: now,
-            allowance: Duration::ZERO,
+            phase_started_at: now,
+            slow_disk_allowance: Duration::ZERO,
         }
     }
 
-    /// For a leader with nothing to lose: it holds nothing, or is stopping anyway.
+    /// Skips the test writes, for a leader that holds no VIPs or is stopping anyway.
     #[must_use]
     pub const fn without_disk_test(self) -> Self {
-        Self { tests_disks: false, allowance: CATCH_UP_TIMEOUT, ..self }
+        Self { tests_disks: false, slow_disk_allowance: CATCH_UP_TIMEOUT, ..self }
     }
 
     /// Advances as far as `progress` allows.
     pub fn step(&mut self, now: Mono, progress: &Progress) -> Step {
-        let elapsed = now.since(self.since);
+        let elapsed = now.since(self.phase_started_at);
         let wait = |timeout: Duration| Step::Wait(now.after(timeout.saturating_sub(elapsed)));
         let next = match self.phase {
-            Phase::Explaining if !progress.explained && elapsed < EXPLAIN_TIMEOUT => {
-                return wait(EXPLAIN_TIMEOUT);
+            Phase::RecordingReason if !progress.explained && elapsed < REASON_ENTRY_TIMEOUT => {
+                return wait(REASON_ENTRY_TIMEOUT);
             }
-            Phase::Explaining if self.tests_disks => {
-                (self.phase, self.since) = (Phase::Syncing, now);
+            Phase::RecordingReason if self.tests_disks => {
+                (self.phase, self.phase_started_at) = (Phase::TestingDisks, now);
                 return Step::SyncLogs;
             }
-            Phase::Syncing if self.can_elect(progress) => {
-                self.allowance = elapsed * 2;
+            Phase::TestingDisks if self.can_elect(progress) => {
+                self.slow_disk_allowance = elapsed * 2;
                 Phase::Committing
             }
-            Phase::Syncing if elapsed < SYNC_TIMEOUT && progress.synced.len() < self.voters => {
-                return wait(SYNC_TIMEOUT);
+            Phase::TestingDisks
+                if elapsed < TEST_WRITE_TIMEOUT && progress.synced.len() < self.voter_count =>
+            {
+                return wait(TEST_WRITE_TIMEOUT);
             }
-            Phase::Syncing => return Step::Refuse(Refusal::Disks),
-            Phase::Committing if !progress.explained && elapsed < self.allowance => {
-                return wait(self.allowance);
+            Phase::TestingDisks => return Step::Refuse(Refusal::Disks),
+            Phase::Committing if !progress.explained && elapsed < self.slow_disk_allowance => {
+                return wait(self.slow_disk_allowance);
             }
-            Phase::Explaining | Phase::Committing => Phase::CatchingUp(progress.commit),
-            Phase::CatchingUp(goal)
+            Phase::RecordingReason | Phase::Committing => Phase::CatchingUp(progress.commit),
+            Phase::CatchingUp(target_index)
                 if progress.log_failed
-                    || progress.matched.get(&self.next_leader) >= Some(&goal) =>
+                    || progress.matched.get(&self.next_leader) >= Some(&target_index) =>
             {
                 Phase::Done
             }
-            Phase::CatchingUp(_) if elapsed < CATCH_UP_TIMEOUT + self.allowance => {
-                return wait(CATCH_UP_TIMEOUT + self.allowance);
+            Phase::CatchingUp(_) if elapsed < CATCH_UP_TIMEOUT + self.slow_disk_allowance => {
+                return wait(CATCH_UP_TIMEOUT + self.slow_disk_allowance);
             }
-            Phase::CatchingUp(goal) => return Step::Refuse(Refusal::Behind(goal)),
+            Phase::CatchingUp(target_index) => return Step::Refuse(Refusal::Behind(target_index)),
             Phase::Done => return Step::Abdicate(self.next_leader),
         };
-        (self.phase, self.since) = (next, now);
+        (self.phase, self.phase_started_at) = (next, now);
         self.step(now, progress)
     }
 
     fn can_elect(&self, Progress { synced, .. }: &Progress) -> bool {
         synced.get(&self.next_leader) == Some(&true)
-            && synced.values().filter(|ok| **ok).count() > self.voters / 2
+            && synced.values().filter(|ok| **ok).count() > self.voter_count / 2
     }
 }

@@ -1,35 +1,36 @@
-//! Whether the VIPs would stay up if one node failed or were stopped.
+//! Predicts whether the VIPs would stay up if one node crashed or were stopped.
 
 use std::fmt;
 
-use super::view::{FleetView, Hold, NodeView, PENDING};
+use super::view::{FleetView, Hold, NodeView, TRACK_PENDING_REASON};
 use crate::director_ranking::{Criterion, Programs};
 use crate::model::NodeId;
 use crate::vrrp::no_quorum_fallback::Policy;
 
-/// How a node goes away.
+/// The way in which a node is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// Without warning.
+    /// The node fails without warning.
     Crash,
-    /// Its agent is stopped, hands over, and in a pair gives up its vote. A stop can wait, so doubts count against it.
+    /// The agent stops cleanly: it hands over, and in a pair gives up its vote. A stop can be postponed, so an
+    /// uncertain result counts as an outage.
     Stop,
 }
 
-/// Why VIPs would go down.
+/// The reason why losing a node would take VIPs down.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outage {
-    /// No other director can hold.
+    /// No other director can hold the VIPs.
     NoSuccessor,
-    /// Those that could take over cannot serve this VIP group.
+    /// The possible successors cannot serve this VIP group.
     Unserved(String),
-    /// No director has a majority of voters that it reaches and that can vote.
+    /// No director can reach a majority of working voters.
     NoMajority,
     /// The best successor has this fault.
     Unfit(String),
-    /// The node may serve clients that the holder cannot.
+    /// The node may be a second holder, serving clients that the other holder cannot.
     SecondHolder,
-    /// The holder is about to get a lease, and can hand over without a gap only then.
+    /// The holder is about to get a lease, which it needs to hand over without a gap.
     Electing,
 }
 
@@ -51,49 +52,54 @@ impl fmt::Display for Outage {
 }
 
 impl FleetView {
-    /// What the loss of that node would do to VIPs that are served now.
+    /// Returns the outage that losing node `lost` would cause for the VIPs that are served now, if any.
     #[must_use]
     pub fn outage(&self, lost: NodeId, loss: Loss) -> Option<Outage> {
-        let (id, holder) = self.holder().filter(|_| !self.groups.is_empty())?;
+        let (holder_id, holder) = self.holder().filter(|_| !self.groups.is_empty())?;
         // An unreachable node may still be running behind a firewall.
-        let runs = loss == Loss::Stop || self.nodes.contains_key(&lost);
-        if !runs || (lost != id && !self.voters.contains(&lost)) {
+        let may_be_running = loss == Loss::Stop || self.nodes.contains_key(&lost);
+        if !may_be_running || (lost != holder_id && !self.voters.contains(&lost)) {
             return None;
         }
         if self.may_be_second_holder(lost, holder) {
             return Some(Outage::SecondHolder);
         }
         if loss == Loss::Stop
-            && lost == id
+            && lost == holder_id
             && holder.hold == Hold::Unleased
-            && self.is_electable(id)
+            && self.is_electable(holder_id)
         {
             return Some(Outage::Electing);
         }
-        let mut after = self.clone();
-        after.nodes.remove(&lost);
+        let mut view_after = self.clone();
+        view_after.nodes.remove(&lost);
         if loss == Loss::Stop
             && self.voters.len() == 2
             && self.policy != Policy::Vrrp
-            && self.is_electable(id)
+            && self.is_electable(holder_id)
         {
-            after.voters.remove(&lost);
+            view_after.voters.remove(&lost);
         }
         let fenced =
             self.arbitrated.iter().any(|group| holder.fitness.connected.get(group) == Some(&false));
-        if lost != id && (after.can_renew(id) || (self.policy != Policy::Strict && !fenced)) {
+        if lost != holder_id
+            && (view_after.can_renew_lease(holder_id) || (self.policy != Policy::Strict && !fenced))
+        {
             return None;
         }
-        if after.ranked().is_empty() {
+        if view_after.ranked().is_empty() {
             return Some(Outage::NoSuccessor);
         }
         // With more than two voters, anything but a direct handover leaves a gap of seconds.
-        let waits = loss == Loss::Stop && self.voters.len() > 2 && holder.hold == Hold::Leased;
-        let is_ready = |other: NodeId| self.is_electable(other) && self.can_call(id, other);
-        let successors =
-            after.candidates().filter(|(other, _)| *other != id && (!waits || is_ready(*other)));
+        let needs_direct_handover =
+            loss == Loss::Stop && self.voters.len() > 2 && holder.hold == Hold::Leased;
+        let is_ready =
+            |other: NodeId| self.is_electable(other) && self.has_grpc_link(holder_id, other);
+        let successors = view_after.candidates().filter(|(other, _)| {
+            *other != holder_id && (!needs_direct_handover || is_ready(*other))
+        });
         successors
-            .map(|(_, node)| self.shortfall(node, holder, loss))
+            .map(|(_, node)| self.outage_with_successor(node, holder, loss))
             .min()
             .unwrap_or(Some(Outage::NoMajority))
     }
@@ -106,13 +112,18 @@ impl FleetView {
         serves && self.policy != Policy::Strict && self.directors.contains(&id)
     }
 
-    /// What clients would lose if `successor` replaced `holder`.
-    fn shortfall(&self, successor: &NodeView, holder: &NodeView, loss: Loss) -> Option<Outage> {
+    /// Returns the outage that clients would see if `successor` replaced `holder`, if any.
+    fn outage_with_successor(
+        &self,
+        successor: &NodeView,
+        holder: &NodeView,
+        loss: Loss,
+    ) -> Option<Outage> {
         let (new, old) = (&successor.fitness, &holder.fitness);
-        let loses = |group: &&String| {
+        let is_lost = |group: &&String| {
             let cut_off = match new.connected.get(*group) {
                 Some(true) => false,
-                // A gateway that is silent for the holder too may be down itself.
+                // A gateway that does not answer the holder either may itself be down.
                 Some(false) => loss == Loss::Stop || old.connected.get(*group) != Some(&false),
                 None => successor.unadvertised.contains(*group) && !holder.yielding,
             };
@@ -121,7 +132,7 @@ impl FleetView {
             !old.unclaimable.contains_key(*group)
                 && (cut_off || incomplete || new.unclaimable.contains_key(*group))
         };
-        if let Some(group) = self.groups.iter().find(loses) {
+        if let Some(group) = self.groups.iter().find(is_lost) {
             return Some(Outage::Unserved(group.clone()));
         }
         let deficit = self.deficit(successor, holder);
@@ -129,8 +140,8 @@ impl FleetView {
             it.criterion == Criterion::Programs
                 || (it.criterion == Criterion::RealServers && loss == Loss::Stop)
         });
-        let pending =
-            (loss == Loss::Stop && new.programs == Programs::Unknown).then(|| PENDING.to_owned());
+        let pending = (loss == Loss::Stop && new.programs == Programs::Unknown)
+            .then(|| TRACK_PENDING_REASON.to_owned());
         deficit
             .map(|it| it.reason)
             .or(pending)

@@ -1,24 +1,25 @@
-//! How a director's fitness shows in its adverts, and when it takes a VIP without an election.
+//! Maps a director's fitness to its advert priority, and to rules for taking over VIPs without an election.
 
 use std::collections::BTreeMap;
 
 use crate::director_ranking::{Fitness, Programs};
-use crate::vrrp::no_quorum_fallback::{Stance, Takeover};
+use crate::vrrp::no_quorum_fallback::{Takeover, TakeoverPolicy};
 
-/// A director's faults as one number that fits into a VRRP priority. 0 is healthy, and more is worse.
+/// A director's faults as one number that fits into a VRRP priority. 0 is healthy, and higher is worse.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Penalty(u8);
 
 impl Penalty {
     pub(super) const NONE: Self = Self(0);
-    /// Weights alone.
-    pub(super) const LEAST: Self = Self(1);
-    const MOST: u8 = 23;
+    /// The penalty for lowered weights alone.
+    pub(super) const MIN_NONZERO: Self = Self(1);
+    const MAX: u8 = 23;
 
-    /// In the order of the ranking. `deaf`: an interface with a silent gateway receives nothing at all.
-    pub(super) fn of(fitness: &Fitness, deaf: bool) -> Self {
+    /// Encodes the faults in the order of the ranking criteria. `receives_nothing` is whether an interface whose
+    /// gateway does not answer also receives no frames.
+    pub(super) fn from_fitness(fitness: &Fitness, receives_nothing: bool) -> Self {
         let failing = u8::from(matches!(fitness.programs, Programs::Fail(_)));
-        let network = if deaf { 2 } else { u8::from(!fitness.serves_all_groups()) };
+        let network = if receives_nothing { 2 } else { u8::from(!fitness.serves_all_groups()) };
         Self(
             12 * failing
                 + 4 * network
@@ -27,50 +28,58 @@ impl Penalty {
         )
     }
 
-    /// The highest priority of an unfit director, in a group with that `vrrp.priority`.
+    /// Returns the highest priority of an unfit director in a group whose `vrrp.priority` is `configured`.
     #[must_use]
     pub fn ceiling(configured: u8) -> u8 {
-        Self::MOST.min(configured / 2)
+        Self::MAX.min(configured / 2)
     }
 
-    /// The priority to advertise; `None` for a healthy director.
+    /// Returns the lowered priority to advertise, or `None` for a healthy director.
     #[must_use]
     pub fn priority(self, configured: u8) -> Option<u8> {
-        let scaled = u16::from(Self::MOST + 1 - self.0) * u16::from(Self::ceiling(configured));
+        let scaled = u16::from(Self::MAX + 1 - self.0) * u16::from(Self::ceiling(configured));
         (self != Self::NONE)
-            .then(|| u8::try_from(scaled.div_ceil(Self::MOST.into())).unwrap_or(1).max(1))
+            .then(|| u8::try_from(scaled.div_ceil(Self::MAX.into())).unwrap_or(1).max(1))
     }
 }
 
-/// What the [`Controller`](super::Controller) tells the lease thread. With the default, only the lease moves VIPs.
+/// The [`Controller`](super::Controller)'s directives for the lease thread. With the default, only the lease moves
+/// VIPs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Posture {
-    /// Lowers the priority in adverts.
+    /// The penalty that lowers this node's advert priority.
     pub penalty: Penalty,
-    /// This node takes no lease, because a better director serves or is about to.
+    /// Whether this node declines the lease, because a better director serves or is about to.
     pub defers: bool,
     /// Holders with a greater penalty than this are preempted.
     pub(super) preempts: Option<Penalty>,
-    /// By VIP group.
+    /// The takeover rule of each VIP group.
     pub(super) takeover: BTreeMap<String, Takeover>,
-    /// As in the view.
+    /// See [`FleetView::preemptive`](super::FleetView::preemptive).
     pub(super) preemptive: bool,
 }
 
 impl Posture {
-    /// Whether the priority is lowered.
+    /// Returns whether the advert priority is lowered.
     #[must_use]
     pub fn is_lowered(&self) -> bool {
         self.penalty != Penalty::NONE
     }
 
-    /// For a group with that `vrrp.priority`. `arbitrated`: it has explicit `arbiters`.
+    /// Returns the takeover policy for `group`, whose `vrrp.priority` is `configured`. `has_arbiters` is whether the
+    /// group has explicit `arbiters`.
     #[must_use]
-    pub fn stance(&self, group: &str, configured: u8, arbitrated: bool, voters: usize) -> Stance {
-        Stance {
-            // A deaf holder may keep advertising only if its standby can preempt it.
-            gateway_optional: self.preemptive && !arbitrated,
-            pair: voters == 2,
+    pub fn takeover_policy(
+        &self,
+        group: &str,
+        configured: u8,
+        has_arbiters: bool,
+        voter_count: usize,
+    ) -> TakeoverPolicy {
+        TakeoverPolicy {
+            // A holder that receives nothing may keep advertising only if its standby can preempt it.
+            gateway_optional: self.preemptive && !has_arbiters,
+            pair: voter_count == 2,
             addressless: false,
             preempts_below: self
                 .preempts

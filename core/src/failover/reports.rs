@@ -1,4 +1,4 @@
-//! The newest fitness report of each other voter.
+//! The latest fitness report from each other voter.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,13 +7,13 @@ use super::view::FleetView;
 use crate::model::NodeId;
 use crate::time::Mono;
 
-/// Without a new report for this long, a node's fitness is unknown.
-pub(super) const EXPIRY: Duration = Duration::from_secs(2);
+/// Time without a new report after which a node's fitness is unknown.
+pub(super) const REPORT_TTL: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Debug)]
 struct Entry<T> {
     sequence: u64,
-    received: Mono,
+    received_at: Mono,
     report: T,
 }
 
@@ -21,43 +21,48 @@ struct Entry<T> {
 #[derive(Clone, Debug, Default)]
 pub struct Reports<T> {
     entries: BTreeMap<NodeId, Entry<T>>,
-    /// When each sender was last heard without a relay.
-    direct: BTreeMap<NodeId, Mono>,
+    /// When each sender's last unrelayed report arrived.
+    direct_received_at: BTreeMap<NodeId, Mono>,
 }
 
 impl<T> Reports<T> {
     /// Stores a report, unless a newer one has not expired yet.
     pub fn insert(&mut self, now: Mono, from: NodeId, sequence: u64, relayed: bool, report: T) {
         if !relayed {
-            self.direct.insert(from, now);
+            self.direct_received_at.insert(from, now);
         }
-        if self.entries.get(&from).is_none_or(|known| known.sequence < sequence) {
-            self.entries.insert(from, Entry { sequence, received: now, report });
+        if self.entries.get(&from).is_none_or(|stored| stored.sequence < sequence) {
+            self.entries.insert(from, Entry { sequence, received_at: now, report });
         }
     }
 
     /// Drops expired reports.
     pub fn expire(&mut self, now: Mono) {
-        self.entries.retain(|_, entry| now.since(entry.received) < EXPIRY);
-        self.direct.retain(|_, received| now.since(*received) < EXPIRY);
+        self.entries.retain(|_, entry| now.since(entry.received_at) < REPORT_TTL);
+        self.direct_received_at.retain(|_, received_at| now.since(*received_at) < REPORT_TTL);
     }
 
-    /// The current reports.
+    /// Iterates over the stored reports.
     pub fn iter(&self) -> impl Iterator<Item = (NodeId, &T)> {
         self.entries.iter().map(|(id, entry)| (*id, &entry.report))
     }
 
-    /// The other voters whose datagrams do not arrive here.
+    /// Returns the other voters whose datagrams do not reach this node directly.
     #[must_use]
-    pub fn unheard(&self, own: NodeId, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-        voters.iter().copied().filter(|id| *id != own && !self.direct.contains_key(id)).collect()
+    pub fn unheard(&self, local_id: NodeId, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        voters
+            .iter()
+            .copied()
+            .filter(|id| *id != local_id && !self.direct_received_at.contains_key(id))
+            .collect()
     }
 
-    /// The reports to relay to `to`, which does not receive them itself. A relayed report is not relayed again.
+    /// Returns the reports to relay to `to`, which does not receive them directly. A relayed report is not relayed
+    /// again.
     pub fn missed_by(&self, to: NodeId, view: &FleetView) -> impl Iterator<Item = &T> {
         let unheard = view.nodes.get(&to).into_iter().flat_map(|node| &node.unheard);
         unheard
-            .filter(|id| self.direct.contains_key(id))
+            .filter(|id| self.direct_received_at.contains_key(id))
             .filter_map(|id| Some(&self.entries.get(id)?.report))
     }
 }

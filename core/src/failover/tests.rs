@@ -14,21 +14,21 @@ const STANDBY: NodeId = NodeId(2);
 type Fault = fn(&mut NodeView);
 
 const HEALTHY: Fault = |_| {};
-const FAILING: Fault = |node| node.fitness.programs = Programs::Fail("proxy".into());
-const DISK: Fault = |node| node.fitness.log = Some("full".into());
-const SILENT: Fault = |node| node.fitness.connected = [("web".into(), false)].into();
+const TRACK_FAILING: Fault = |node| node.fitness.programs = Programs::Fail("proxy".into());
+const DISK_FULL: Fault = |node| node.fitness.log = Some("full".into());
+const GATEWAY_SILENT: Fault = |node| node.fitness.connected = [("web".into(), false)].into();
 
 const fn at(ms: u64) -> Mono {
     Mono(ms * 1_000_000)
 }
 
-fn pair(holder: Fault, standby: Fault) -> FleetView {
-    let (mut one, mut other) =
+fn pair_view(holder_fault: Fault, standby_fault: Fault) -> FleetView {
+    let (mut holder_node, mut standby_node) =
         (NodeView { hold: Hold::Leased, ..NodeView::default() }, NodeView::default());
-    holder(&mut one);
-    standby(&mut other);
+    holder_fault(&mut holder_node);
+    standby_fault(&mut standby_node);
     FleetView {
-        nodes: [(HOLDER, one), (STANDBY, other)].into(),
+        nodes: [(HOLDER, holder_node), (STANDBY, standby_node)].into(),
         voters: [HOLDER, STANDBY].into(),
         directors: vec![HOLDER, STANDBY],
         groups: vec!["web".into()],
@@ -38,38 +38,42 @@ fn pair(holder: Fault, standby: Fault) -> FleetView {
     }
 }
 
-/// The first millisecond within a minute at which the holder's decision satisfies `done`.
-fn first(view: &FleetView, done: fn(&Decision) -> bool) -> Option<u64> {
+/// Returns the first time in ms, within a minute, at which the holder's decision satisfies `predicate`.
+fn first_time_ms(view: &FleetView, predicate: fn(&Decision) -> bool) -> Option<u64> {
     let mut controller = Controller::new(HOLDER, Duration::from_secs(1), at(0));
-    (0..60_000).step_by(100).find(|ms| done(&controller.step(at(*ms), view, Local::default())))
+    (0..60_000).step_by(100).find(|ms| predicate(&controller.step(at(*ms), view, Local::default())))
 }
 
 #[test]
 fn a_holder_lowers_its_priority_only_for_a_director_that_may_be_better() {
-    let lowers = |view: &FleetView| first(view, |it| it.posture.is_lowered());
-    assert_eq!(lowers(&pair(FAILING, DISK)), Some(1700));
-    assert_eq!(lowers(&pair(FAILING, HEALTHY)), Some(3700), "a handover comes first");
-    for shared in [HEALTHY, FAILING, SILENT] {
-        assert_eq!(lowers(&pair(shared, shared)), None);
+    let lowered_at_ms = |view: &FleetView| first_time_ms(view, |it| it.posture.is_lowered());
+    assert_eq!(lowered_at_ms(&pair_view(TRACK_FAILING, DISK_FULL)), Some(1700));
+    assert_eq!(
+        lowered_at_ms(&pair_view(TRACK_FAILING, HEALTHY)),
+        Some(3700),
+        "a handover comes first"
+    );
+    for shared in [HEALTHY, TRACK_FAILING, GATEWAY_SILENT] {
+        assert_eq!(lowered_at_ms(&pair_view(shared, shared)), None);
     }
-    for (fault, expected) in [(HEALTHY, None), (DISK, None), (SILENT, Some(700))] {
-        let mut alone = pair(fault, HEALTHY);
+    for (fault, expected) in [(HEALTHY, None), (DISK_FULL, None), (GATEWAY_SILENT, Some(700))] {
+        let mut alone = pair_view(fault, HEALTHY);
         alone.nodes.remove(&STANDBY);
-        assert_eq!(lowers(&alone), expected);
-        assert_eq!(lowers(&FleetView { policy: Policy::Strict, ..alone.clone() }), None);
-        assert_eq!(lowers(&FleetView { preemptive: false, ..alone }), None);
+        assert_eq!(lowered_at_ms(&alone), expected);
+        assert_eq!(lowered_at_ms(&FleetView { policy: Policy::Strict, ..alone.clone() }), None);
+        assert_eq!(lowered_at_ms(&FleetView { preemptive: false, ..alone }), None);
     }
 }
 
 #[test]
-fn a_flawless_holder_hands_over_to_a_standby_with_a_raised_weight() {
-    let view = pair(HEALTHY, |node| node.fitness.score.adjustment = 50);
-    assert_eq!(first(&view, |it| it.start.is_some()), Some(1700));
+fn healthy_holder_hands_over_to_a_standby_with_a_raised_weight() {
+    let view = pair_view(HEALTHY, |node| node.fitness.score.adjustment = 50);
+    assert_eq!(first_time_ms(&view, |it| it.start.is_some()), Some(1700));
 }
 
 #[test]
 fn after_a_failed_handover_the_holder_tries_the_other_directors_in_turn() {
-    let mut view = pair(FAILING, HEALTHY);
+    let mut view = pair_view(TRACK_FAILING, HEALTHY);
     for id in [NodeId(3), NodeId(4)] {
         view.nodes.insert(id, NodeView::default());
         view.voters.insert(id);
@@ -91,43 +95,52 @@ fn after_a_failed_handover_the_holder_tries_the_other_directors_in_turn() {
 
 #[test]
 fn a_stopping_director_does_not_preempt_its_successor() {
-    let preempts = |fault: Fault| first(&pair(fault, FAILING), |it| it.posture.preempts.is_some());
+    let preempts_at_ms = |fault: Fault| {
+        first_time_ms(&pair_view(fault, TRACK_FAILING), |it| it.posture.preempts.is_some())
+    };
     assert_eq!(
-        (preempts(HEALTHY), preempts(|node| node.ineligible = Some("stopping".into()))),
+        (preempts_at_ms(HEALTHY), preempts_at_ms(|node| node.ineligible = Some("stopping".into()))),
         (Some(2000), None)
     );
 }
 
 #[test]
-fn a_log_lags_after_three_seconds() {
-    assert_eq!(first(&pair(HEALTHY, |node| node.commit = 9), |it| it.lagging), Some(3000));
-    assert_eq!(first(&pair(|node| node.commit = 9, HEALTHY), |it| it.lagging), None);
+fn log_is_reported_lagging_after_three_seconds() {
+    assert_eq!(
+        first_time_ms(&pair_view(HEALTHY, |node| node.commit = 9), |it| it.lagging),
+        Some(3000)
+    );
+    assert_eq!(first_time_ms(&pair_view(|node| node.commit = 9, HEALTHY), |it| it.lagging), None);
 }
 
 #[test]
-fn the_holder_cannot_stop_while_its_standby_is_not_ready() {
+fn stopping_the_holder_is_an_outage_while_its_standby_is_not_ready() {
     let faults: [Fault; 6] = [
-        FAILING,
-        SILENT,
+        TRACK_FAILING,
+        GATEWAY_SILENT,
         |node| node.fitness.programs = Programs::Unknown,
         |node| node.unadvertised = ["web".into()].into(),
         |node| node.fitness.incomplete = [("web".into(), "no IPv6".into())].into(),
         |node| node.obstacle = Some("its log lags".into()),
     ];
-    for view in faults.map(|fault| pair(HEALTHY, fault)) {
+    for view in faults.map(|fault| pair_view(HEALTHY, fault)) {
         assert!(view.outage(HOLDER, Loss::Stop).is_some(), "{view:?}");
         assert_eq!(view.outage(STANDBY, Loss::Stop), None);
     }
-    assert_eq!(pair(HEALTHY, DISK).outage(HOLDER, Loss::Stop), None, "it needs no election");
     assert_eq!(
-        pair(|node| node.hold = Hold::Unleased, HEALTHY).outage(HOLDER, Loss::Stop),
+        pair_view(HEALTHY, DISK_FULL).outage(HOLDER, Loss::Stop),
+        None,
+        "it needs no election"
+    );
+    assert_eq!(
+        pair_view(|node| node.hold = Hold::Unleased, HEALTHY).outage(HOLDER, Loss::Stop),
         Some(Outage::Electing)
     );
 }
 
 #[test]
-fn only_explicit_arbiters_make_the_standby_indispensable() {
-    let view = pair(SILENT, SILENT);
+fn stopping_the_standby_is_an_outage_only_with_silent_explicit_arbiters() {
+    let view = pair_view(GATEWAY_SILENT, GATEWAY_SILENT);
     assert_eq!(view.outage(STANDBY, Loss::Stop), None);
     let arbitrated = FleetView { arbitrated: ["web".into()].into(), ..view };
     assert_eq!(arbitrated.outage(STANDBY, Loss::Stop), Some(Outage::NoMajority));
@@ -137,7 +150,7 @@ fn only_explicit_arbiters_make_the_standby_indispensable() {
 fn the_next_holder_of_a_pair_depends_on_the_policy() {
     let next = |policy: Policy| {
         [STANDBY, HOLDER].map(|dead| {
-            let mut view = FleetView { policy, ..pair(HEALTHY, HEALTHY) };
+            let mut view = FleetView { policy, ..pair_view(HEALTHY, HEALTHY) };
             view.nodes.remove(&dead);
             view.next_holder()
         })
@@ -152,7 +165,7 @@ fn lowered_priorities_are_valid_and_ordered() {
     let failing =
         Fitness { programs: Programs::Fail(String::new()), drained: true, ..Fitness::default() };
     for configured in 4..=254 {
-        let [worst, least] = [Penalty::of(&failing, true), Penalty::LEAST]
+        let [worst, least] = [Penalty::from_fitness(&failing, true), Penalty::MIN_NONZERO]
             .map(|it| it.priority(configured).unwrap());
         assert!(0 < worst && worst < least && least <= configured / 2, "{configured}");
     }
@@ -160,7 +173,7 @@ fn lowered_priorities_are_valid_and_ordered() {
 
 #[test]
 fn a_handover_needs_working_disks_and_a_complete_log() {
-    let ends = |written: bool, matched: u64| {
+    let run_handover = |test_write_ok: bool, matched: u64| {
         let mut progress =
             Progress { commit: 7, matched: [(STANDBY, matched)].into(), ..Progress::default() };
         let (mut handover, mut now) = (Handover::new(at(0), STANDBY, Route::Direct, 3), at(0));
@@ -169,18 +182,19 @@ fn a_handover_needs_working_disks_and_a_complete_log() {
                 Step::Wait(until) => now = until,
                 Step::SyncLogs => {
                     progress.synced =
-                        [(HOLDER, true), (STANDBY, written), (NodeId(9), true)].into();
+                        [(HOLDER, true), (STANDBY, test_write_ok), (NodeId(9), true)].into();
                 }
                 end @ (Step::Abdicate(_) | Step::Refuse(_)) => return (end, now),
             }
         }
     };
-    let (mut hung, none) = (Handover::new(at(0), STANDBY, Route::Direct, 3), Progress::default());
-    let steps = [500, 4499, 4500].map(|ms| hung.step(at(ms), &none));
+    let (mut hung, no_progress) =
+        (Handover::new(at(0), STANDBY, Route::Direct, 3), Progress::default());
+    let steps = [500, 4499, 4500].map(|ms| hung.step(at(ms), &no_progress));
     assert_eq!(steps, [Step::SyncLogs, Step::Wait(at(4500)), Step::Refuse(Refusal::Disks)]);
-    assert_eq!(ends(true, 7), (Step::Abdicate(STANDBY), at(500)));
-    assert_eq!(ends(true, 6), (Step::Refuse(Refusal::Behind(7)), at(2500)));
-    assert_eq!(ends(false, 7), (Step::Refuse(Refusal::Disks), at(500)));
+    assert_eq!(run_handover(true, 7), (Step::Abdicate(STANDBY), at(500)));
+    assert_eq!(run_handover(true, 6), (Step::Refuse(Refusal::Behind(7)), at(2500)));
+    assert_eq!(run_handover(false, 7), (Step::Refuse(Refusal::Disks), at(500)));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The live fleet as one node sees it, and which director would hold the VIPs next.
+//! One node's view of the live fleet, and the choice of the next holder.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,67 +12,64 @@ use crate::vrrp::no_quorum_fallback::Policy;
 /// Whether a node holds the VIPs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Hold {
-    /// It does not.
+    /// The node holds no VIPs.
     #[default]
     No,
-    /// Some or all groups, as `no_quorum` allows.
+    /// The node holds some or all groups without a lease, as `no_quorum` allows.
     Unleased,
-    /// Under a lease.
+    /// The node holds the VIPs under a lease.
     Leased,
 }
 
-/// What a node reports about itself. The default is a healthy standby or witness.
+/// A node's self-reported state. The default is a healthy standby or witness.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeView {
-    /// Why this director cannot hold the VIPs, even without a lease.
+    /// The reason why this director cannot hold the VIPs, even without a lease.
     pub ineligible: Option<String>,
-    /// What directors are ranked by.
     pub fitness: Fitness,
-    /// Whether it holds.
     pub hold: Hold,
-    /// It advertises, or would advertise, a lowered priority.
+    /// Whether the node advertises, or would advertise, a lowered priority.
     pub lowered: bool,
-    /// It has the lease, but another machine has the addresses of a group.
+    /// Whether the node has the lease but another machine has the addresses of a group.
     pub yielding: bool,
-    /// Its Raft commit index.
+    /// The node's Raft commit index.
     pub commit: u64,
-    /// Voters whose gRPC port it cannot reach.
+    /// Voters whose gRPC port the node cannot reach.
     pub unreachable: BTreeSet<NodeId>,
-    /// Voters whose lease datagrams it does not receive.
+    /// Voters whose lease datagrams the node does not receive.
     pub unheard: BTreeSet<NodeId>,
-    /// Groups whose adverts it does not receive.
+    /// VIP groups whose adverts the node does not receive.
     pub unadvertised: BTreeSet<String>,
-    /// Why it would not serve the current document, such as a lagging log.
+    /// The reason why the node would not serve the current document, such as a lagging log.
     pub obstacle: Option<String>,
 }
 
-/// The live fleet.
+/// The live state of the fleet, built from the nodes' reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FleetView {
-    /// The nodes that have reported. Nothing is known about the others.
+    /// The nodes that have reported. The state of any other node is unknown.
     pub nodes: BTreeMap<NodeId, NodeView>,
-    /// All voters.
     pub voters: BTreeSet<NodeId>,
-    /// The directors among them, by preference.
+    /// The voting directors, the most preferred first.
     pub directors: Vec<NodeId>,
     /// The VIP groups that need a holder.
     pub groups: Vec<String>,
-    /// Those with explicit `arbiters`.
+    /// The VIP groups with explicit `arbiters`.
     pub arbitrated: BTreeSet<String>,
-    /// What directors do without a quorum.
+    /// The `no_quorum` policy.
     pub policy: Policy,
-    /// All members send fitness reports, and preempt an unfit holder under `vrrp-fallback`.
+    /// Whether all members send fitness reports, and preempt an unfit holder under `vrrp-fallback`.
     pub preemptive: bool,
 }
 
-/// How Raft's leadership reaches a successor.
+/// How Raft leadership reaches a successor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
-    /// The holder transfers it.
+    /// The holder transfers leadership to the successor.
     Direct,
-    /// The holder cannot reach the successor, and transfers it to this voter, which can.
+    /// The holder cannot reach the successor, and transfers leadership to this voter, which can.
     Via(NodeId),
-    /// The holder only steps down.
+    /// The holder only steps down, and an election follows.
     Election,
 }
 
@@ -81,19 +78,19 @@ pub enum Route {
 pub struct Move {
     /// The successor.
     pub to: NodeId,
-    /// How it becomes the leader.
+    /// How the successor becomes the leader.
     pub route: Route,
-    /// Why the holder is worse.
+    /// The reason why the holder ranks below the successor.
     pub deficit: Deficit,
 }
 
-/// The fleet's policy, with `auto` resolved.
+/// Returns the fleet's `no_quorum` policy, with `auto` resolved.
 #[must_use]
 pub fn policy(state: &State, voters: &BTreeSet<NodeId>) -> Policy {
-    Policy::of(state.document().fleet.no_quorum, voting_directors(state, voters).count())
+    Policy::resolve(state.document().fleet.no_quorum, voting_directors(state, voters).count())
 }
 
-/// Whether an operator keeps the held VIP groups off that director.
+/// Returns whether an operator has drained director `id`, to keep the VIP groups that need a holder off it.
 #[must_use]
 pub fn is_drained(state: &State, id: NodeId) -> bool {
     state.member(id).is_some_and(|member| state.routes().drains.contains_key(&member.name))
@@ -106,7 +103,7 @@ fn voting_directors(state: &State, voters: &BTreeSet<NodeId>) -> impl Iterator<I
 }
 
 impl FleetView {
-    /// The fleet of that state, in which these nodes have reported.
+    /// Builds the view from the replicated `state` and the reports in `nodes`.
     #[must_use]
     pub fn new(
         state: &State,
@@ -130,23 +127,23 @@ impl FleetView {
         }
     }
 
-    /// The nodes that hold VIPs. There may be several under a policy other than `strict`.
+    /// Returns the nodes that hold VIPs. There may be several under a policy other than `strict`.
     pub(super) fn holders(&self) -> impl Iterator<Item = (NodeId, &NodeView)> {
         self.nodes.iter().filter(|(_, node)| node.hold != Hold::No).map(|(id, node)| (*id, node))
     }
 
-    /// The holder; of several, the one with the lease.
+    /// Returns the holder, preferring the one with the lease if there are several.
     pub(super) fn holder(&self) -> Option<(NodeId, &NodeView)> {
         self.holders().max_by_key(|(_, node)| node.hold)
     }
 
-    /// Why `one` ranks below `other`.
+    /// Returns why `node` ranks below `other`, if it does.
     #[must_use]
-    pub fn deficit(&self, one: &NodeView, other: &NodeView) -> Option<Deficit> {
-        one.fitness.deficit(&other.fitness, self.groups.len())
+    pub fn deficit(&self, node: &NodeView, other: &NodeView) -> Option<Deficit> {
+        node.fitness.deficit(&other.fitness, self.groups.len())
     }
 
-    /// The eligible directors, the best first; equally good ones by preference.
+    /// Returns the eligible directors from best to worst, with ties in order of preference.
     #[must_use]
     pub fn ranked(&self) -> Vec<(NodeId, &NodeView)> {
         let known = self.directors.iter().filter_map(|id| Some((*id, self.nodes.get(id)?)));
@@ -159,94 +156,96 @@ impl FleetView {
 
     fn is_linked(
         &self,
-        one: NodeId,
-        other: NodeId,
-        broken: fn(&NodeView) -> &BTreeSet<NodeId>,
+        first: NodeId,
+        second: NodeId,
+        unreachable_peers: fn(&NodeView) -> &BTreeSet<NodeId>,
     ) -> bool {
         let works = |from: NodeId, to: NodeId| {
-            self.nodes.get(&from).is_some_and(|it| !broken(it).contains(&to))
+            self.nodes.get(&from).is_some_and(|it| !unreachable_peers(it).contains(&to))
         };
-        works(one, other) && works(other, one)
+        works(first, second) && works(second, first)
     }
 
-    pub(super) fn can_call(&self, one: NodeId, other: NodeId) -> bool {
-        self.is_linked(one, other, |node| &node.unreachable)
+    pub(super) fn has_grpc_link(&self, first: NodeId, second: NodeId) -> bool {
+        self.is_linked(first, second, |node| &node.unreachable)
     }
 
-    fn can_write(&self, id: NodeId) -> bool {
+    fn can_write_log(&self, id: NodeId) -> bool {
         self.nodes.get(&id).is_some_and(|node| node.fitness.log.is_none())
     }
 
-    fn is_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {
-        self.voters.iter().filter(|id| counts(**id)).count() > self.voters.len() / 2
+    fn is_majority(&self, predicate: impl Fn(NodeId) -> bool) -> bool {
+        self.voters.iter().filter(|id| predicate(**id)).count() > self.voters.len() / 2
     }
 
-    /// Whether a majority acknowledges that node's heartbeats. This needs neither gRPC nor a disk.
-    pub(super) fn can_renew(&self, id: NodeId) -> bool {
+    /// Returns whether a majority would acknowledge the lease heartbeats of `id`. That needs neither gRPC nor a disk.
+    pub(super) fn can_renew_lease(&self, id: NodeId) -> bool {
         self.is_majority(|voter| self.is_linked(id, voter, |node| &node.unheard))
     }
 
-    /// Whether that node can win an election and a lease.
+    /// Returns whether node `id` can win an election and a lease.
     #[must_use]
     pub fn is_electable(&self, id: NodeId) -> bool {
-        self.can_write(id)
-            && self.is_majority(|voter| self.can_write(voter) && self.can_call(id, voter))
-            && self.can_renew(id)
+        self.can_write_log(id)
+            && self.is_majority(|voter| self.can_write_log(voter) && self.has_grpc_link(id, voter))
+            && self.can_renew_lease(id)
     }
 
-    /// The directors that could take over from nobody, the best first.
+    /// Returns the directors that could take over if there were no holder, the best first.
     pub(super) fn candidates(&self) -> impl Iterator<Item = (NodeId, &NodeView)> {
         self.ranked()
             .into_iter()
             .filter(|(id, _)| self.policy == Policy::Vrrp || self.is_electable(*id))
     }
 
-    /// Who holds the VIPs once the fleet has settled.
+    /// Returns the director that will hold the VIPs once the fleet has converged.
     pub(crate) fn next_holder(&self) -> Option<NodeId> {
-        let keeps = |id: &NodeId| self.can_renew(*id) || self.policy != Policy::Strict;
-        match self.holder().map(|(id, _)| id).filter(keeps) {
-            Some(holder) => {
-                Some(self.better_than(holder).next().map_or(holder, |planned| planned.to))
-            }
+        let keeps_vips = |id: &NodeId| self.can_renew_lease(*id) || self.policy != Policy::Strict;
+        match self.holder().map(|(id, _)| id).filter(keeps_vips) {
+            Some(holder) => Some(
+                self.moves_to_better_directors(holder).next().map_or(holder, |planned| planned.to),
+            ),
             None => self.candidates().next().map(|(id, _)| id),
         }
     }
 
-    /// The directors that outrank the holder and to which it can hand over, the best first.
-    pub(super) fn better_than(&self, holder: NodeId) -> impl Iterator<Item = Move> {
+    /// Returns the possible moves to directors that outrank `holder`, the best first.
+    pub(super) fn moves_to_better_directors(&self, holder: NodeId) -> impl Iterator<Item = Move> {
         self.ranked().into_iter().filter_map(move |(to, other)| {
             let deficit = self.deficit(self.nodes.get(&holder)?, other)?;
             if self.is_electable(to) {
                 return Some(Move { to, route: self.route(holder, to), deficit });
             }
-            // Older agents take a VIP only while nobody has the lease.
+            // Older agents take over a VIP only while no node has the lease.
             let releases = !self.preemptive && deficit.outweighs_lease(self.policy);
             releases.then_some(Move { to, route: Route::Election, deficit })
         })
     }
 
     fn route(&self, from: NodeId, to: NodeId) -> Route {
-        if self.can_call(from, to) {
+        if self.has_grpc_link(from, to) {
             return Route::Direct;
         }
-        let relays = |id: &&NodeId| {
-            self.can_write(**id) && self.can_call(from, **id) && self.can_call(**id, to)
+        let can_relay = |id: &&NodeId| {
+            self.can_write_log(**id)
+                && self.has_grpc_link(from, **id)
+                && self.has_grpc_link(**id, to)
         };
-        self.voters.iter().find(relays).map_or(Route::Election, |id| Route::Via(*id))
+        self.voters.iter().find(can_relay).map_or(Route::Election, |id| Route::Via(*id))
     }
 
-    /// The director that `leader` hands over to when it stops, or when an operator names none.
+    /// Returns the director that `leader` hands over to when it stops, or when an operator names no target.
     #[must_use]
     pub fn best_other(&self, leader: NodeId) -> Option<NodeId> {
         let others = self
             .ranked()
             .into_iter()
             .map(|(id, _)| id)
-            .filter(|id| *id != leader && self.can_write(*id));
+            .filter(|id| *id != leader && self.can_write_log(*id));
         others.min_by_key(|id| !self.is_electable(*id))
     }
 
-    /// Whether another director would hold the VIPs if that one were drained.
+    /// Returns whether another director would hold the VIPs if `id` were drained.
     #[must_use]
     pub fn has_substitute(mut self, id: NodeId) -> bool {
         let Some(node) = self.nodes.get_mut(&id) else { return true };
@@ -254,14 +253,14 @@ impl FleetView {
         self.next_holder() != Some(id)
     }
 
-    /// Why an operator cannot move the VIPs from `leader` to `target`: they would move back at once.
+    /// Returns why a manual move from `leader` to `target` is refused: the VIPs would move back at once.
     #[must_use]
     pub fn objection(&self, leader: NodeId, target: NodeId) -> Option<String> {
         let (own, other) = (self.nodes.get(&leader)?, self.nodes.get(&target)?);
         match (&own.fitness.programs, &other.fitness.programs) {
             (Programs::Pass, Programs::Fail(reason)) => Some(reason.clone()),
-            (Programs::Pass, Programs::Unknown) => Some(PENDING.to_owned()),
-            // An operator may know that the real servers are about to be reachable from there.
+            (Programs::Pass, Programs::Unknown) => Some(TRACK_PENDING_REASON.to_owned()),
+            // Allow a move despite unreachable real servers, because the operator may expect them to become reachable.
             _ => self
                 .deficit(other, own)
                 .filter(|it| own.hold != Hold::No && it.criterion != Criterion::RealServers)
@@ -270,4 +269,4 @@ impl FleetView {
     }
 }
 
-pub(super) const PENDING: &str = "a tracked item has not passed yet";
+pub(super) const TRACK_PENDING_REASON: &str = "a tracked item has not passed yet";

@@ -1,12 +1,14 @@
-//! What a holder does beside a foreign master: a router that is no agent of the fleet and advertises the same virtual router; or beside a
-//! member that holds without a lease.
+//! State machine for coexisting with a foreign master (a router outside the fleet that advertises the same virtual
+//! router), or with a member that holds without a lease.
 //!
-//! *In*: adverts of routers that are no agents, whether this node's lease runs, and whether another machine says by ARP or neighbour discovery
-//! that it has the addresses. *Out*: whether this node may be seen on the wire. Every director feeds its machine all the time, so that the
-//! answer is known when a lease is won. A foreign master never costs the lease: the node keeps leading and forwarding, and only stays silent.
+//! Inputs: foreign adverts, the state of this node's lease, and ARP or neighbour discovery claims by other machines.
+//! Output: whether this node may announce the VIPs. Every director runs the machine continuously, so the decision is
+//! ready when it acquires a lease. A foreign master never ends the lease: the node keeps leading and forwarding, but
+//! stays silent.
 //!
-//! A foreign master gives up when it hears a higher advert (RFC 9568 §6.4.3), but not at once. A contest therefore is won by adverts alone, and
-//! the VIP is claimed after the other has fallen silent and nobody answers for the address: at no moment do two machines have it.
+//! A master becomes backup on a higher-priority advert (RFC 9568 §6.4.3), but not instantly. A contest therefore sends
+//! only adverts and probes. The VIP is claimed once the other master stops advertising and probes go unanswered, so two
+//! machines never have it at once.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -15,89 +17,86 @@ use super::{Advert, PRIORITY_GOODBYE};
 use crate::model::{Coexist as Policy, VrrpVersion};
 use crate::time::Mono;
 
-/// Between two questions who has the addresses.
-const ASK_EVERY: Duration = Duration::from_millis(10);
-/// So many questions without an answer, each given [`ASK_EVERY`], and the addresses are free.
-const QUESTIONS: u8 = 3;
-/// The same in a contest, after an answer: the other has just had them.
-const QUESTIONS_AFTER_AN_ANSWER: u8 = 5;
-/// Adverts at the start of a contest that follow each other after at most [`DENSE`].
-const DENSE_ADVERTS: u8 = 3;
-/// See there.
-const DENSE: Duration = Duration::from_millis(100);
-/// Addresses that somebody has who does not advertise are looked at again after this.
-const AGAIN: Duration = Duration::from_millis(200);
-/// Who had the addresses is remembered for at least this: longer than any failover takes.
-const REMEMBERED: Duration = Duration::from_secs(10);
-/// An announcement by another is answered at most this often: the other may do the same.
-const ANSWER_EVERY: Duration = Duration::from_secs(1);
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
+/// Unanswered probes after which the addresses count as free. Each probe waits [`PROBE_INTERVAL`].
+const PROBE_COUNT: u8 = 3;
+/// Unanswered probes that end a contest with a master that had answered, and so recently had the addresses.
+const CONTEST_PROBE_COUNT: u8 = 5;
+/// Number of adverts at the start of a contest that are at most [`BURST_INTERVAL`] apart.
+const BURST_ADVERT_COUNT: u8 = 3;
+const BURST_INTERVAL: Duration = Duration::from_millis(100);
+/// Delay before probing again for addresses that a host uses without advertising.
+const OCCUPIED_RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Minimum time for which a member's ownership of the addresses is remembered. Longer than any failover.
+const OWNERSHIP_TTL: Duration = Duration::from_secs(10);
+/// Minimum time between replies to another machine's announcements, because that machine may reply too.
+const MIN_DEFEND_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Something that happened.
+/// An event for [`Coexist::step`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Input {
-    /// The lease was won and the table stands: this node would claim.
+    /// This node has acquired the lease and programmed the IPVS table, so it is ready to claim.
     Acquired {
-        /// No member can hold without a lease: the policy does not allow it, or each has promised in this tenure, which it does only after it has
-        /// given way.
+        /// Whether it is certain that no member holds without a lease: either the policy forbids it, or every member
+        /// has promised in this tenure, which a member does only after releasing.
         alone: bool,
     },
     /// The lease ended.
     Lost,
-    /// A valid advert of our virtual router came from a router that is no agent of the fleet.
+    /// A valid advert for this virtual router arrived from a foreign master.
     Heard(Foreign),
-    /// Another machine said that it has one of the addresses, asked or not.
+    /// Another machine claimed one of the addresses, in a probe reply or unsolicited.
     Sighted,
-    /// The moment named by [`Coexist::deadline`] has come; others are harmless.
+    /// [`Coexist::deadline`] has passed. Spurious timer inputs are harmless.
     Timer,
 }
 
-/// What a foreign router advertises.
+/// A foreign master, as described by its advert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Foreign {
-    /// Its priority; 0: it stops.
+    /// Advertised priority; 0 if the master is shutting down.
     pub priority: u8,
-    /// Its address.
     pub source: IpAddr,
-    /// Its advert interval.
+    /// Advert interval.
     pub interval: Duration,
-    /// It is a member that holds without a lease. It gives way to any holder, whatever the policy says about others.
+    /// Whether the sender is a member that holds without a lease. It yields to any lease holder, under any policy.
     pub member: bool,
 }
 
-/// What to do now. Each is performed under the lease, like everything that is seen on the wire.
+/// An action for the caller. Like every emission, it is performed only under a valid lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Effect {
-    /// Be seen: VIP, advert, gratuitous ARP, then adverts at the interval.
+    /// Add the VIP, send an advert and gratuitous ARP, and then advertise periodically.
     Claim,
-    /// Stop at once: no advert, not even a goodbye, no ARP, no VIP.
+    /// Remove the VIP and stop adverts and ARP immediately, without a priority-0 advert.
     Silence,
-    /// Send an advert and gratuitous ARP now: another router has just claimed the address, and caches may point there.
+    /// Send an advert and gratuitous ARP now, because neighbour caches may point to a router that claimed the address.
     Reassert,
-    /// Ask who has the addresses, as a machine without address would (RFC 5227 §2.1.1, RFC 4862 §5.4.2). Nothing is claimed by that.
+    /// Probe the addresses without claiming them (RFC 5227 §2.1.1, RFC 4862 §5.4.2).
     Ask {
-        /// Send an advert as well, and no more than that.
+        /// Whether to also send an advert, without gratuitous ARP.
         advert: bool,
     },
 }
 
-/// Where the holder stands.
+/// State of a [`Coexist`] machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum State {
-    /// No lease; foreign masters are only remembered.
+    /// No lease. Foreign masters are only recorded.
     #[default]
     NoLease,
-    /// The lease runs, a foreign master is alive or another machine has the addresses: silent.
+    /// Leased but silent, because a foreign master is alive or another machine has the addresses.
     Yielding,
-    /// The lease runs, a foreign master that we outrank is alive: adverts alone, until it gives up.
+    /// Leased, and advertising without claiming until a lower-ranked foreign master yields.
     Contesting,
-    /// The lease runs and nobody advertises: asking whether anybody has the addresses.
+    /// Leased, and probing whether the addresses are in use. No other router advertises.
     Checking,
-    /// The lease runs and we are seen.
+    /// Leased, and announcing the VIPs.
     Active,
 }
 
 impl State {
-    /// For people.
+    /// Returns the display name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -110,7 +109,7 @@ impl State {
     }
 }
 
-/// The machine of one VIP group on one director.
+/// Coexistence state machine for one VIP group on one director.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Coexist {
     policy: Policy,
@@ -119,55 +118,53 @@ pub struct Coexist {
     version: VrrpVersion,
     interval: Duration,
     state: State,
-    /// The highest foreign master heard.
-    foreign: Option<Known>,
-    /// The addresses were with this node or another member lately, and no foreign router has been heard since: until then they are claimed without
-    /// asking.
-    sure_until: Mono,
-    /// Until then a master may exist whose adverts have not arrived yet, and which no probe would find.
-    listens_until: Mono,
-    /// Under another configuration this node was seen already.
+    /// The highest-ranked foreign master that has advertised.
+    foreign: Option<MasterRecord>,
+    /// Until this time the addresses are claimed without probing, because a member (possibly this node) had them
+    /// recently and no foreign router has advertised since.
+    skip_probes_until: Mono,
+    /// End of the initial listening period, during which a master may exist that no advert or probe has revealed.
+    listen_until: Mono,
+    /// Whether this node was already active, under the previous configuration or without a lease.
     was_active: bool,
-    /// It was, and is to give the addresses back now.
-    stands_back: bool,
-    /// The next moment to look, in the states that ask, and while the addresses are occupied.
-    wake: Option<Mono>,
-    /// Another machine has the addresses, and nobody advertises them.
+    /// Whether this node was active and must now return the addresses to a foreign router.
+    hand_back_pending: bool,
+    /// Next timer expiry while probing, or while the addresses are occupied.
+    timer_deadline: Option<Mono>,
+    /// Whether another machine has the addresses although no router advertises them.
     occupied: bool,
-    /// A member may hold without a lease: nothing is claimed before it had an advert and nobody answers.
-    unsure: bool,
-    /// It did not give up though we outrank it.
-    unimpressed: Option<IpAddr>,
-    /// An announcement by another was answered last.
-    answered_at: Option<Mono>,
+    /// Whether a member may hold without a lease. If so, a claim requires an advert and then unanswered probes.
+    unleased_holder_possible: bool,
+    /// A lower-ranked master that did not yield in a contest.
+    unyielding_master: Option<IpAddr>,
+    /// When this node last replied to another machine's announcement.
+    defended_at: Option<Mono>,
     contest: Contest,
-    /// With whom, and since when the first advert of it was sent: one that was late with an advert is contested with further on, and not anew.
-    contested: Option<(IpAddr, Mono)>,
+    /// The contested master's address and the contest's start. Kept so that a late advert does not restart the contest.
+    contested_master: Option<(IpAddr, Mono)>,
 }
 
-/// A foreign master.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-struct Known {
-    says: Foreign,
-    heard: Mono,
-    /// It counts as gone then.
-    until: Mono,
+struct MasterRecord {
+    master: Foreign,
+    last_advert_at: Mono,
+    /// Expiry of the master-down timer.
+    expires_at: Mono,
 }
 
-/// How far asking and contesting are.
+/// Progress of a contest or of probing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Contest {
-    adverts: u8,
-    advert_at: Mono,
-    /// Somebody answered for the addresses since the contest began.
+    adverts_sent: u8,
+    next_advert_at: Mono,
+    /// Whether any probe has been answered since the contest began.
     answered: bool,
-    /// Questions since the last answer.
-    unanswered: u8,
+    /// Probes sent since the last reply.
+    unanswered_probes: u8,
 }
 
 impl Coexist {
-    /// A machine without a lease that knows nothing of others. `source` is the address that our adverts come from, `interval` what is between
-    /// them.
+    /// Creates a machine in [`State::NoLease`]. `source` and `interval` are those of this node's adverts.
     #[must_use]
     pub fn new(
         policy: Policy,
@@ -184,41 +181,43 @@ impl Coexist {
             interval,
             state: State::NoLease,
             foreign: None,
-            sure_until: Mono(0),
-            listens_until: Mono(0),
+            skip_probes_until: Mono(0),
+            listen_until: Mono(0),
             was_active: false,
-            stands_back: false,
-            wake: None,
+            hand_back_pending: false,
+            timer_deadline: None,
             occupied: false,
-            unsure: false,
-            unimpressed: None,
-            answered_at: None,
+            unleased_holder_possible: false,
+            unyielding_master: None,
+            defended_at: None,
             contest: Contest::default(),
-            contested: None,
+            contested_master: None,
         }
     }
 
-    /// Takes over what a machine for the same virtual router and interface knows, whose configuration this one's replaces.
-    pub fn succeed(&mut self, old: &Self) {
+    /// Inherits the observations of `old`, which ran the same virtual router and interface before a reconfiguration.
+    pub fn inherit_from(&mut self, old: &Self) {
         self.foreign = old.foreign;
-        self.sure_until = old.sure_until;
-        self.listens_until = self.listens_until.min(old.listens_until);
+        self.skip_probes_until = old.skip_probes_until;
+        self.listen_until = self.listen_until.min(old.listen_until);
         let active = old.state == State::Active;
-        self.stands_back = active && (old.policy, self.policy) == (Policy::Contest, Policy::Yield);
-        self.was_active = active && !self.stands_back;
+        self.hand_back_pending =
+            active && (old.policy, self.policy) == (Policy::Contest, Policy::Yield);
+        self.was_active = active && !self.hand_back_pending;
     }
 
-    /// A member that holds under a lease advertises the virtual router. Unless it contests with a foreign master, which would be heard here, too, it has the
-    /// addresses.
-    pub fn vouched(&mut self, now: Mono) {
+    /// Records an advert from a member with a lease. That member has the addresses unless it is contesting a foreign
+    /// master, whose adverts would arrive here too.
+    pub fn record_member_ownership(&mut self, now: Mono) {
         if self.foreign(now).is_none() {
-            self.sure_until = now.after(REMEMBERED.max(self.down_time(self.interval)));
+            self.skip_probes_until =
+                now.after(OWNERSHIP_TTL.max(self.master_down_interval(self.interval)));
         }
     }
 
-    /// For a new group that cannot be probed: it listens for as long as a VRRP backup would before its first claim.
+    /// Delays the first claim by the master-down interval, like a VRRP backup. For a new group that cannot be probed.
     pub fn listen_first(&mut self, now: Mono) {
-        self.listens_until = now.after(self.down_time(self.interval));
+        self.listen_until = now.after(self.master_down_interval(self.interval));
     }
 
     /// Sets the priority that this node advertises under a lease.
@@ -226,62 +225,63 @@ impl Coexist {
         self.priority = priority;
     }
 
-    /// The member with that address has stopped advertising, or is back at the group's priority.
+    /// Expires the record of the member at `source`, which has stopped advertising or is back at the group's priority.
     pub fn forget_member(&mut self, now: Mono, source: IpAddr) {
-        if let Some(known) =
-            self.foreign.as_mut().filter(|it| it.says.member && it.says.source == source)
+        if let Some(record) =
+            self.foreign.as_mut().filter(|it| it.master.member && it.master.source == source)
         {
-            known.until = known.until.min(now);
+            record.expires_at = record.expires_at.min(now);
         }
     }
 
-    /// An advert was heard that a member may have sent, or a foreign router that says the same.
-    pub fn doubt(&mut self) {
-        self.sure_until = Mono(0);
+    /// Makes the next claim probe first, after an advert that may be from either a member or a foreign router.
+    pub fn require_probes(&mut self) {
+        self.skip_probes_until = Mono(0);
     }
 
-    /// Whether a claim under the old configuration is to be given up with a goodbye, and a foreign backup to be waited for: addresses that were
-    /// taken from it are given back. If none takes them, they are claimed again.
+    /// Returns whether to release the previous configuration's claim with a priority-0 advert and wait for a foreign
+    /// backup to take the addresses back. If no backup does, they are claimed again.
     #[must_use]
-    pub fn stands_back(&self) -> bool {
-        self.stands_back
+    pub fn should_hand_back(&self) -> bool {
+        self.hand_back_pending
     }
 
-    /// Where it stands.
     #[must_use]
     pub fn state(&self) -> State {
         self.state
     }
 
-    /// The highest foreign master that has been heard within its time, or member that holds without a lease.
+    /// Returns the highest-ranked foreign master or unleased member whose master-down timer has not expired.
     #[must_use]
     pub fn foreign(&self, now: Mono) -> Option<Foreign> {
-        self.foreign.filter(|known| now < known.until).map(|known| known.says)
+        self.foreign.filter(|record| now < record.expires_at).map(|record| record.master)
     }
 
-    /// This node is on the wire already, without a lease: what it claims next needs no asking.
-    pub fn goes_on(&mut self) {
+    /// Marks this node as already holding without a lease, so that its next claim needs no probes.
+    pub fn mark_already_active(&mut self) {
         self.was_active = true;
     }
 
-    /// Whether a claim waits because another machine has the addresses and does not advertise them.
+    /// Returns whether a claim is waiting because another machine has the addresses without advertising them.
     #[must_use]
     pub fn is_occupied(&self) -> bool {
         self.occupied
     }
 
-    /// The foreign master that did not give up in a contest though it should have: it drops our adverts.
+    /// Returns the lower-ranked foreign master that did not yield in a contest, and so must be dropping our adverts.
     #[must_use]
-    pub fn unimpressed(&self) -> Option<IpAddr> {
-        self.unimpressed
+    pub fn unyielding_master(&self) -> Option<IpAddr> {
+        self.unyielding_master
     }
 
-    /// When to feed [`Input::Timer`] next.
+    /// Returns when the next [`Input::Timer`] is due.
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
         match self.state {
-            State::Yielding => self.foreign.map(|known| known.until).max(self.wake),
-            State::Contesting | State::Checking => self.wake,
+            State::Yielding => {
+                self.foreign.map(|record| record.expires_at).max(self.timer_deadline)
+            }
+            State::Contesting | State::Checking => self.timer_deadline,
             State::NoLease | State::Active => None,
         }
     }
@@ -291,66 +291,67 @@ impl Coexist {
     pub fn step(&mut self, now: Mono, input: Input) -> Option<Effect> {
         match input {
             Input::Heard(foreign) if foreign.priority == PRIORITY_GOODBYE => {
-                self.goodbye(now, foreign)
+                self.on_priority_zero_advert(now, foreign)
             }
-            Input::Heard(foreign) => self.heard(now, foreign),
-            Input::Acquired { alone } => self.acquired(now, alone),
+            Input::Heard(foreign) => self.on_advert(now, foreign),
+            Input::Acquired { alone } => self.on_lease_acquired(now, alone),
             Input::Lost => {
-                // What was on the wire is the lease machine's to withdraw.
+                // The lease state machine withdraws the VIPs.
                 if self.state == State::Active {
-                    self.vouched(now);
+                    self.record_member_ownership(now);
                 }
-                self.contested = None;
-                self.unsure = false;
+                self.contested_master = None;
+                self.unleased_holder_possible = false;
                 self.enter(State::NoLease);
                 None
             }
-            Input::Sighted => self.sighted(now),
-            Input::Timer => self.look(now),
+            Input::Sighted => self.on_address_claimed(now),
+            Input::Timer => self.on_timer(now),
         }
     }
 
-    fn acquired(&mut self, now: Mono, alone: bool) -> Option<Effect> {
+    fn on_lease_acquired(&mut self, now: Mono, no_unleased_holder: bool) -> Option<Effect> {
         if self.state != State::NoLease {
             return None;
         }
         let was_active = std::mem::take(&mut self.was_active);
-        if alone {
-            // Who promised has given way before.
-            self.foreign = self.foreign.filter(|known| !known.says.member);
+        if no_unleased_holder {
+            // A member releases before it promises.
+            self.foreign = self.foreign.filter(|record| !record.master.member);
         }
-        if std::mem::take(&mut self.stands_back) {
+        if std::mem::take(&mut self.hand_back_pending) {
             self.enter(State::Yielding);
-            self.wake = Some(now.after(self.down_time(self.interval)));
+            self.timer_deadline = Some(now.after(self.master_down_interval(self.interval)));
             return None;
         }
         match self.foreign(now) {
             Some(_) if was_active && !self.outranked(now) => self.claim(),
-            Some(foreign) => self.meet(now, foreign),
+            Some(foreign) => self.contest_or_yield(now, foreign),
             None if was_active => self.claim(),
-            None if (self.sure_until..self.listens_until).contains(&now) => {
+            None if (self.skip_probes_until..self.listen_until).contains(&now) => {
                 self.enter(State::Yielding);
-                (self.wake, self.unsure) = (Some(self.listens_until), !alone);
+                (self.timer_deadline, self.unleased_holder_possible) =
+                    (Some(self.listen_until), !no_unleased_holder);
                 None
             }
-            None if !alone => {
-                self.unsure = true;
+            None if !no_unleased_holder => {
+                self.unleased_holder_possible = true;
                 self.begin_contest(now, Duration::ZERO)
             }
-            None if now < self.sure_until => self.claim(),
-            None => self.check(now),
+            None if now < self.skip_probes_until => self.claim(),
+            None => self.begin_probing(now),
         }
     }
 
-    fn heard(&mut self, now: Mono, heard: Foreign) -> Option<Effect> {
-        // It may leave its address behind.
-        self.doubt();
+    fn on_advert(&mut self, now: Mono, sender: Foreign) -> Option<Effect> {
+        // The sender may leave the address configured when it stops.
+        self.require_probes();
         let replaces = self
             .foreign(now)
-            .is_none_or(|known| known.source == heard.source || rank(heard) > rank(known));
+            .is_none_or(|known| known.source == sender.source || rank(sender) > rank(known));
         if replaces {
-            let until = now.after(self.down_time(heard.interval));
-            self.foreign = Some(Known { says: heard, heard: now, until });
+            let expires_at = now.after(self.master_down_interval(sender.interval));
+            self.foreign = Some(MasterRecord { master: sender, last_advert_at: now, expires_at });
         }
         match self.state {
             State::NoLease => None,
@@ -358,202 +359,211 @@ impl Coexist {
                 self.enter(State::Yielding);
                 Some(Effect::Silence)
             }
-            // RFC 9568 §6.4.3: it believes itself master, and so do the caches of the segment.
+            // RFC 9568 §6.4.3: the sender still acts as master, and neighbour caches point to it.
             State::Active => Some(Effect::Reassert),
-            State::Checking => self.meet(now, heard),
+            State::Checking => self.contest_or_yield(now, sender),
             // The master that we yielded to may have lowered its priority.
-            State::Yielding if self.contests(now, heard) => self.meet(now, heard),
+            State::Yielding if self.should_contest(now, sender) => {
+                self.contest_or_yield(now, sender)
+            }
             State::Yielding => None,
             State::Contesting => {
-                self.contest.unanswered = 0;
+                self.contest.unanswered_probes = 0;
                 if self.outranked(now) {
-                    self.contested = None;
+                    self.contested_master = None;
                     self.enter(State::Yielding);
-                } else if self.has_had_enough(now, heard) {
-                    self.give_up_on(heard);
+                } else if self.is_contest_timed_out(now, sender) {
+                    self.abandon_contest(sender);
                 }
                 None
             }
         }
     }
 
-    /// A foreign master is alive and nothing of ours is on the wire.
-    fn meet(&mut self, now: Mono, foreign: Foreign) -> Option<Effect> {
-        if self.contests(now, foreign) {
-            if self.contested.is_none_or(|(source, _)| source != foreign.source) {
-                self.contested = Some((foreign.source, now));
+    /// Contests or yields to a live foreign master. Called only while this node is not active.
+    fn contest_or_yield(&mut self, now: Mono, foreign: Foreign) -> Option<Effect> {
+        if self.should_contest(now, foreign) {
+            if self.contested_master.is_none_or(|(source, _)| source != foreign.source) {
+                self.contested_master = Some((foreign.source, now));
             }
-            if self.has_had_enough(now, foreign) {
-                self.give_up_on(foreign);
+            if self.is_contest_timed_out(now, foreign) {
+                self.abandon_contest(foreign);
                 return None;
             }
-            // A foreign master is probed before the first advert. If it gave way without ever having answered, only its silence would show that.
-            let probe = if foreign.member { Duration::ZERO } else { ASK_EVERY };
-            return self.begin_contest(now, probe);
+            // Probe a foreign master before the first advert. If it yielded without ever answering a probe, only its
+            // missing adverts would show that.
+            let advert_delay = if foreign.member { Duration::ZERO } else { PROBE_INTERVAL };
+            return self.begin_contest(now, advert_delay);
         }
-        self.contested = None;
+        self.contested_master = None;
         self.enter(State::Yielding);
         None
     }
 
-    /// Whether it has had three of our adverts at least.
-    fn has_had_enough(&self, now: Mono, foreign: Foreign) -> bool {
-        let span = 3 * at_least(foreign.interval);
-        self.contested.is_some_and(|(_, since)| now >= since.after(span))
+    /// Returns whether the contest has lasted three of the foreign master's advert intervals.
+    fn is_contest_timed_out(&self, now: Mono, foreign: Foreign) -> bool {
+        let timeout = 3 * clamp_interval(foreign.interval);
+        self.contested_master.is_some_and(|(_, since)| now >= since.after(timeout))
     }
 
-    fn give_up_on(&mut self, foreign: Foreign) {
-        self.unimpressed = Some(foreign.source);
-        self.contested = None;
+    fn abandon_contest(&mut self, foreign: Foreign) {
+        self.unyielding_master = Some(foreign.source);
+        self.contested_master = None;
         self.enter(State::Yielding);
     }
 
-    fn contests(&self, now: Mono, foreign: Foreign) -> bool {
+    fn should_contest(&self, now: Mono, foreign: Foreign) -> bool {
         match self.policy {
             Policy::Yield if !foreign.member => false,
             Policy::Yield | Policy::Contest => {
-                !self.outranked(now) && self.unimpressed != Some(foreign.source)
+                !self.outranked(now) && self.unyielding_master != Some(foreign.source)
             }
         }
     }
 
-    /// The first advert is sent after `delay`.
+    /// Starts a contest whose first advert is sent after `delay`.
     fn begin_contest(&mut self, now: Mono, delay: Duration) -> Option<Effect> {
         self.enter(State::Contesting);
-        self.contest = Contest { advert_at: now.after(delay), ..Contest::default() };
-        self.go_on(now)
+        self.contest = Contest { next_advert_at: now.after(delay), ..Contest::default() };
+        self.continue_contest(now)
     }
 
-    /// The next question of a contest, and an advert when it is time.
-    fn go_on(&mut self, now: Mono) -> Option<Effect> {
-        let advert = self.contest.advert_at <= now;
+    /// Requests the contest's next probe, and an advert if one is due.
+    fn continue_contest(&mut self, now: Mono) -> Option<Effect> {
+        let advert = self.contest.next_advert_at <= now;
         if advert {
-            self.contest.adverts = self.contest.adverts.saturating_add(1);
-            let dense = self.contest.adverts < DENSE_ADVERTS;
-            let pause = if dense { self.interval.min(DENSE) } else { self.interval };
-            self.contest.advert_at = now.after(pause);
+            self.contest.adverts_sent = self.contest.adverts_sent.saturating_add(1);
+            let in_burst = self.contest.adverts_sent < BURST_ADVERT_COUNT;
+            let pause = if in_burst { self.interval.min(BURST_INTERVAL) } else { self.interval };
+            self.contest.next_advert_at = now.after(pause);
         }
-        self.wake = Some(now.after(ASK_EVERY));
+        self.timer_deadline = Some(now.after(PROBE_INTERVAL));
         Some(Effect::Ask { advert })
     }
 
-    fn check(&mut self, now: Mono) -> Option<Effect> {
+    fn begin_probing(&mut self, now: Mono) -> Option<Effect> {
         self.enter(State::Checking);
         self.contest = Contest::default();
-        self.wake = Some(now.after(ASK_EVERY));
+        self.timer_deadline = Some(now.after(PROBE_INTERVAL));
         Some(Effect::Ask { advert: false })
     }
 
     fn claim(&mut self) -> Option<Effect> {
-        self.contested = None;
-        self.unsure = false;
+        self.contested_master = None;
+        self.unleased_holder_possible = false;
         self.enter(State::Active);
         Some(Effect::Claim)
     }
 
     fn enter(&mut self, state: State) {
         self.state = state;
-        self.wake = None;
+        self.timer_deadline = None;
         self.occupied = false;
     }
 
-    fn goodbye(&mut self, now: Mono, leaving: Foreign) -> Option<Effect> {
-        let own = skew(self.priority, self.version, leaving.interval);
-        let known = self.foreign.as_mut().filter(|known| known.says.source == leaving.source);
-        let was_known = known.is_some();
-        if let Some(known) = known {
-            // Its other backups wait their own skew time; so do we.
-            known.until = known.until.min(now.after(own));
+    fn on_priority_zero_advert(&mut self, now: Mono, leaving: Foreign) -> Option<Effect> {
+        let own_skew = skew_time(self.priority, self.version, leaving.interval);
+        let record = self.foreign.as_mut().filter(|record| record.master.source == leaving.source);
+        let was_known = record.is_some();
+        if let Some(record) = record {
+            // Wait for the skew time, as the master's other backups do.
+            record.expires_at = record.expires_at.min(now.after(own_skew));
         }
         match self.state {
-            // RFC 9568 §6.4.3: a router that stops gets an answer, so that nobody waits for silence.
+            // RFC 9568 §6.4.3: a master replies to a priority-0 advert at once, so that no backup takes over.
             State::Active => Some(Effect::Reassert),
-            // Our adverts tell its backups already that somebody is there.
+            // Skip the skew time, because our adverts already keep the other backups from taking over.
             State::Contesting if was_known => {
                 self.foreign = None;
-                self.contested = None;
-                self.check(now)
+                self.contested_master = None;
+                self.begin_probing(now)
             }
             State::NoLease | State::Yielding | State::Contesting | State::Checking => None,
         }
     }
 
-    fn sighted(&mut self, now: Mono) -> Option<Effect> {
+    fn on_address_claimed(&mut self, now: Mono) -> Option<Effect> {
         match self.state {
             State::NoLease | State::Yielding => None,
             State::Contesting => {
                 self.contest.answered = true;
-                self.contest.unanswered = 0;
+                self.contest.unanswered_probes = 0;
                 None
             }
             State::Checking => {
                 self.enter(State::Yielding);
                 self.occupied = true;
-                self.wake = Some(now.after(AGAIN));
+                self.timer_deadline = Some(now.after(OCCUPIED_RETRY_DELAY));
                 None
             }
             State::Active => {
-                let soon = self.answered_at.is_some_and(|at| now < at.after(ANSWER_EVERY));
-                if soon {
+                let rate_limited =
+                    self.defended_at.is_some_and(|at| now < at.after(MIN_DEFEND_INTERVAL));
+                if rate_limited {
                     return None;
                 }
-                self.answered_at = Some(now);
+                self.defended_at = Some(now);
                 Some(Effect::Reassert)
             }
         }
     }
 
-    fn look(&mut self, now: Mono) -> Option<Effect> {
+    fn on_timer(&mut self, now: Mono) -> Option<Effect> {
         if self.deadline().is_none_or(|deadline| now < deadline) {
             return None;
         }
         match self.state {
             State::NoLease | State::Active => None,
-            // Who answered did not hear the adverts, or is no router.
-            State::Yielding if self.unsure => self.begin_contest(now, Duration::ZERO),
-            State::Yielding => self.check(now),
+            // The machine that answered missed our adverts, or is not a router.
+            State::Yielding if self.unleased_holder_possible => {
+                self.begin_contest(now, Duration::ZERO)
+            }
+            State::Yielding => self.begin_probing(now),
             State::Checking => {
-                self.contest.unanswered += 1;
-                if self.contest.unanswered >= QUESTIONS {
+                self.contest.unanswered_probes += 1;
+                if self.contest.unanswered_probes >= PROBE_COUNT {
                     return self.claim();
                 }
-                self.wake = Some(now.after(ASK_EVERY));
+                self.timer_deadline = Some(now.after(PROBE_INTERVAL));
                 Some(Effect::Ask { advert: false })
             }
             State::Contesting => {
-                let silent = self.foreign.is_none_or(|known| {
-                    now >= known.heard.after(at_least(known.says.interval) * 6 / 5)
+                let silent = self.foreign.is_none_or(|record| {
+                    now >= record
+                        .last_advert_at
+                        .after(clamp_interval(record.master.interval) * 6 / 5)
                 });
                 if silent {
-                    return self.check(now);
+                    return self.begin_probing(now);
                 }
-                self.contest.unanswered = self.contest.unanswered.saturating_add(1);
-                // A member that holds answers; one that does not answer holds no more.
-                let answers =
-                    self.contest.answered || self.foreign.is_some_and(|known| known.says.member);
-                let gave_way = answers && self.contest.unanswered > QUESTIONS_AFTER_AN_ANSWER;
-                if gave_way { self.claim() } else { self.go_on(now) }
+                self.contest.unanswered_probes = self.contest.unanswered_probes.saturating_add(1);
+                // A member answers probes while it holds, so no reply shows that it has released.
+                let expects_replies = self.contest.answered
+                    || self.foreign.is_some_and(|record| record.master.member);
+                let has_yielded =
+                    expects_replies && self.contest.unanswered_probes > CONTEST_PROBE_COUNT;
+                if has_yielded { self.claim() } else { self.continue_contest(now) }
             }
         }
     }
 
-    /// Whether another master wins by RFC 9568 §6.4.3: higher priority, then higher address.
+    /// Returns whether a foreign master wins by RFC 9568 §6.4.3: higher priority, then higher address.
     #[must_use]
     pub fn outranked(&self, now: Mono) -> bool {
         self.foreign(now).is_some_and(|foreign| rank(foreign) > (self.priority, self.source))
     }
 
-    /// RFC 9568 §6.1, `Active_Down_Interval`.
-    fn down_time(&self, interval: Duration) -> Duration {
-        let interval = at_least(interval);
-        3 * interval + skew(self.priority, self.version, interval)
+    /// Returns `Master_Down_Interval` (RFC 5798 §6.1; `Active_Down_Interval` in RFC 9568).
+    fn master_down_interval(&self, interval: Duration) -> Duration {
+        let interval = clamp_interval(interval);
+        3 * interval + skew_time(self.priority, self.version, interval)
     }
 }
 
 impl Foreign {
-    /// What an advert from `source` says.
+    /// Describes the master that sent `advert` from `source`.
     #[must_use]
-    pub fn of(advert: &Advert, source: IpAddr) -> Self {
+    pub fn from_advert(advert: &Advert, source: IpAddr) -> Self {
         Self { priority: advert.priority, source, interval: advert.interval, member: false }
     }
 }
@@ -562,18 +572,19 @@ fn rank(foreign: Foreign) -> (u8, IpAddr) {
     (foreign.priority, foreign.source)
 }
 
-/// An interval of zero would make a master vanish at once.
-fn at_least(interval: Duration) -> Duration {
+/// Raises an advert interval to at least 10 ms, because a master with interval zero would expire at once.
+fn clamp_interval(interval: Duration) -> Duration {
     interval.max(Duration::from_millis(10))
 }
 
-/// RFC 9568 §6.1 (a part of the interval) and RFC 3768 §6.1 (a part of a second): the lower the priority, the longer.
-pub(super) fn skew(priority: u8, version: VrrpVersion, interval: Duration) -> Duration {
-    let whole = match version {
+/// Returns `Skew_Time`: a fraction of the interval (RFC 9568 §6.1) or of one second (RFC 3768 §6.1). A lower priority
+/// waits longer.
+pub(super) fn skew_time(priority: u8, version: VrrpVersion, interval: Duration) -> Duration {
+    let base = match version {
         VrrpVersion::V2 => Duration::from_secs(1),
         VrrpVersion::V3 => interval,
     };
-    whole * (256 - u32::from(priority)) / 256
+    base * (256 - u32::from(priority)) / 256
 }
 
 #[cfg(test)]

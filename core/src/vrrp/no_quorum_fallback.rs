@@ -1,11 +1,11 @@
-//! When a director holds a VIP group without a lease. Under [`Policy::Strict`] it never does.
+//! State machine for holding a VIP group without a lease, which [`Policy::Strict`] never allows.
 //!
-//! *In*: heartbeats, the end of this node's lease, adverts, replies to probes, the clock. *Out*: claims, releases and
+//! Inputs: heartbeats, expiry of this node's lease, adverts, probe replies and timers. Outputs: claims, releases and
 //! probes.
 //!
-//! A holder whose lease expires keeps the group (`sticky`). Under `vrrp-fallback` a standby also takes a group that
-//! nobody serves, and preempts an unfit holder. Unlike VRRP it first probes the addresses (RFC 5227 §2.1.1), so it
-//! never claims beside a holder that it can reach. `docs/adr/0009-without-a-quorum.md` has the rules and reasons.
+//! A holder whose lease expires keeps the group (`sticky`). Under `vrrp-fallback` a standby also takes over an unserved
+//! group, and preempts an unfit holder. Unlike VRRP it first probes the addresses (RFC 5227 §2.1.1), so it never claims
+//! while a holder is reachable. `docs/adr/0009-without-a-quorum.md` has the rules and reasons.
 
 mod probe_test;
 mod stance;
@@ -14,52 +14,53 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use self::probe_test::ProbeTest;
-pub use self::stance::{Stance, Takeover};
+pub use self::stance::{Takeover, TakeoverPolicy};
 use crate::model::NoQuorum;
 use crate::time::Mono;
 
-/// Questions before a claim. RFC 5227 §1.1, `PROBE_NUM`.
-pub const QUESTIONS: u8 = 3;
+/// Number of unanswered probes before a claim (RFC 5227 §1.1, `PROBE_NUM`).
+pub const PROBE_COUNT: u8 = 3;
 
-/// Between two questions: a fifth of the advert interval, within these limits.
-const ASK_EVERY: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(200));
+/// Minimum and maximum probe interval. The usual value is a fifth of the advert interval.
+const PROBE_INTERVAL_LIMITS: (Duration, Duration) =
+    (Duration::from_millis(10), Duration::from_millis(200));
 
-/// How often a holder without a lease asks its arbiters.
+/// Interval at which a holder without a lease probes its arbiters.
 pub const ARBITER_EVERY: Duration = Duration::from_millis(500);
-/// Without an answer for so long it is cut off: three questions.
-pub const ARBITER_PATIENCE: Duration = Duration::from_millis(1600);
-/// A claim of another by ARP is contradicted once in this time; a second one is given way to (RFC 5227 §2.4, `DEFEND_INTERVAL`).
+/// Time without an arbiter reply (three probes) after which a holder considers itself isolated.
+pub const ARBITER_TIMEOUT: Duration = Duration::from_millis(1600);
+/// A holder defends against one conflicting ARP claim in this interval, and releases on the second (RFC 5227 §2.4).
 pub const DEFEND_INTERVAL: Duration = Duration::from_secs(10);
-/// Nothing is emitted so long after the segment was last listened to: a thread that was stopped listens first.
-pub const FRESH: Duration = Duration::from_millis(50);
-/// No majority was heard of for so long at least before anything is taken.
-pub const PATIENCE: Duration = Duration::from_secs(2);
-/// While there is a leader, a group is taken after at least this much silence, so that a handover comes first.
-const ABANDONED: Duration = Duration::from_secs(3);
-/// A received frame shows for this long that the interface works.
-pub const EVIDENCE: Duration = Duration::from_secs(3);
-/// Between two probes while the holder is releasing.
-const PREEMPT_EVERY: Duration = Duration::from_millis(20);
-/// How long it may take to release. A preemption is retried after five times as long.
+/// Maximum time from the last read of the segment to an emission, so that a stalled thread reads before it sends.
+pub const MAX_POLL_AGE: Duration = Duration::from_millis(50);
+/// Minimum time without a quorum before a standby may take over, except in a pair.
+pub const MIN_QUORUM_TIMEOUT: Duration = Duration::from_secs(2);
+/// Minimum silence before a group is taken over while there is a leader. Leaves time for a handover.
+const MIN_ABANDON_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for which a received frame proves that the interface works.
+pub const RX_EVIDENCE_TTL: Duration = Duration::from_secs(3);
+/// Probe interval while the holder is releasing.
+const PREEMPT_PROBE_INTERVAL: Duration = Duration::from_millis(20);
+/// Maximum time for a preempted holder to release. A failed preemption is retried after five times as long.
 const PREEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The fleet's policy, with `auto` resolved.
+/// The fleet's `no_quorum` policy, with `auto` resolved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Policy {
     /// Only a lease gives the right to hold.
     #[default]
     Strict,
-    /// A holder whose lease runs out goes on while nobody contests it.
+    /// A holder whose lease expires keeps the group until another node contests it.
     Sticky,
-    /// As that, and a director takes what nobody holds.
+    /// Like [`Self::Sticky`], and a standby also takes over a group that has no holder.
     Vrrp,
 }
 
 impl Policy {
-    /// Of a fleet with so many directors that vote. `auto`: with at most two of them the loss of one more machine may leave a director alone,
-    /// which is what keepalived's users expect to go on; with more, a majority of directors decides.
+    /// Resolves `policy` for a fleet with `directors` voting directors. With one or two, `auto` is [`Self::Vrrp`],
+    /// because keepalived users expect the last director to keep serving. With more, a majority of directors decides.
     #[must_use]
-    pub const fn of(policy: NoQuorum, directors: usize) -> Self {
+    pub const fn resolve(policy: NoQuorum, directors: usize) -> Self {
         match policy {
             NoQuorum::Strict => Self::Strict,
             NoQuorum::Sticky => Self::Sticky,
@@ -74,7 +75,7 @@ impl Policy {
         }
     }
 
-    /// The document's word.
+    /// Returns the policy's keyword in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -85,226 +86,209 @@ impl Policy {
     }
 }
 
-/// The priority in adverts of a holder without a lease: below the holder's under a lease, lower for each more preferred director, at least 1.
+/// Returns the advert priority of a holder without a lease: below `leased_priority`, one less for each more preferred
+/// director, and at least 1.
 #[must_use]
-pub const fn priority(of_holders: u8, rank: u8) -> u8 {
-    let priority = of_holders.saturating_sub(1).saturating_sub(rank);
+pub const fn priority(leased_priority: u8, rank: u8) -> u8 {
+    let priority = leased_priority.saturating_sub(1).saturating_sub(rank);
     if priority == 0 { 1 } else { priority }
 }
 
-/// How long no majority must have been heard of before anything is taken. Three voters or more get the time to elect a holder. Two cannot elect one
-/// once either is silent, so only the last promise is waited for.
+/// Returns the time without a quorum after which a standby may take over. Three or more voters get time to elect a
+/// holder. A pair cannot elect one once either node is silent, so it waits only for the last promise.
 #[must_use]
-pub fn patience(voters: usize, promise: Duration) -> Duration {
-    if voters == 2 { promise } else { PATIENCE.max(promise * 10) }
+pub fn quorum_timeout(voters: usize, promise: Duration) -> Duration {
+    if voters == 2 { promise } else { MIN_QUORUM_TIMEOUT.max(promise * 10) }
 }
 
-/// What a machine is told once; a change makes a new one.
+/// Configuration of the fallback state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Terms {
-    /// What it may do.
+pub struct FallbackConfig {
     pub policy: Policy,
-    /// How long no majority must have been heard of: see [`patience`].
+    /// Time without a quorum before a takeover; see [`quorum_timeout`].
     pub patience: Duration,
-    /// Of its adverts, see [`priority`].
+    /// Advert priority; see [`priority`].
     pub priority: u8,
-    /// Position among the directors, the most preferred first.
+    /// Position among the directors; 0 is the most preferred.
     pub rank: u8,
-    /// Between adverts.
+    /// Advert interval.
     pub interval: Duration,
-    /// Where this node's adverts come from.
+    /// Source address of this node's adverts.
     pub source: IpAddr,
-    /// There are arbiters: one of them must answer.
+    /// Whether arbiters are configured. If so, at least one must answer.
     pub arbiters: bool,
 }
 
-/// Something that happened.
+/// An event for [`Fallback::step`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Input {
-    /// There is a majority: a leader was heard, or this node has a lease.
+    /// A quorum exists: this node is in contact with a leader, or has a lease.
     Contact,
-    /// A leader asked for a promise and is about to get it: from then on it may hold.
+    /// A leader's heartbeat arrived and is about to be acknowledged, after which that leader may hold.
     Asked,
-    /// This node claims the group under a lease of its own.
+    /// This node claims the group under its own lease.
     Lease,
-    /// This node's lease, under which the group was on the wire, was not renewed. Noticed before any promise behind it can have ended, so
-    /// that nobody else can hold yet, and after the segment was [listened](Fallback::listened) to.
+    /// The lease under which this node held the group has expired. Only valid before any backing promise can have
+    /// expired, so that no other holder exists yet, and after [`Fallback::record_poll`].
     Expired,
-    /// Whether this node could hold: a director that votes, with carrier, and with all that its kernel needs.
+    /// Whether this node is eligible to hold: a voting director with carrier and a correctly configured kernel.
     Fit(bool),
-    /// An advert of this virtual router, whoever sent it; not a goodbye.
-    Heard {
-        /// Its priority.
-        priority: u8,
-        /// Its address.
-        source: IpAddr,
-    },
-    /// Another machine said that it has one of the addresses, asked or not.
+    /// An advert with non-zero priority arrived for this virtual router, from any sender.
+    Heard { priority: u8, source: IpAddr },
+    /// Another machine claimed one of the addresses, in a probe reply or unsolicited.
     Sighted,
     /// An arbiter answered.
     Arbiter,
-    /// The forwarding table is in place. Counts only while [probing](State::Probing), so it has to be repeated for each probe.
+    /// The IPVS table is programmed. Only counts in [`State::Probing`], so it must be repeated for each probe.
     Ready,
     /// The machine was suspended, or its clock went back.
     Suspended,
-    /// The moment named by [`Fallback::deadline`] has come; others are harmless.
+    /// [`Fallback::deadline`] has passed. Spurious timer inputs are harmless.
     Timer,
-    /// Like [`Self::Heard`], from a member that has lowered its priority.
-    HeardUnfit {
-        /// Its priority.
-        priority: u8,
-        /// Its address.
-        source: IpAddr,
-    },
+    /// An advert arrived from a member that has lowered its priority.
+    HeardUnfit { priority: u8, source: IpAddr },
     /// An advert with priority 0.
     Goodbye,
-    /// The interface has received some frame since this time.
+    /// The interface has received at least one frame since this time.
     Received(Mono),
-    /// What the view of the fleet allows.
-    Stance(Stance),
+    /// The takeover policy was updated from this node's view of the fleet.
+    Stance(TakeoverPolicy),
 }
 
-/// What to do now.
+/// An action for the caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Effect {
-    /// Be seen, or go on being seen, with this node's own [priority](Terms::priority).
+    /// Announce the VIPs, or keep announcing them, with this node's [priority](FallbackConfig::priority).
     Claim,
-    /// Stop at once.
+    /// Stop announcing the VIPs immediately.
     Silence,
-    /// Say again that the addresses are here.
+    /// Announce the VIPs again.
     Reassert,
-    /// Ask the arbiters, and with `addresses` who has the group's addresses; nothing is claimed by that. The forwarding table has to be put in
-    /// place meanwhile.
+    /// Probe the arbiters, without claiming anything. The caller must program the IPVS table meanwhile.
     Ask {
-        /// Before a claim; a holder asks its arbiters alone.
+        /// Whether to probe the group's addresses too. Set before a claim; a holder probes only its arbiters.
         addresses: bool,
     },
     /// Send an advert, so that the holder releases the group, and probe as for [`Self::Ask`].
     Preempt,
 }
 
-/// Why a standby probes.
+/// The reason for which a standby probes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Attempt {
-    /// The holder has sent priority 0.
-    Goodbye,
-    /// Its heartbeats have stopped.
-    Early,
+enum TakeoverReason {
+    /// The holder sent a priority-0 advert.
+    PriorityZero,
+    /// The holder's heartbeats have stopped.
+    HeartbeatsStopped,
     /// There is no quorum, and two adverts are missing.
     NoQuorum,
-    /// There may be a leader, but nobody advertises.
+    /// There may be a leader, but no router advertises.
     Abandoned,
     /// The holder is unfit.
     Preempt,
 }
 
-/// Where the group stands.
+/// State of a [`Fallback`] machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum State {
-    /// Not held without a lease.
+    /// The group is not held, or is held under a lease.
     Idle,
-    /// Nobody holds, as far as is known: asking.
+    /// Probing the addresses before a takeover.
     Probing {
-        /// Questions so far.
+        /// Number of probes sent.
         asked: u8,
-        /// The forwarding table stands.
+        /// Whether the IPVS table is programmed.
         ready: bool,
-        /// An arbiter answered.
+        /// Whether an arbiter has answered.
         vouched: bool,
     },
-    /// Held without a lease.
+    /// The group is held without a lease.
     Master {
-        /// Held on from a lease, and not taken.
+        /// Whether the group was kept after a lease expired, rather than taken over.
         sticky: bool,
     },
 }
 
-/// The machine of one VIP group on one director.
+/// No-quorum state machine for one VIP group on one director.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fallback {
-    terms: Terms,
+    config: FallbackConfig,
     state: State,
-    fit: bool,
-    /// A majority was last heard of.
-    contact: Mono,
-    /// A holder was last heard of.
-    sign: Mono,
-    /// When to look next, except while idle.
-    wake: Mono,
-    /// An arbiter last answered a holder.
-    arbiter: Mono,
-    /// Another's claim was last contradicted.
-    defended: Option<Mono>,
-    /// Nothing is emitted from here on, unless the segment is listened to.
-    fresh_until: Mono,
-    stance: Stance,
-    /// The current or last attempt, and when it began.
-    attempt: (Attempt, Mono),
+    eligible: bool,
+    quorum_seen_at: Mono,
+    holder_seen_at: Mono,
+    /// Next timer expiry. Unused while idle.
+    timer_deadline: Mono,
+    arbiter_replied_at: Mono,
+    /// When this node last defended the addresses against another machine's claim.
+    defended_at: Option<Mono>,
+    /// Emissions stop at this time unless the segment is read again.
+    may_emit_until: Mono,
+    takeover_policy: TakeoverPolicy,
+    /// Reason and start time of the current or last takeover attempt.
+    attempt: (TakeoverReason, Mono),
     probe_test: ProbeTest,
-    /// The last heartbeat, while the end of heartbeats would justify an early attempt.
-    heartbeat: Option<Mono>,
-    /// The last advert had priority 0.
-    goodbye: bool,
-    /// The last advert, unless adverts have turned out not to arrive.
-    advert: Option<Mono>,
-    /// That advert came from an unfit member.
-    unfit: bool,
-    received: Option<Mono>,
+    /// Time of the last heartbeat. Set only while missing heartbeats would justify an early takeover.
+    last_heartbeat_at: Option<Mono>,
+    last_advert_priority_zero: bool,
+    /// Time of the last advert. Cleared if adverts turn out not to reach this node.
+    last_advert_at: Option<Mono>,
+    /// Whether the last advert came from an unfit member.
+    last_advert_unfit: bool,
+    frame_received_since: Option<Mono>,
 }
 
 impl Fallback {
-    /// A machine that begins to listen `now`.
+    /// Creates an idle machine whose timeouts start at `now`.
     #[must_use]
-    pub fn new(terms: Terms, now: Mono) -> Self {
+    pub fn new(config: FallbackConfig, now: Mono) -> Self {
         Self {
-            terms,
+            config,
             state: State::Idle,
-            fit: false,
-            contact: now,
-            sign: now,
-            wake: now,
-            arbiter: now,
-            defended: None,
-            fresh_until: Mono(0),
-            stance: Stance::default(),
-            attempt: (Attempt::NoQuorum, now),
+            eligible: false,
+            quorum_seen_at: now,
+            holder_seen_at: now,
+            timer_deadline: now,
+            arbiter_replied_at: now,
+            defended_at: None,
+            may_emit_until: Mono(0),
+            takeover_policy: TakeoverPolicy::default(),
+            attempt: (TakeoverReason::NoQuorum, now),
             probe_test: ProbeTest::default(),
-            heartbeat: None,
-            goodbye: false,
-            advert: None,
-            unfit: false,
-            received: None,
+            last_heartbeat_at: None,
+            last_advert_priority_zero: false,
+            last_advert_at: None,
+            last_advert_unfit: false,
+            frame_received_since: None,
         }
     }
 
-    /// What it was told.
     #[must_use]
-    pub fn terms(&self) -> &Terms {
-        &self.terms
+    pub fn config(&self) -> &FallbackConfig {
+        &self.config
     }
 
-    /// Takes new terms. Who holds goes on, unless the policy does not allow it any more.
+    /// Applies a new configuration. A holder keeps the group unless the new policy forbids it.
     #[must_use = "a holder that may not hold must be silenced"]
-    pub fn change(&mut self, now: Mono, terms: Terms) -> Option<Effect> {
-        let before = std::mem::replace(&mut self.terms, terms);
+    pub fn reconfigure(&mut self, now: Mono, config: FallbackConfig) -> Option<Effect> {
+        let old_config = std::mem::replace(&mut self.config, config);
         let State::Master { sticky } = self.state else {
-            if before != terms {
+            if old_config != config {
                 self.state = State::Idle;
             }
             return None;
         };
-        let allowed = match terms.policy {
+        let allowed = match config.policy {
             Policy::Strict => false,
             Policy::Sticky => sticky,
             Policy::Vrrp => true,
         };
         if !allowed {
-            return self.leave(now);
+            return self.become_idle(now);
         }
-        (before != terms).then_some(Effect::Claim)
+        (old_config != config).then_some(Effect::Claim)
     }
 
-    /// Where it stands.
     #[must_use]
     pub fn state(&self) -> State {
         self.state
@@ -316,43 +300,43 @@ impl Fallback {
         matches!(self.state, State::Master { .. })
     }
 
-    /// Whether no majority was heard of for the time that the policy asks for.
+    /// Returns whether the [quorum timeout](FallbackConfig::patience) has elapsed since a quorum was last seen.
     #[must_use]
-    pub fn is_orphan(&self, now: Mono) -> bool {
-        now >= self.contact.after(self.terms.patience)
+    pub fn is_quorum_lost(&self, now: Mono) -> bool {
+        now >= self.quorum_seen_at.after(self.config.patience)
     }
 
-    /// The segment was just listened to, and what was heard was fed to this machine.
-    pub fn listened(&mut self, now: Mono) {
-        self.fresh_until = now.after(FRESH);
+    /// Records that the segment was just read and that all received packets were passed to this machine.
+    pub fn record_poll(&mut self, now: Mono) {
+        self.may_emit_until = now.after(MAX_POLL_AGE);
     }
 
-    /// Whether anything may be sent that says that this node has the addresses.
+    /// Returns whether this node may send packets that claim the addresses.
     #[must_use]
     pub fn may_emit(&self, now: Mono) -> bool {
-        self.is_master() && now < self.fresh_until
+        self.is_master() && now < self.may_emit_until
     }
 
-    /// When a holder, or somebody who says that it has the addresses, was last heard of; or this machine last stopped asking or holding.
+    /// Returns when a holder or an address claim was last seen, or when this machine last stopped probing or holding.
     #[must_use]
-    pub fn last_sign(&self) -> Mono {
-        self.sign
+    pub fn holder_seen_at(&self) -> Mono {
+        self.holder_seen_at
     }
 
-    /// When to feed [`Input::Timer`] next.
+    /// Returns when the next [`Input::Timer`] is due.
     #[must_use]
     pub fn deadline(&self) -> Option<Mono> {
         match self.state {
-            State::Idle if self.terms.policy == Policy::Vrrp && self.fit => {
+            State::Idle if self.config.policy == Policy::Vrrp && self.eligible => {
                 Some(self.next_attempt().0)
             }
             State::Idle => None,
             State::Master { .. } if !self.needs_arbiter() => None,
-            State::Probing { .. } | State::Master { .. } => Some(self.wake),
+            State::Probing { .. } | State::Master { .. } => Some(self.timer_deadline),
         }
     }
 
-    /// Whether a reply is due to a probe that only tests the holder.
+    /// Returns whether a test probe of the live holder is awaiting its reply.
     #[must_use]
     pub fn is_testing(&self, now: Mono) -> bool {
         self.probe_test.is_pending(now)
@@ -363,45 +347,45 @@ impl Fallback {
     pub fn step(&mut self, now: Mono, input: Input) -> Option<Effect> {
         match input {
             Input::Contact => {
-                self.note_leader(now);
+                self.on_quorum_seen(now);
                 None
             }
-            Input::Asked => self.asked(now),
+            Input::Asked => self.on_heartbeat(now),
             Input::Lease => {
-                (self.contact, self.sign, self.state) = (now, now, State::Idle);
+                (self.quorum_seen_at, self.holder_seen_at, self.state) = (now, now, State::Idle);
                 self.forget_holder();
                 None
             }
-            Input::Expired => self.expired(now),
-            Input::Fit(fit) => {
-                self.fit = fit;
-                if fit { None } else { self.leave(now) }
+            Input::Expired => self.on_lease_expired(now),
+            Input::Fit(eligible) => {
+                self.eligible = eligible;
+                if eligible { None } else { self.become_idle(now) }
             }
-            Input::Heard { priority, source } => self.heard(now, (priority, source), false),
-            Input::HeardUnfit { priority, source } => self.heard(now, (priority, source), true),
+            Input::Heard { priority, source } => self.on_advert(now, (priority, source), false),
+            Input::HeardUnfit { priority, source } => self.on_advert(now, (priority, source), true),
             // RFC 9568 §6.4.3: other backups must not take over.
             Input::Goodbye if self.is_master() => Some(Effect::Reassert),
             Input::Goodbye => {
-                (self.goodbye, self.sign) = (true, now);
+                (self.last_advert_priority_zero, self.holder_seen_at) = (true, now);
                 None
             }
             Input::Received(since) => {
-                self.received = Some(since);
+                self.frame_received_since = Some(since);
                 None
             }
-            Input::Stance(stance) => {
-                if std::mem::replace(&mut self.stance, stance).gateway_optional
-                    && !stance.gateway_optional
+            Input::Stance(takeover_policy) => {
+                if std::mem::replace(&mut self.takeover_policy, takeover_policy).gateway_optional
+                    && !takeover_policy.gateway_optional
                 {
-                    self.arbiter = now;
+                    self.arbiter_replied_at = now;
                 }
                 None
             }
-            Input::Sighted => self.sighted(now),
+            Input::Sighted => self.on_address_claimed(now),
             Input::Arbiter => {
-                self.arbiter = now;
-                if let State::Probing { vouched, .. } = &mut self.state {
-                    *vouched = true;
+                self.arbiter_replied_at = now;
+                if let State::Probing { vouched: arbiter_replied, .. } = &mut self.state {
+                    *arbiter_replied = true;
                 }
                 None
             }
@@ -412,24 +396,24 @@ impl Fallback {
                 None
             }
             Input::Suspended => {
-                self.contact = now;
-                self.leave(now)
+                self.quorum_seen_at = now;
+                self.become_idle(now)
             }
-            Input::Timer => self.look(now),
+            Input::Timer => self.on_timer(now),
         }
     }
 
-    /// Every way out of holding and asking.
-    fn leave(&mut self, now: Mono) -> Option<Effect> {
+    /// Stops probing or holding. Returns [`Effect::Silence`] if this node was master.
+    fn become_idle(&mut self, now: Mono) -> Option<Effect> {
         let was_master = self.is_master();
         self.state = State::Idle;
-        self.sign = now;
+        self.holder_seen_at = now;
         was_master.then_some(Effect::Silence)
     }
 
-    fn expired(&mut self, now: Mono) -> Option<Effect> {
-        self.contact = now;
-        if self.terms.policy == Policy::Strict || !self.fit {
+    fn on_lease_expired(&mut self, now: Mono) -> Option<Effect> {
+        self.quorum_seen_at = now;
+        if self.config.policy == Policy::Strict || !self.eligible {
             return None;
         }
         self.state = State::Master { sticky: true };
@@ -438,220 +422,268 @@ impl Fallback {
     }
 
     fn become_master(&mut self, now: Mono) {
-        self.arbiter = now;
-        self.wake = now;
-        self.defended = None;
+        self.arbiter_replied_at = now;
+        self.timer_deadline = now;
+        self.defended_at = None;
         self.forget_holder();
     }
 
     fn forget_holder(&mut self) {
-        (self.probe_test, self.heartbeat, self.goodbye) = (ProbeTest::default(), None, false);
-        self.attempt.0 = Attempt::NoQuorum;
+        (self.probe_test, self.last_heartbeat_at, self.last_advert_priority_zero) =
+            (ProbeTest::default(), None, false);
+        self.attempt.0 = TakeoverReason::NoQuorum;
     }
 
-    fn is_probing(&self, attempt: Attempt) -> bool {
-        matches!(self.state, State::Probing { .. }) && self.attempt.0 == attempt
+    fn is_probing(&self, reason: TakeoverReason) -> bool {
+        matches!(self.state, State::Probing { .. }) && self.attempt.0 == reason
     }
 
     const fn needs_arbiter(&self) -> bool {
-        self.terms.arbiters && !self.stance.gateway_optional
+        self.config.arbiters && !self.takeover_policy.gateway_optional
     }
 
-    fn hears_unfit_member(&self, now: Mono) -> bool {
-        self.unfit && self.advert.is_some_and(|at| now.since(at) < self.abandoned_after())
+    fn is_unfit_member_advertising(&self, now: Mono) -> bool {
+        self.last_advert_unfit
+            && self.last_advert_at.is_some_and(|at| now.since(at) < self.abandon_timeout())
     }
 
-    fn abandoned_after(&self) -> Duration {
-        ABANDONED.max(3 * self.terms.interval)
+    fn abandon_timeout(&self) -> Duration {
+        MIN_ABANDON_TIMEOUT.max(3 * self.config.interval)
     }
 
-    const fn overrides_leader(&self) -> bool {
-        match self.stance.takeover {
+    const fn may_override_leader(&self) -> bool {
+        match self.takeover_policy.takeover {
             Takeover::Forbidden => false,
-            Takeover::IfAdvertsStop => self.advert.is_some(),
+            Takeover::IfAdvertsStop => self.last_advert_at.is_some(),
             Takeover::Allowed => true,
         }
     }
 
-    /// A holder is not affected: the leader may be one that cannot hold.
-    fn note_leader(&mut self, now: Mono) {
-        self.contact = now;
-        if [Attempt::Goodbye, Attempt::Early, Attempt::NoQuorum]
-            .into_iter()
-            .any(|it| self.is_probing(it))
+    /// Cancels a takeover that depends on a lost quorum. A master keeps the group, because the leader may be
+    /// ineligible.
+    fn on_quorum_seen(&mut self, now: Mono) {
+        self.quorum_seen_at = now;
+        if [
+            TakeoverReason::PriorityZero,
+            TakeoverReason::HeartbeatsStopped,
+            TakeoverReason::NoQuorum,
+        ]
+        .into_iter()
+        .any(|it| self.is_probing(it))
         {
             self.state = State::Idle;
         }
     }
 
-    fn asked(&mut self, now: Mono) -> Option<Effect> {
-        self.note_leader(now);
-        if !self.overrides_leader() && !self.hears_unfit_member(now) && self.state != State::Idle {
-            return self.leave(now);
+    fn on_heartbeat(&mut self, now: Mono) -> Option<Effect> {
+        self.on_quorum_seen(now);
+        if !self.may_override_leader()
+            && !self.is_unfit_member_advertising(now)
+            && self.state != State::Idle
+        {
+            return self.become_idle(now);
         }
-        if self.advert.is_none() && !self.overrides_leader() {
-            // Heartbeats stand in for adverts that do not arrive.
-            self.sign = now;
+        if self.last_advert_at.is_none() && !self.may_override_leader() {
+            // Use heartbeats as the liveness signal if adverts do not arrive.
+            self.holder_seen_at = now;
         }
-        let standby = self.stance.pair
-            && !self.stance.addressless
-            && self.terms.policy == Policy::Vrrp
-            && self.fit
+        let is_pair_standby = self.takeover_policy.pair
+            && !self.takeover_policy.addressless
+            && self.config.policy == Policy::Vrrp
+            && self.eligible
             && self.state == State::Idle;
-        self.heartbeat = (standby && self.probe_test.has_passed()).then_some(now);
-        let timeout = self.probe_interval(Attempt::Early);
-        (standby && self.probe_test.start(now, timeout)).then_some(Effect::Ask { addresses: true })
+        self.last_heartbeat_at = (is_pair_standby && self.probe_test.has_passed()).then_some(now);
+        let timeout = self.probe_interval(TakeoverReason::HeartbeatsStopped);
+        (is_pair_standby && self.probe_test.start_probe_if_due(now, timeout))
+            .then_some(Effect::Ask { addresses: true })
     }
 
-    fn heard(&mut self, now: Mono, other: (u8, IpAddr), unfit: bool) -> Option<Effect> {
-        (self.advert, self.unfit, self.goodbye) = (Some(now), unfit, false);
-        // The holder has outlived its heartbeats.
-        self.heartbeat.take_if(|last| now.since(*last) > self.terms.patience / 2);
-        let lower = other <= (self.terms.priority, self.terms.source);
-        if lower && self.is_master() {
-            // RFC 9568 §6.4.3: it gives way when it hears of this one.
+    fn on_advert(&mut self, now: Mono, sender: (u8, IpAddr), sender_unfit: bool) -> Option<Effect> {
+        (self.last_advert_at, self.last_advert_unfit, self.last_advert_priority_zero) =
+            (Some(now), sender_unfit, false);
+        // The holder still advertises although its heartbeats have stopped.
+        self.last_heartbeat_at.take_if(|last| now.since(*last) > self.config.patience / 2);
+        let sender_ranks_lower = sender <= (self.config.priority, self.config.source);
+        if sender_ranks_lower && self.is_master() {
+            // RFC 9568 §6.4.3: the other master yields when it receives our advert.
             return Some(Effect::Reassert);
         }
-        if self.is_probing(Attempt::Preempt) {
-            if lower {
+        if self.is_probing(TakeoverReason::Preempt) {
+            if sender_ranks_lower {
                 return None;
             }
             // A better director was faster, which is no reason to back off.
-            self.attempt.0 = Attempt::NoQuorum;
+            self.attempt.0 = TakeoverReason::NoQuorum;
         }
-        let backs_off =
-            self.attempt.0 == Attempt::Preempt && now.since(self.attempt.1) < 5 * PREEMPT_TIMEOUT;
-        let may_preempt = self.fit && self.terms.policy == Policy::Vrrp && !backs_off;
-        if lower && unfit && may_preempt && other.0 < self.stance.preempts_below {
-            return self.begin(now, Attempt::Preempt);
+        let in_backoff = self.attempt.0 == TakeoverReason::Preempt
+            && now.since(self.attempt.1) < 5 * PREEMPT_TIMEOUT;
+        let may_preempt = self.eligible && self.config.policy == Policy::Vrrp && !in_backoff;
+        if sender_ranks_lower
+            && sender_unfit
+            && may_preempt
+            && sender.0 < self.takeover_policy.preempts_below
+        {
+            return self.begin_takeover(now, TakeoverReason::Preempt);
         }
-        self.leave(now)
+        self.become_idle(now)
     }
 
-    fn sighted(&mut self, now: Mono) -> Option<Effect> {
-        self.probe_test.answered(now);
+    fn on_address_claimed(&mut self, now: Mono) -> Option<Effect> {
+        self.probe_test.record_reply(now);
         // The holder may still be removing its addresses.
-        if let (State::Probing { asked, .. }, Attempt::Preempt | Attempt::Goodbye) =
-            (&mut self.state, self.attempt.0)
+        if let (
+            State::Probing { asked: probes_sent, .. },
+            TakeoverReason::Preempt | TakeoverReason::PriorityZero,
+        ) = (&mut self.state, self.attempt.0)
         {
-            *asked = 0;
+            *probes_sent = 0;
             return None;
         }
-        if self.is_probing(Attempt::Abandoned) {
-            self.advert = None;
+        if self.is_probing(TakeoverReason::Abandoned) {
+            self.last_advert_at = None;
         }
-        // A deaf member keeps announcing what it cannot serve.
-        let again = self.defended.is_some_and(|at| now < at.after(DEFEND_INTERVAL))
-            && !self.hears_unfit_member(now);
-        if !self.is_master() || again {
-            return self.leave(now);
+        // Do not yield to an unfit member: one that receives nothing keeps announcing addresses that it cannot serve.
+        let is_second_conflict = self.defended_at.is_some_and(|at| now < at.after(DEFEND_INTERVAL))
+            && !self.is_unfit_member_advertising(now);
+        if !self.is_master() || is_second_conflict {
+            return self.become_idle(now);
         }
-        self.defended = Some(now);
+        self.defended_at = Some(now);
         Some(Effect::Reassert)
     }
 
-    /// When to begin probing. A less preferred director is one probe behind, and hears the other's first advert.
-    fn next_attempt(&self) -> (Mono, Attempt) {
-        let Terms { patience, rank, interval, .. } = self.terms;
-        let stagger = self.probe_interval(Attempt::NoQuorum) * u32::from(rank);
-        let no_quorum = self.contact.after(patience);
-        // The probes are over when a VRRP backup would take over.
-        let missed = if self.stance.addressless { 3 } else { 2 };
-        let mut next =
-            (no_quorum.max(self.sign.after(missed * interval + stagger)), Attempt::NoQuorum);
-        if self.goodbye || self.heartbeat.is_some() {
-            let stagger = if self.stance.pair { Duration::ZERO } else { stagger };
+    /// Returns when and why to start probing. Each rank starts one probe later, so that it receives the first advert of
+    /// a more preferred director.
+    fn next_attempt(&self) -> (Mono, TakeoverReason) {
+        let FallbackConfig { patience: quorum_timeout, rank, interval, .. } = self.config;
+        let stagger = self.probe_interval(TakeoverReason::NoQuorum) * u32::from(rank);
+        let quorum_lost_at = self.quorum_seen_at.after(quorum_timeout);
+        // Probing ends by the time a VRRP backup would take over.
+        let missed_adverts = if self.takeover_policy.addressless { 3 } else { 2 };
+        let mut next = (
+            quorum_lost_at.max(self.holder_seen_at.after(missed_adverts * interval + stagger)),
+            TakeoverReason::NoQuorum,
+        );
+        if self.last_advert_priority_zero || self.last_heartbeat_at.is_some() {
+            let stagger = if self.takeover_policy.pair { Duration::ZERO } else { stagger };
             next = next.min((
-                no_quorum.max(self.sign).after(stagger),
-                if self.goodbye { Attempt::Goodbye } else { Attempt::Early },
+                quorum_lost_at.max(self.holder_seen_at).after(stagger),
+                if self.last_advert_priority_zero {
+                    TakeoverReason::PriorityZero
+                } else {
+                    TakeoverReason::HeartbeatsStopped
+                },
             ));
         }
-        if self.overrides_leader() {
-            next =
-                next.min((self.sign.after(self.abandoned_after() + stagger), Attempt::Abandoned));
+        if self.may_override_leader() {
+            next = next.min((
+                self.holder_seen_at.after(self.abandon_timeout() + stagger),
+                TakeoverReason::Abandoned,
+            ));
         }
         next
     }
 
-    fn probe_interval(&self, attempt: Attempt) -> Duration {
-        let usual = (self.terms.interval / 5).clamp(ASK_EVERY.0, ASK_EVERY.1);
-        match attempt {
-            Attempt::Early => usual.min(self.terms.patience / 4),
-            Attempt::NoQuorum | Attempt::Abandoned => usual,
-            Attempt::Preempt | Attempt::Goodbye => PREEMPT_EVERY,
+    fn probe_interval(&self, reason: TakeoverReason) -> Duration {
+        let default_interval =
+            (self.config.interval / 5).clamp(PROBE_INTERVAL_LIMITS.0, PROBE_INTERVAL_LIMITS.1);
+        match reason {
+            TakeoverReason::HeartbeatsStopped => default_interval.min(self.config.patience / 4),
+            TakeoverReason::NoQuorum | TakeoverReason::Abandoned => default_interval,
+            TakeoverReason::Preempt | TakeoverReason::PriorityZero => PREEMPT_PROBE_INTERVAL,
         }
     }
 
-    fn begin(&mut self, now: Mono, attempt: Attempt) -> Option<Effect> {
-        (self.attempt, self.heartbeat, self.goodbye) = ((attempt, now), None, false);
+    fn begin_takeover(&mut self, now: Mono, reason: TakeoverReason) -> Option<Effect> {
+        (self.attempt, self.last_heartbeat_at, self.last_advert_priority_zero) =
+            ((reason, now), None, false);
         self.state = State::Probing {
-            asked: u8::from(attempt != Attempt::Preempt),
+            asked: u8::from(reason != TakeoverReason::Preempt),
             ready: false,
             vouched: false,
         };
-        self.wake = now.after(self.probe_interval(attempt));
+        self.timer_deadline = now.after(self.probe_interval(reason));
         Some(Effect::Ask { addresses: true })
     }
 
     /// Whether this node counts as connected although no arbiter has answered.
-    fn is_connected_anyway(&self, now: Mono) -> bool {
+    fn is_connected_without_arbiter(&self, now: Mono) -> bool {
         // Earlier frames may predate the fault that has stopped the adverts.
-        let first_missed = self.advert.map_or(Mono(0), |at| at.after(self.terms.interval));
-        let receives =
-            self.received.is_some_and(|at| at >= first_missed && now.since(at) <= EVIDENCE);
+        let first_missed_advert_at =
+            self.last_advert_at.map_or(Mono(0), |at| at.after(self.config.interval));
+        let is_receiving = self
+            .frame_received_since
+            .is_some_and(|at| at >= first_missed_advert_at && now.since(at) <= RX_EVIDENCE_TTL);
         !self.needs_arbiter()
             && match self.attempt.0 {
-                Attempt::Early => !self.terms.arbiters,
-                Attempt::NoQuorum => !self.terms.arbiters || receives,
-                Attempt::Abandoned => receives,
-                Attempt::Preempt | Attempt::Goodbye => true,
+                TakeoverReason::HeartbeatsStopped => !self.config.arbiters,
+                TakeoverReason::NoQuorum => !self.config.arbiters || is_receiving,
+                TakeoverReason::Abandoned => is_receiving,
+                TakeoverReason::Preempt | TakeoverReason::PriorityZero => true,
             }
     }
 
-    fn probe(&mut self, now: Mono, asked: u8, ready: bool, vouched: bool) -> Option<Effect> {
-        let (attempt, began) = self.attempt;
-        let (preempts, connected) =
-            (attempt == Attempt::Preempt, vouched || self.is_connected_anyway(now));
-        if asked >= QUESTIONS && connected && ready {
+    fn on_probe_timer(
+        &mut self,
+        now: Mono,
+        probes_sent: u8,
+        table_ready: bool,
+        arbiter_replied: bool,
+    ) -> Option<Effect> {
+        let (reason, started_at) = self.attempt;
+        let (is_preempting, connected) = (
+            reason == TakeoverReason::Preempt,
+            arbiter_replied || self.is_connected_without_arbiter(now),
+        );
+        if probes_sent >= PROBE_COUNT && connected && table_ready {
             self.state = State::Master { sticky: false };
             self.become_master(now);
             return Some(Effect::Claim);
         }
-        if preempts && !ready {
+        if is_preempting && !table_ready {
             self.attempt.1 = now;
-        } else if (asked >= QUESTIONS && !connected)
-            || (asked == 0 && now.since(began) > PREEMPT_TIMEOUT)
+        } else if (probes_sent >= PROBE_COUNT && !connected)
+            || (probes_sent == 0 && now.since(started_at) > PREEMPT_TIMEOUT)
         {
-            return self.leave(now);
+            return self.become_idle(now);
         }
-        // The holder is made to release only when this node can claim.
-        let advertises = preempts && ready && connected;
+        // Force the holder to release only when this node is able to claim.
+        let send_advert = is_preempting && table_ready && connected;
         self.state = State::Probing {
-            asked: asked.saturating_add(u8::from(advertises || !preempts)),
-            ready,
-            vouched,
+            asked: probes_sent.saturating_add(u8::from(send_advert || !is_preempting)),
+            ready: table_ready,
+            vouched: arbiter_replied,
         };
-        self.wake = now.after(self.probe_interval(attempt));
-        Some(if advertises { Effect::Preempt } else { Effect::Ask { addresses: true } })
+        self.timer_deadline = now.after(self.probe_interval(reason));
+        Some(if send_advert { Effect::Preempt } else { Effect::Ask { addresses: true } })
     }
 
-    fn look(&mut self, now: Mono) -> Option<Effect> {
+    fn on_timer(&mut self, now: Mono) -> Option<Effect> {
         if self.deadline().is_none_or(|deadline| now < deadline) {
             return None;
         }
         match self.state {
-            State::Idle => self.begin(now, self.next_attempt().1),
-            State::Probing { asked, ready, vouched } => self.probe(now, asked, ready, vouched),
+            State::Idle => self.begin_takeover(now, self.next_attempt().1),
+            State::Probing { asked: probes_sent, ready: table_ready, vouched: arbiter_replied } => {
+                self.on_probe_timer(now, probes_sent, table_ready, arbiter_replied)
+            }
             State::Master { .. } => {
-                if now >= self.arbiter.after(ARBITER_PATIENCE) {
-                    return self.leave(now);
+                if now >= self.arbiter_replied_at.after(ARBITER_TIMEOUT) {
+                    return self.become_idle(now);
                 }
-                self.wake = now.after(ARBITER_EVERY);
+                self.timer_deadline = now.after(ARBITER_EVERY);
                 Some(Effect::Ask { addresses: false })
             }
         }
     }
 }
+
+#[doc(hidden)]
+pub use {
+    ARBITER_TIMEOUT as ARBITER_PATIENCE, FallbackConfig as Terms, MAX_POLL_AGE as FRESH,
+    MIN_QUORUM_TIMEOUT as PATIENCE, PROBE_COUNT as QUESTIONS, RX_EVIDENCE_TTL as EVIDENCE,
+    TakeoverPolicy as Stance, quorum_timeout as patience,
+};
 
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 use std::thread::sleep;
 use std::time::Duration;
 
-use lvsmesh_core::vrrp::no_quorum_fallback::PATIENCE;
+use lvsmesh_core::vrrp::no_quorum_fallback::MIN_QUORUM_TIMEOUT;
 use lvsmesh_tests::document::{CLIENT, Document, LVS_1, LVS_2, RS_1, VIP};
 use lvsmesh_tests::fleet::{Fleet, Options, machines};
 use lvsmesh_tests::probe::Echo;
@@ -252,7 +252,7 @@ fn a_split_of_the_control_plane_doubles_nobody() {
     );
 
     // And it takes nothing, however long it hears of no majority: it hears the holder's adverts.
-    sleep(scaled(PATIENCE));
+    sleep(scaled(MIN_QUORUM_TIMEOUT));
     site.goes_on(LVS_2.0);
     site.fleet.lab.mend();
     site.fleet.until("all three answer", Duration::from_secs(40), |status| {

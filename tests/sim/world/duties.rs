@@ -3,7 +3,7 @@
 use lvsmesh_agent::raft::node::{NodeEffect, NodeInput};
 use lvsmesh_core::command::{Command, HealthChange};
 use lvsmesh_core::kernel_planner;
-use lvsmesh_core::membership::Away;
+use lvsmesh_core::membership::UnavailableMembers;
 use lvsmesh_core::state::{Journal, State};
 use lvsmesh_proto::convert;
 
@@ -38,7 +38,7 @@ pub(crate) enum Broken {
 pub(super) struct Duties {
     pub(super) site: Site,
     pub(super) real_server_down: bool,
-    pub(super) away: Away,
+    pub(super) away: UnavailableMembers,
     broken: Option<Broken>,
     pub(super) agents: Vec<Option<Tasks>>,
 }
@@ -59,7 +59,7 @@ pub(super) struct Tasks {
 impl Duties {
     pub(super) fn new(site: Site, broken: Option<Broken>) -> Self {
         let agents = std::iter::repeat_with(|| None).take(site.voters).collect();
-        Self { site, real_server_down: false, away: Away::default(), broken, agents }
+        Self { site, real_server_down: false, away: UnavailableMembers::default(), broken, agents }
     }
 
     pub(super) fn forwards_to_real_server(&self, node: usize) -> bool {

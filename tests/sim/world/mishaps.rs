@@ -65,7 +65,9 @@ impl World {
             let change = membership::next_change(
                 agent.state.members(),
                 view.configuration(),
-                self.duties.as_ref().map_or(&membership::Away::default(), |duties| &duties.away),
+                self.duties
+                    .as_ref()
+                    .map_or(&membership::UnavailableMembers::default(), |duties| &duties.away),
             );
             if let Some(change) = change.filter(|_| confirmed && view.settled) {
                 self.note(node, || format!("{change:?}"));

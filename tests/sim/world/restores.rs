@@ -7,7 +7,7 @@ use lvsmesh_agent::raft::RaftStatus;
 use lvsmesh_agent::raft::node::NodeInput;
 use lvsmesh_agent::raft::storage::{Disk, MemoryStore};
 use lvsmesh_core::lease::{Input, Profile};
-use lvsmesh_core::membership::{self, Away};
+use lvsmesh_core::membership::{self, UnavailableMembers};
 use lvsmesh_core::sole_voter::{LogPosition, Objection};
 use raft::Storage as _;
 
@@ -33,7 +33,7 @@ pub(super) struct Pair {
     behind: bool,
     images: Vec<Disk>,
     restored: bool,
-    away: Away,
+    away: UnavailableMembers,
     /// A sole voter campaigns without consent.
     trusts_disk: bool,
 }

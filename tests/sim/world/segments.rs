@@ -7,7 +7,9 @@ use lvsmesh_core::lease::Loss;
 use lvsmesh_core::model::{self, VrrpVersion};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::foreign_master_coexistence::{self as leased, Coexist, Foreign};
-use lvsmesh_core::vrrp::no_quorum_fallback::{self, Effect, Fallback, Input, Policy, Terms};
+use lvsmesh_core::vrrp::no_quorum_fallback::{
+    self, Effect, Fallback, FallbackConfig, Input, Policy,
+};
 
 use super::{MS, Time, World};
 use crate::fleet;
@@ -29,9 +31,9 @@ pub(super) struct Group {
 impl Group {
     pub(super) fn new(site: &Site, node: usize, promise: Duration, now: Mono) -> Self {
         let (rank, source) = (u8::try_from(node).unwrap(), fleet::address(node));
-        let terms = Terms {
+        let terms = FallbackConfig {
             policy: site.policy,
-            patience: no_quorum_fallback::patience(site.voters, promise),
+            patience: no_quorum_fallback::quorum_timeout(site.voters, promise),
             priority: no_quorum_fallback::priority(PRIORITY, rank),
             rank,
             interval: INTERVAL,
@@ -58,12 +60,16 @@ impl Group {
     }
 
     pub(super) fn rival(&self, now: Mono) -> Option<Rival> {
-        Some(Rival::of(self.coexist.foreign(now)?.priority, PRIORITY, self.coexist.outranked(now)))
+        Some(Rival::classify(
+            self.coexist.foreign(now)?.priority,
+            PRIORITY,
+            self.coexist.outranked(now),
+        ))
     }
 
     fn priority(&self) -> u8 {
         if self.coexist.state() == leased::State::NoLease {
-            self.fallback.terms().priority
+            self.fallback.config().priority
         } else {
             self.lowered.unwrap_or(PRIORITY)
         }
@@ -101,9 +107,9 @@ impl World {
         for network in 0..NETWORKS {
             let group = self.group(node, network);
             if group.fallback.is_master() {
-                group.coexist.goes_on();
+                group.coexist.mark_already_active();
             }
-            group.coexist.doubt();
+            group.coexist.require_probes();
             let alone = alone && group.rival(now).is_none();
             self.step_fallback(node, network, Input::Lease);
             self.step_leased(node, network, leased::Input::Acquired { alone });
@@ -128,14 +134,14 @@ impl World {
         for network in 0..NETWORKS {
             let (group, lowered) = (self.group(node, network), posture.penalty.priority(PRIORITY));
             if std::mem::replace(&mut group.lowered, lowered) != lowered {
-                let terms = *group.fallback.terms();
+                let terms = *group.fallback.config();
                 let priority =
                     lowered.unwrap_or(no_quorum_fallback::priority(PRIORITY, terms.rank));
-                let _claim = group.fallback.change(now, Terms { priority, ..terms });
+                let _claim = group.fallback.reconfigure(now, FallbackConfig { priority, ..terms });
                 group.coexist.set_priority(lowered.unwrap_or(PRIORITY));
                 group.advert_at = 0;
             }
-            let stance = posture.stance(&network.to_string(), PRIORITY, false, voters);
+            let stance = posture.takeover_policy(&network.to_string(), PRIORITY, false, voters);
             self.step_fallback(node, network, Input::Stance(stance));
             self.step_fallback(
                 node,

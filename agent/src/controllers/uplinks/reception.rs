@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lvsmesh_core::model::Vip;
 use lvsmesh_core::time::Mono;
-use lvsmesh_core::vrrp::no_quorum_fallback::EVIDENCE;
+use lvsmesh_core::vrrp::no_quorum_fallback::RX_EVIDENCE_TTL;
 use lvsmesh_kernel::clock::raw_now;
 use lvsmesh_kernel::interface::received_packets;
 
@@ -32,6 +32,8 @@ impl Reception {
     }
 
     pub(super) fn is_silent(&self, group: &str) -> bool {
-        self.counters.get(group).is_some_and(|(_, changed)| self.read.since(*changed) > EVIDENCE)
+        self.counters
+            .get(group)
+            .is_some_and(|(_, changed)| self.read.since(*changed) > RX_EVIDENCE_TTL)
     }
 }

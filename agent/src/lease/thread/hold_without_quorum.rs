@@ -25,8 +25,10 @@ impl LeaseThread {
         let is_voter = self.fleet.voters.contains(&self.lease.id());
         self.fleet.fallback_config.is_eligible =
             eligible && !witness && is_voter && self.timers.stopping_since.is_none();
-        self.fleet.fallback_config.quorum_timeout =
-            no_quorum_fallback::patience(self.fleet.voters.len(), self.timing.longest().promise);
+        self.fleet.fallback_config.quorum_timeout = no_quorum_fallback::quorum_timeout(
+            self.fleet.voters.len(),
+            self.timing.longest().promise,
+        );
         self.fleet.fallback_config.voter_count = self.fleet.voters.len();
         let config = self.fleet.fallback_config.clone();
         self.for_each_group(|group, context| group.apply_fallback_config(&config, context));

@@ -22,7 +22,7 @@ impl Group {
         let defends = self.coexist.state() == State::Active && !is_known_conflict;
         if defends
             || !self.vip.advertised().contains(&address)
-            || self.conflicts.claimed(address, self.vip.advertised())
+            || self.conflicts.record_claim(address, self.vip.advertised())
         {
             return true;
         }
@@ -44,7 +44,7 @@ impl Group {
             return;
         }
         self.conflict_recheck_at = now.after(CONFLICT_RECHECK_INTERVAL);
-        if self.conflicts.probed() {
+        if self.conflicts.record_probe() {
             self.reassert_claim(now);
         }
         let Ok(segment) = &self.segment else { return };

@@ -23,7 +23,7 @@ impl Group {
         match effect {
             None => {}
             Some(Effect::Claim) => {
-                let priority = self.fallback.terms().priority;
+                let priority = self.fallback.config().priority;
                 let Ok(segment) = &mut self.segment else { return };
                 segment.set_priority(&self.vip, priority);
                 tracing::warn!(vip = %self.vip.name, priority, "holding the VIPs without a quorum");
@@ -52,7 +52,7 @@ impl Group {
             Some(Effect::Ask { addresses }) => self.send_fallback_probes(addresses),
             Some(Effect::Preempt) => {
                 let Ok(segment) = &mut self.segment else { return };
-                segment.set_priority(&self.vip, self.fallback.terms().priority);
+                segment.set_priority(&self.vip, self.fallback.config().priority);
                 if segment.send_advert().is_ok() {
                     context.counters.adverts_sent.add();
                 }
@@ -64,7 +64,7 @@ impl Group {
     /// Probes the arbiters, and optionally the VIPs. Probes claim nothing, so they need no lease.
     fn send_fallback_probes(&mut self, probe_vips: bool) {
         if probe_vips {
-            self.conflicts.probed();
+            self.conflicts.record_probe();
         }
         let Ok(segment) = &self.segment else { return };
         let vips = self.vip.advertised().iter().filter(|_| probe_vips);
@@ -112,7 +112,7 @@ impl Group {
             Input::Heard { priority, source }
         };
         if self.fallback.is_master()
-            && (priority, source) > (self.fallback.terms().priority, self.fallback.terms().source)
+            && (priority, source) > (self.fallback.config().priority, self.fallback.config().source)
             && let Ok(segment) = &self.segment
         {
             // One last advert makes the winner of a split brain repeat its announcements and its MASTER notification.
@@ -132,7 +132,7 @@ impl Group {
         self.apply_takeover_policy(node_config, now);
         // A new priority needs only an advert. Announcements would draw clients to an unfit holder.
         let effect =
-            self.fallback.change(now, group_config).filter(|effect| *effect != Effect::Claim);
+            self.fallback.reconfigure(now, group_config).filter(|effect| *effect != Effect::Claim);
         self.perform_fallback_effect(effect, context);
         let priority =
             if self.fallback.is_master() { group_config.priority } else { self.leased_priority };
@@ -165,10 +165,10 @@ impl Group {
 
     /// Continues to hold without a lease if `old`, the group being replaced, did so.
     pub(super) fn inherit_fallback(&mut self, old: &mut Self, context: &mut GroupContext<'_>) {
-        let config = *self.fallback.terms();
+        let config = *self.fallback.config();
         let mut fallback = old.fallback.clone();
         let _ = fallback.step(context.clock.now(), Input::Stance(self.stance));
-        let effect = fallback.change(context.clock.now(), config);
+        let effect = fallback.reconfigure(context.clock.now(), config);
         if fallback.is_master() && old.is_claimed() {
             self.fallback = fallback;
             self.perform_fallback_effect(effect.or(Some(Effect::Claim)), context);

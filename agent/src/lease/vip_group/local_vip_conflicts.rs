@@ -62,7 +62,7 @@ impl Group {
         source: IpAddr,
         advert: &Advert,
     ) -> bool {
-        self.coexist.doubt();
+        self.coexist.require_probes();
         if advert.priority == PRIORITY_GOODBYE {
             return self.coexist.foreign(now).is_none_or(|foreign| foreign.source != source);
         }

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use lvsmesh_core::failover::Posture;
 use lvsmesh_core::model::{NodeId, Vip};
-use lvsmesh_core::vrrp::no_quorum_fallback::{Policy, Stance, Terms, patience, priority};
+use lvsmesh_core::vrrp::no_quorum_fallback::{
+    FallbackConfig, Policy, TakeoverPolicy, priority, quorum_timeout,
+};
 
 use crate::lease::sockets::Segment;
 
@@ -35,7 +37,7 @@ impl NodeFallbackConfig {
             policy: Policy::Strict,
             rank: u8::MAX,
             directors: BTreeSet::new(),
-            quorum_timeout: patience(0, promise),
+            quorum_timeout: quorum_timeout(0, promise),
             is_eligible: false,
             down_groups: BTreeSet::new(),
             voter_count: 0,
@@ -48,19 +50,19 @@ impl NodeFallbackConfig {
         self.posture.penalty.priority(vip.vrrp.priority).filter(|_| self.policy == Policy::Vrrp)
     }
 
-    pub(super) fn takeover_policy_for(&self, vip: &Vip) -> Stance {
-        let stance = self.posture.stance(
+    pub(super) fn takeover_policy_for(&self, vip: &Vip) -> TakeoverPolicy {
+        let stance = self.posture.takeover_policy(
             &vip.name,
             vip.vrrp.priority,
             !vip.arbiters.is_empty(),
             self.voter_count,
         );
-        Stance { addressless: vip.addresses.is_empty(), ..stance }
+        TakeoverPolicy { addressless: vip.addresses.is_empty(), ..stance }
     }
 
-    pub(super) fn for_group(&self, vip: &Vip, segment: Option<&Segment>) -> Terms {
+    pub(super) fn for_group(&self, vip: &Vip, segment: Option<&Segment>) -> FallbackConfig {
         let interface = segment.map(|segment| &segment.interface);
-        Terms {
+        FallbackConfig {
             policy: self.policy,
             patience: self.quorum_timeout,
             priority: self.lowered_priority(vip).unwrap_or(priority(vip.vrrp.priority, self.rank)),

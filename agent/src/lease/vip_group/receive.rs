@@ -32,7 +32,7 @@ impl Group {
             (self.coexist.state(), self.fallback.is_master(), self.rival(context.clock.now()));
         let claims_changed = self.receive_arp_and_ndp(context);
         let adverts_changed = self.receive_adverts(members, context);
-        self.fallback.listened(context.clock.now());
+        self.fallback.record_poll(context.clock.now());
         adverts_changed
             || claims_changed
             || before
@@ -147,14 +147,19 @@ impl Group {
                     if (marked || source.is_ipv6())
                         && self.recognize_member_advert(source, &received.advert) =>
                 {
-                    self.coexist.doubt();
+                    self.coexist.require_probes();
                     self.pass_advert_to_fallback(&received.advert, source, true, context);
                 }
                 Ok(received) => {
-                    if let Some((reason, text)) = Advert::of(&self.vip).mismatch(&received.advert) {
+                    if let Some((reason, text)) =
+                        Advert::from_vip(&self.vip).mismatch(&received.advert)
+                    {
                         self.record_mismatch(source, reason.into(), &text, context);
                     }
-                    self.handle_foreign_advert(Foreign::of(&received.advert, source), context);
+                    self.handle_foreign_advert(
+                        Foreign::from_advert(&received.advert, source),
+                        context,
+                    );
                     self.pass_advert_to_fallback(&received.advert, source, false, context);
                 }
                 Err(error) => {
@@ -188,11 +193,11 @@ impl Group {
 
     /// Remembers the source of a marked advert as a member's, if the advert matches that of a holder without a lease.
     fn learn_member_source(&mut self, source: IpAddr, advert: &Advert) {
-        let is_unleased_holder = self.fallback.terms().policy != Policy::Strict
+        let is_unleased_holder = self.fallback.config().policy != Policy::Strict
             && advert.priority < self.vip.vrrp.priority;
         if is_unleased_holder
             && self.learned_member_sources.len() < MAX_PACKETS_PER_ITERATION
-            && advert.mismatch(&Advert::of(&self.vip)).is_none()
+            && advert.mismatch(&Advert::from_vip(&self.vip)).is_none()
         {
             self.learned_member_sources.insert(source);
         }
@@ -208,7 +213,7 @@ impl Group {
         if !matches!(self.coexist.state(), State::NoLease | State::Checking) {
             return false;
         }
-        let own_advert = Advert::of(&self.vip);
+        let own_advert = Advert::from_vip(&self.vip);
         if *advert == own_advert || *advert == own_advert.goodbye() {
             if self.learned_member_sources.len() < MAX_PACKETS_PER_ITERATION {
                 self.learned_member_sources.insert(source);
@@ -236,7 +241,7 @@ impl Group {
             return false;
         }
         let unleased_advert = advert.as_ref().filter(|advert| {
-            self.fallback.terms().policy != Policy::Strict
+            self.fallback.config().policy != Policy::Strict
                 && advert.priority != PRIORITY_GOODBYE
                 && advert.priority < configured_priority
         });
@@ -244,20 +249,20 @@ impl Group {
             self.coexist.forget_member(now, source);
         }
         if let Some(advert) = unleased_advert {
-            let foreign = Foreign { member: true, ..Foreign::of(advert, source) };
+            let foreign = Foreign { member: true, ..Foreign::from_advert(advert, source) };
             let effect = self.coexist.step(now, Input::Heard(foreign));
             self.perform_coexist_effect(effect, context);
         } else if self.learned_member_sources.contains(&source) {
             // A learned source address proves nothing, so the caller must compare the advert's contents.
             return false;
-        } else if self.fallback.terms().policy == Policy::Strict
+        } else if self.fallback.config().policy == Policy::Strict
             && let Some(advert) = &advert
             && advert.priority != PRIORITY_GOODBYE
-            && advert.mismatch(&Advert::of(&self.vip)).is_none()
+            && advert.mismatch(&Advert::from_vip(&self.vip)).is_none()
             && marked
         {
             // Only under the strict policy. Under the others, a member may also advertise while it is only probing.
-            self.coexist.vouched(now);
+            self.coexist.record_member_ownership(now);
         }
         if let Some(advert) = &advert {
             self.pass_advert_to_fallback(advert, source, true, context);

@@ -9,7 +9,7 @@ use lvsmesh_core::model::{Peers, Vip, Vrrp};
 use lvsmesh_core::time::Mono;
 use lvsmesh_core::vrrp::address_conflicts::AddressConflicts;
 use lvsmesh_core::vrrp::foreign_master_coexistence::{Coexist, State};
-use lvsmesh_core::vrrp::no_quorum_fallback::{self, Fallback, Policy, Stance};
+use lvsmesh_core::vrrp::no_quorum_fallback::{self, Fallback, Policy, TakeoverPolicy};
 
 use super::no_quorum_policy::NodeFallbackConfig;
 use crate::crash_guard::Guard;
@@ -55,7 +55,7 @@ pub(crate) struct Group {
     pub(super) last_error: Option<String>,
     /// The advert priority while the group is held under a lease.
     pub(super) leased_priority: u8,
-    pub(super) stance: Stance,
+    pub(super) stance: TakeoverPolicy,
     pub(super) last_member_advert_at: Option<Mono>,
     /// A router with this VRID but other addresses: its address, its priority, and when it last advertised.
     pub(super) unrelated_router: Option<(IpAddr, u8, Mono)>,
@@ -106,7 +106,7 @@ impl Group {
             last_foreign_claim: None,
             last_error: None,
             leased_priority,
-            stance: Stance::default(),
+            stance: TakeoverPolicy::default(),
             last_member_advert_at: None,
             unrelated_router: None,
             other_masters: (0, None),
@@ -234,7 +234,7 @@ impl Group {
     /// Whether another member may hold without a lease: its adverts arrive, or the listening period is not over.
     pub(crate) fn may_have_other_unleased_holder(&self, now: Mono) -> bool {
         let is_still_listening =
-            self.fallback.terms().policy != Policy::Strict && now < self.listening_until;
+            self.fallback.config().policy != Policy::Strict && now < self.listening_until;
         is_still_listening || self.coexist.foreign(now).is_some_and(|foreign| foreign.member)
     }
 

@@ -14,21 +14,21 @@ impl Group {
         let now = context.clock.now();
         let was_held_without_lease = self.fallback.is_master();
         if was_held_without_lease {
-            self.coexist.goes_on();
+            self.coexist.mark_already_active();
         }
         let _ = self.fallback.step(now, no_quorum_fallback::Input::Lease);
         self.leased_since = self.leased_since.or(Some(now));
         if self.local_conflict.is_some() && !self.is_claimed() {
             // Force a check. A probe cannot find a local program, so `probe_addresses` reports it directly.
-            self.coexist.doubt();
+            self.coexist.require_probes();
         }
         if let Ok(segment) = &mut self.segment {
             segment.set_priority(&self.vip, self.leased_priority);
         }
         // Under `vrrp-fallback`, a member may acknowledge heartbeats and still hold the group.
-        let may_be_contested = self.fallback.terms().policy == no_quorum_fallback::Policy::Vrrp;
+        let may_be_contested = self.fallback.config().policy == no_quorum_fallback::Policy::Vrrp;
         if may_be_contested {
-            self.coexist.doubt();
+            self.coexist.require_probes();
         }
         let alone = alone
             && !(may_be_contested
@@ -52,7 +52,7 @@ impl Group {
         let has_foreign_master = self.is_claimed() && self.coexist.foreign(now).is_some();
         let _ = self.coexist.step(now, Input::Lost);
         if has_foreign_master {
-            self.coexist.goes_on();
+            self.coexist.mark_already_active();
         }
     }
 
@@ -131,7 +131,7 @@ impl Group {
                 }
             }
         }
-        self.conflicts.probed();
+        self.conflicts.record_probe();
         for address in self.vip.probed() {
             if !context.may_emit(&self.fallback, self.armed_filter.as_ref()) {
                 return;

@@ -21,7 +21,7 @@ impl Group {
     /// Returns the member that advertises below the group's configured priority, if any.
     pub(super) fn rival(&self, now: Mono) -> Option<Rival> {
         let member = self.coexist.foreign(now).filter(|foreign| foreign.member)?;
-        Some(Rival::of(member.priority, self.vip.vrrp.priority, self.coexist.outranked(now)))
+        Some(Rival::classify(member.priority, self.vip.vrrp.priority, self.coexist.outranked(now)))
     }
 
     pub(crate) fn unclaimable_reason(&self) -> Option<String> {
@@ -136,7 +136,7 @@ impl Group {
                 "vips/{group}: taking over from an external VRRP master: sending adverts, but not claiming the VIPs until it steps down"
             ));
         }
-        if let Some(source) = self.coexist.unimpressed()
+        if let Some(source) = self.coexist.unyielding_master()
             && self.coexist.foreign(now).is_some_and(|foreign| foreign.source == source)
         {
             let reason = self.mismatches.description_for(source).unwrap_or(
@@ -158,7 +158,7 @@ impl Group {
         };
         status.unleased = status.unleased.max(unleased);
         let awaits_takeover =
-            self.fallback.terms().policy == Policy::Vrrp && self.fallback.is_orphan(now);
+            self.fallback.config().policy == Policy::Vrrp && self.fallback.is_quorum_lost(now);
         if let Ok(segment) = &self.segment
             && awaits_takeover
             && !self.stance.gateway_optional

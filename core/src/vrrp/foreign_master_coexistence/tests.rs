@@ -1,6 +1,6 @@
 use super::*;
 
-const OURS: u8 = 100;
+const LOCAL_PRIORITY: u8 = 100;
 const SECOND: Duration = Duration::from_secs(1);
 const T0: Mono = Mono(1_000_000_000_000);
 
@@ -10,14 +10,14 @@ fn ip(last: u8) -> IpAddr {
 
 const ACQUIRED: Input = Input::Acquired { alone: true };
 
-/// Our own address ends in 10. A member had the addresses when a test begins.
-fn machine(policy: Policy) -> Coexist {
-    let mut machine = new(policy, OURS);
-    machine.vouched(T0);
+/// Returns a machine at 192.0.2.10 that saw a member hold the addresses at `T0`.
+fn standby_machine(policy: Policy) -> Coexist {
+    let mut machine = fresh_machine(policy, LOCAL_PRIORITY);
+    machine.record_member_ownership(T0);
     machine
 }
 
-fn new(policy: Policy, priority: u8) -> Coexist {
+fn fresh_machine(policy: Policy, priority: u8) -> Coexist {
     Coexist::new(policy, priority, VrrpVersion::V3, SECOND, ip(10))
 }
 
@@ -25,23 +25,23 @@ fn advert(last: u8, priority: u8) -> Input {
     Input::Heard(Foreign { priority, source: ip(last), interval: SECOND, member: false })
 }
 
-/// A machine that has taken these at `T0`.
-fn after(policy: Policy, inputs: &[Input]) -> Coexist {
-    let mut machine = machine(policy);
+/// Returns a machine that has processed `inputs` at `T0`.
+fn machine_after(policy: Policy, inputs: &[Input]) -> Coexist {
+    let mut machine = standby_machine(policy);
     for input in inputs {
         let _ = machine.step(T0, *input);
     }
     machine
 }
 
-const QUESTION: Option<Effect> = Some(Effect::Ask { advert: false });
-const ADVERT: Option<Effect> = Some(Effect::Ask { advert: true });
+const PROBE: Option<Effect> = Some(Effect::Ask { advert: false });
+const PROBE_AND_ADVERT: Option<Effect> = Some(Effect::Ask { advert: true });
 
-/// Why; the policy; what came before; the input; what it does; where it stands then.
+/// Description, policy, earlier inputs, input, expected effect, expected state.
 type Case<'a> = (&'a str, Policy, &'a [Input], Input, Option<Effect>, State);
 
 #[test]
-fn every_state_has_an_answer_to_every_input() {
+fn state_transitions_match_table() {
     use Input::{Lost, Sighted, Timer};
     let lower = [advert(9, 50), ACQUIRED];
     let cases: &[Case<'_>] = &[
@@ -111,7 +111,7 @@ fn every_state_has_an_answer_to_every_input() {
             Some(Effect::Reassert),
             State::Active,
         ),
-        // Yielding, to one that was there before.
+        // Yielding to an existing master.
         ("it was there", Policy::Yield, &[advert(9, 50)], ACQUIRED, None, State::Yielding),
         ("it goes on", Policy::Yield, &lower, advert(9, 50), None, State::Yielding),
         ("it wins", Policy::Contest, &[advert(9, 150)], ACQUIRED, None, State::Yielding),
@@ -136,7 +136,7 @@ fn every_state_has_an_answer_to_every_input() {
             Policy::Contest,
             &[advert(9, 150), ACQUIRED],
             advert(9, 50),
-            QUESTION,
+            PROBE,
             State::Contesting,
         ),
         (
@@ -160,25 +160,25 @@ fn every_state_has_an_answer_to_every_input() {
         ("it has the addresses", Policy::Yield, &lower, Sighted, None, State::Yielding),
         ("acquired twice", Policy::Yield, &lower, ACQUIRED, None, State::Yielding),
         // Contesting.
-        ("we outrank it", Policy::Contest, &[advert(9, 50)], ACQUIRED, QUESTION, State::Contesting),
+        ("we outrank it", Policy::Contest, &[advert(9, 50)], ACQUIRED, PROBE, State::Contesting),
         ("it goes on", Policy::Contest, &lower, advert(9, 50), None, State::Contesting),
         ("it raises itself", Policy::Contest, &lower, advert(9, 150), None, State::Yielding),
-        ("it stops", Policy::Contest, &lower, advert(9, 0), QUESTION, State::Checking),
+        ("it stops", Policy::Contest, &lower, advert(9, 0), PROBE, State::Checking),
         ("another stops", Policy::Contest, &lower, advert(20, 0), None, State::Contesting),
         ("it has the addresses", Policy::Contest, &lower, Sighted, None, State::Contesting),
         ("the lease ends", Policy::Contest, &lower, Lost, None, State::NoLease),
         ("the timer comes early", Policy::Contest, &lower, Timer, None, State::Contesting),
         ("acquired twice", Policy::Contest, &lower, ACQUIRED, None, State::Contesting),
     ];
-    for (why, policy, before, input, effect, state) in cases {
-        let mut machine = after(*policy, before);
-        assert_eq!(machine.step(T0, *input), *effect, "{why}, after {before:?}");
-        assert_eq!(machine.state(), *state, "{why}, after {before:?}");
+    for (description, policy, before, input, effect, state) in cases {
+        let mut machine = machine_after(*policy, before);
+        assert_eq!(machine.step(T0, *input), *effect, "{description}, after {before:?}");
+        assert_eq!(machine.state(), *state, "{description}, after {before:?}");
     }
 }
 
-/// Feeds the timer at its own deadlines until `until`; returns what it asked for, with the milliseconds since `T0`.
-fn run(machine: &mut Coexist, until: Mono) -> Vec<(u64, Effect)> {
+/// Fires the timer at each deadline up to `until`. Returns the effects with their times in ms since `T0`.
+fn run_timers(machine: &mut Coexist, until: Mono) -> Vec<(u64, Effect)> {
     let mut effects = Vec::new();
     while let Some(now) = machine.deadline().filter(|deadline| *deadline <= until) {
         let effect = machine.step(now, Input::Timer);
@@ -186,91 +186,110 @@ fn run(machine: &mut Coexist, until: Mono) -> Vec<(u64, Effect)> {
             machine.deadline().is_none_or(|next| next > now),
             "a deadline that stays would spin"
         );
-        let passed = u64::try_from(now.since(T0).as_millis()).unwrap();
-        effects.extend(effect.map(|effect| (passed, effect)));
+        let elapsed_ms = u64::try_from(now.since(T0).as_millis()).unwrap();
+        effects.extend(effect.map(|effect| (elapsed_ms, effect)));
     }
     effects
 }
 
 #[test]
-fn addresses_are_claimed_after_three_questions_that_nobody_answers() {
-    let mut young = new(Policy::Yield, OURS);
-    assert_eq!(young.step(T0, ACQUIRED), QUESTION, "a master may be between two adverts");
-    let ask = Effect::Ask { advert: false };
-    assert_eq!(run(&mut young, T0.after(SECOND)), [(10, ask), (20, ask), (30, Effect::Claim)]);
+fn addresses_are_claimed_after_three_unanswered_probes() {
+    let mut fresh = fresh_machine(Policy::Yield, LOCAL_PRIORITY);
+    assert_eq!(fresh.step(T0, ACQUIRED), PROBE, "a master may be between two adverts");
+    let probe = Effect::Ask { advert: false };
+    assert_eq!(
+        run_timers(&mut fresh, T0.after(SECOND)),
+        [(10, probe), (20, probe), (30, Effect::Claim)]
+    );
 
-    let mut vouched = new(Policy::Yield, OURS);
-    vouched.vouched(T0);
-    assert_eq!(vouched.step(T0, ACQUIRED), Some(Effect::Claim));
+    let mut recently_owned = fresh_machine(Policy::Yield, LOCAL_PRIORITY);
+    recently_owned.record_member_ownership(T0);
+    assert_eq!(recently_owned.step(T0, ACQUIRED), Some(Effect::Claim));
 
-    let mut answered = new(Policy::Yield, OURS);
-    assert_eq!(answered.step(T0, ACQUIRED), QUESTION);
+    let mut answered = fresh_machine(Policy::Yield, LOCAL_PRIORITY);
+    assert_eq!(answered.step(T0, ACQUIRED), PROBE);
     assert_eq!(answered.step(T0, Input::Sighted), None);
     assert!(answered.is_occupied());
     assert_eq!(answered.state(), State::Yielding);
-    // It asks again, and claims when the other is gone.
-    let again = run(&mut answered, T0.after(SECOND));
-    assert_eq!(again.last(), Some(&(230, Effect::Claim)));
+    // The machine probes again, and claims once the other host is gone.
+    let retry_effects = run_timers(&mut answered, T0.after(SECOND));
+    assert_eq!(retry_effects.last(), Some(&(230, Effect::Claim)));
     assert!(!answered.is_occupied());
 }
 
 #[test]
-fn what_somebody_has_and_nobody_advertises_is_claimed_by_no_later_tenure_and_under_no_other_configuration()
- {
+fn claim_probes_first_unless_a_member_recently_had_the_addresses() {
     let later = |seconds| T0.after(seconds * SECOND);
-    let asks = |why: &str, machine: &Coexist, now| {
-        assert_eq!(machine.clone().step(now, ACQUIRED), QUESTION, "{why}");
+    let assert_probes = |description: &str, machine: &Coexist, now| {
+        assert_eq!(machine.clone().step(now, ACQUIRED), PROBE, "{description}");
     };
     // A foreign master dies and leaves its address behind.
-    let mut holder = after(Policy::Yield, &[advert(9, 150), ACQUIRED]);
-    let gone = holder.deadline().unwrap();
-    assert_eq!(holder.step(gone, Input::Timer), QUESTION);
-    assert_eq!(holder.step(gone, Input::Sighted), None);
+    let mut holder = machine_after(Policy::Yield, &[advert(9, 150), ACQUIRED]);
+    let master_down_at = holder.deadline().unwrap();
+    assert_eq!(holder.step(master_down_at, Input::Timer), PROBE);
+    assert_eq!(holder.step(master_down_at, Input::Sighted), None);
     assert!(holder.is_occupied());
-    let mut other = new(Policy::Yield, OURS);
-    other.succeed(&holder);
-    asks("another configuration", &other, gone);
-    assert_eq!(holder.step(gone, Input::Lost), None);
-    asks("the same node again", &holder, gone);
-    asks("the same node, much later", &holder, gone.after(3600 * SECOND));
-    asks("another node that heard it", &after(Policy::Yield, &[advert(9, 150)]), gone);
-    asks("a node that has heard nothing for an hour", &new(Policy::Yield, OURS), later(3600));
+    let mut reconfigured = fresh_machine(Policy::Yield, LOCAL_PRIORITY);
+    reconfigured.inherit_from(&holder);
+    assert_probes("another configuration", &reconfigured, master_down_at);
+    assert_eq!(holder.step(master_down_at, Input::Lost), None);
+    assert_probes("the same node again", &holder, master_down_at);
+    assert_probes("the same node, much later", &holder, master_down_at.after(3600 * SECOND));
+    assert_probes(
+        "another node that heard it",
+        &machine_after(Policy::Yield, &[advert(9, 150)]),
+        master_down_at,
+    );
+    assert_probes(
+        "a node that has heard nothing for an hour",
+        &fresh_machine(Policy::Yield, LOCAL_PRIORITY),
+        later(3600),
+    );
 
-    // A member's adverts count when it cannot be contesting any more.
-    let mut standby = after(Policy::Contest, &[advert(9, 50)]);
-    standby.vouched(later(1));
-    asks("a member contests with it", &standby, later(5));
-    standby.vouched(later(5));
+    // A member's adverts prove ownership only after the foreign master has expired.
+    let mut standby = machine_after(Policy::Contest, &[advert(9, 50)]);
+    standby.record_member_ownership(later(1));
+    assert_probes("a member contests with it", &standby, later(5));
+    standby.record_member_ownership(later(5));
     assert_eq!(standby.clone().step(later(6), ACQUIRED), Some(Effect::Claim));
-    asks("it was heard too long ago", &standby, later(16));
-    let mut rare = Coexist::new(Policy::Yield, OURS, VrrpVersion::V3, 40 * SECOND, ip(10));
-    rare.vouched(T0);
-    assert_eq!(rare.step(later(120), ACQUIRED), Some(Effect::Claim), "three of its intervals");
+    assert_probes("it was heard too long ago", &standby, later(16));
+    let mut slow_advertiser =
+        Coexist::new(Policy::Yield, LOCAL_PRIORITY, VrrpVersion::V3, 40 * SECOND, ip(10));
+    slow_advertiser.record_member_ownership(T0);
+    assert_eq!(
+        slow_advertiser.step(later(120), ACQUIRED),
+        Some(Effect::Claim),
+        "three of its intervals"
+    );
 
-    // What was this node's own it knows.
-    let mut own = after(Policy::Yield, &[ACQUIRED]);
-    assert_eq!(own.step(later(60), Input::Lost), None);
-    assert_eq!(own.clone().step(later(61), ACQUIRED), Some(Effect::Claim));
-    asks("long ago", &own, later(71));
-    let mut doubtful = own.clone();
-    doubtful.doubt();
-    asks("a router that may be a member was there since", &doubtful, later(61));
-    assert_eq!(own.step(later(61), advert(9, 50)), None);
-    asks("somebody was there since", &own, later(65));
+    // A former holder remembers that it had the addresses.
+    let mut former_holder = machine_after(Policy::Yield, &[ACQUIRED]);
+    assert_eq!(former_holder.step(later(60), Input::Lost), None);
+    assert_eq!(former_holder.clone().step(later(61), ACQUIRED), Some(Effect::Claim));
+    assert_probes("long ago", &former_holder, later(71));
+    let mut after_ambiguous_advert = former_holder.clone();
+    after_ambiguous_advert.require_probes();
+    assert_probes(
+        "a router that may be a member was there since",
+        &after_ambiguous_advert,
+        later(61),
+    );
+    assert_eq!(former_holder.step(later(61), advert(9, 50)), None);
+    assert_probes("somebody was there since", &former_holder, later(65));
 }
 
 #[test]
-fn a_contest_is_won_by_silence_or_when_nobody_answers_any_more() {
-    let contest = || after(Policy::Contest, &[advert(9, 50), ACQUIRED]);
-    let adverts = |effects: &[(u64, Effect)]| -> Vec<u64> {
+fn contest_is_won_when_adverts_or_probe_replies_stop() {
+    let contest = || machine_after(Policy::Contest, &[advert(9, 50), ACQUIRED]);
+    let advert_times = |effects: &[(u64, Effect)]| -> Vec<u64> {
         let sent = effects.iter().filter(|(_, effect)| *effect == Effect::Ask { advert: true });
         sent.map(|(at, _)| *at).collect()
     };
 
     let mut silent = contest();
-    let effects = run(&mut silent, T0.after(10 * SECOND));
+    let effects = run_timers(&mut silent, T0.after(10 * SECOND));
     assert_eq!(
-        adverts(&effects),
+        advert_times(&effects),
         [10, 110, 210],
         "after one probe; then one a second, and it ended before"
     );
@@ -280,171 +299,176 @@ fn a_contest_is_won_by_silence_or_when_nobody_answers_any_more() {
         "1.2 of its intervals, three questions"
     );
 
-    let mut gave_way = contest();
-    assert_eq!(gave_way.step(T0, Input::Sighted), None, "it answers the probe before any advert");
-    let effects = run(&mut gave_way, T0.after(10 * SECOND));
+    let mut yielded = contest();
+    assert_eq!(yielded.step(T0, Input::Sighted), None, "it answers the probe before any advert");
+    let effects = run_timers(&mut yielded, T0.after(10 * SECOND));
     assert_eq!(effects.last(), Some(&(60, Effect::Claim)));
 
-    // As long as it answers, there is no claim.
-    let mut holds = contest();
+    // No claim is made while the master answers probes.
+    let mut still_held = contest();
     for step in 1..100 {
-        let now = T0.after(step * ASK_EVERY);
-        assert_ne!(holds.step(now, Input::Timer), Some(Effect::Claim));
-        assert_eq!(holds.step(now, Input::Sighted), None);
+        let now = T0.after(step * PROBE_INTERVAL);
+        assert_ne!(still_held.step(now, Input::Timer), Some(Effect::Claim));
+        assert_eq!(still_held.step(now, Input::Sighted), None);
     }
 }
 
 #[test]
-fn one_that_does_not_give_up_is_yielded_to_and_named() {
-    let mut machine = after(Policy::Contest, &[advert(9, 50), ACQUIRED]);
+fn contest_timeout_yields_and_reports_the_foreign_master() {
+    let mut machine = machine_after(Policy::Contest, &[advert(9, 50), ACQUIRED]);
     for second in 1..=3 {
         let now = T0.after(second * SECOND);
-        let effects = run(&mut machine, now);
+        let effects = run_timers(&mut machine, now);
         assert!(effects.iter().all(|(_, effect)| *effect != Effect::Claim), "{effects:?}");
-        assert_eq!(machine.unimpressed(), None);
+        assert_eq!(machine.unyielding_master(), None);
         assert_eq!(machine.step(now, advert(9, 50)), None);
     }
-    assert_eq!((machine.state(), machine.unimpressed()), (State::Yielding, Some(ip(9))));
+    assert_eq!((machine.state(), machine.unyielding_master()), (State::Yielding, Some(ip(9))));
     assert_eq!(machine.step(T0.after(4 * SECOND), advert(9, 50)), None, "once is enough");
     assert_eq!(machine.state(), State::Yielding);
-    // Another one, when that is gone, is another matter.
+    // After that master has expired, a different one is contested.
     let later = T0.after(20 * SECOND);
-    assert_eq!(machine.step(later, advert(8, 50)), QUESTION);
+    assert_eq!(machine.step(later, advert(8, 50)), PROBE);
 }
 
 #[test]
-fn one_whose_adverts_are_late_is_contested_with_further_on_and_not_anew() {
-    let mut machine = after(Policy::Contest, &[advert(9, 50), ACQUIRED]);
-    // Each a little later than the contest waits before it asks whether anybody is there.
+fn late_foreign_adverts_do_not_restart_the_contest_timeout() {
+    let mut machine = machine_after(Policy::Contest, &[advert(9, 50), ACQUIRED]);
+    // Each advert arrives just after the contest has switched to probing.
     for advert_number in 1..=3 {
         let now = T0.after(advert_number * Duration::from_millis(1_220));
-        let effects = run(&mut machine, now);
+        let effects = run_timers(&mut machine, now);
         assert!(effects.iter().all(|(_, effect)| *effect != Effect::Claim), "{effects:?}");
         let _ = machine.step(now, advert(9, 50));
     }
-    assert_eq!((machine.state(), machine.unimpressed()), (State::Yielding, Some(ip(9))));
+    assert_eq!((machine.state(), machine.unyielding_master()), (State::Yielding, Some(ip(9))));
 }
 
 #[test]
-fn over_ipv6_the_higher_address_wins_too() {
+fn higher_ipv6_address_wins_at_equal_priority() {
     let address = |last: u16| IpAddr::from([0xfe80, 0, 0, 0, 0, 0, 0, last]);
     for (last, effect) in [(9, Effect::Reassert), (0x11, Effect::Silence)] {
-        let mut machine = Coexist { source: address(0x10), ..machine(Policy::Yield) };
+        let mut machine = Coexist { source: address(0x10), ..standby_machine(Policy::Yield) };
         assert_eq!(machine.step(T0, ACQUIRED), Some(Effect::Claim));
-        let foreign =
-            Foreign { priority: OURS, source: address(last), interval: SECOND, member: false };
+        let foreign = Foreign {
+            priority: LOCAL_PRIORITY,
+            source: address(last),
+            interval: SECOND,
+            member: false,
+        };
         assert_eq!(machine.step(T0, Input::Heard(foreign)), Some(effect), "{last}");
     }
 }
 
 #[test]
-fn silence_or_a_goodbye_of_the_master_ends_the_yielding() {
+fn master_down_timeout_or_priority_zero_advert_ends_yielding() {
     // (256 - 100) / 256 of a second.
     let skew = Duration::from_micros(609_375);
-    let down = 3 * SECOND + skew;
-    let yielding = || after(Policy::Yield, &[ACQUIRED, advert(9, 150)]);
+    let master_down = 3 * SECOND + skew;
+    let yielding = || machine_after(Policy::Yield, &[ACQUIRED, advert(9, 150)]);
 
     let mut silent = yielding();
-    assert_eq!(silent.deadline(), Some(T0.after(down)));
-    let just_before = Mono(T0.after(down).0 - 1);
+    assert_eq!(silent.deadline(), Some(T0.after(master_down)));
+    let just_before = Mono(T0.after(master_down).0 - 1);
     assert_eq!(silent.step(just_before, Input::Timer), None);
-    assert_eq!(silent.step(T0.after(down), Input::Timer), QUESTION);
-    assert_eq!(silent.foreign(T0.after(down)), None);
+    assert_eq!(silent.step(T0.after(master_down), Input::Timer), PROBE);
+    assert_eq!(silent.foreign(T0.after(master_down)), None);
     assert_eq!(silent.state(), State::Checking);
 
     let mut stopped = yielding();
     let later = T0.after(SECOND);
     assert_eq!(stopped.step(later, advert(9, 0)), None);
     assert_eq!(stopped.deadline(), Some(later.after(skew)));
-    assert_eq!(stopped.step(later.after(skew), Input::Timer), QUESTION);
-    // One that comes back in the meantime is respected.
+    assert_eq!(stopped.step(later.after(skew), Input::Timer), PROBE);
+    // A master that appears meanwhile is yielded to.
     assert_eq!(stopped.step(later.after(skew), advert(7, 1)), None);
     assert_eq!(stopped.state(), State::Yielding);
 }
 
 #[test]
-fn an_announcement_of_another_is_answered_once_a_second() {
-    let mut machine = after(Policy::Yield, &[ACQUIRED, Input::Sighted]);
+fn address_is_defended_at_most_once_a_second() {
+    let mut machine = machine_after(Policy::Yield, &[ACQUIRED, Input::Sighted]);
     let at = |ms| T0.after(Duration::from_millis(ms));
     assert_eq!(machine.step(at(999), Input::Sighted), None);
     assert_eq!(machine.step(at(1000), Input::Sighted), Some(Effect::Reassert));
 }
 
 #[test]
-fn a_new_configuration_knows_what_the_old_one_heard() {
-    let succeed = |old: &Coexist, policy| {
-        let mut new = new(policy, OURS);
-        new.succeed(old);
+fn reconfigured_machine_inherits_the_foreign_master() {
+    let reconfigure = |old: &Coexist, policy| {
+        let mut new = fresh_machine(policy, LOCAL_PRIORITY);
+        new.inherit_from(old);
         let effect = new.step(T0, ACQUIRED);
         (effect, new.state())
     };
-    let yielding = after(Policy::Yield, &[advert(9, 50), ACQUIRED]);
-    assert_eq!(succeed(&yielding, Policy::Yield), (None, State::Yielding));
+    let yielding = machine_after(Policy::Yield, &[advert(9, 50), ACQUIRED]);
+    assert_eq!(reconfigure(&yielding, Policy::Yield), (None, State::Yielding));
     assert_eq!(
-        succeed(&yielding, Policy::Contest),
-        (QUESTION, State::Contesting),
+        reconfigure(&yielding, Policy::Contest),
+        (PROBE, State::Contesting),
         "taken by command"
     );
-    // Who is seen stays seen, without a gap, unless it is outranked now.
-    let active = after(Policy::Yield, &[ACQUIRED, advert(9, 50)]);
-    assert_eq!(succeed(&active, Policy::Yield), (Some(Effect::Claim), State::Active));
-    let mut lowered = new(Policy::Yield, 1);
-    lowered.succeed(&active);
+    // An active node stays active without a gap, unless it is now outranked.
+    let active = machine_after(Policy::Yield, &[ACQUIRED, advert(9, 50)]);
+    assert_eq!(reconfigure(&active, Policy::Yield), (Some(Effect::Claim), State::Active));
+    let mut lowered = fresh_machine(Policy::Yield, 1);
+    lowered.inherit_from(&active);
     assert_eq!(lowered.step(T0, ACQUIRED), None, "and back again");
     assert_eq!(lowered.state(), State::Yielding);
 }
 
 #[test]
-fn what_was_taken_is_given_back_to_whoever_wants_it() {
-    let taken = after(Policy::Contest, &[ACQUIRED]);
+fn change_from_contest_to_yield_hands_back_or_reclaims_after_timeout() {
+    let taken = machine_after(Policy::Contest, &[ACQUIRED]);
     let give_back = || {
-        let mut new = new(Policy::Yield, 1);
-        new.succeed(&taken);
-        assert!(new.stands_back());
+        let mut new = fresh_machine(Policy::Yield, 1);
+        new.inherit_from(&taken);
+        assert!(new.should_hand_back());
         assert_eq!(new.step(T0, ACQUIRED), None);
         assert_eq!(new.state(), State::Yielding);
         new
     };
     let mut given = give_back();
     assert_eq!(given.step(T0.after(SECOND), advert(9, 50)), None);
-    assert!(run(&mut given, T0.after(4 * SECOND)).is_empty());
-    // 3 s and the longest skew that there is.
+    assert!(run_timers(&mut given, T0.after(4 * SECOND)).is_empty());
+    // 3 s plus the maximum skew time.
     let mut unwanted = give_back();
-    let effects = run(&mut unwanted, T0.after(5 * SECOND));
+    let effects = run_timers(&mut unwanted, T0.after(5 * SECOND));
     assert_eq!(effects.first(), Some(&(3996, Effect::Ask { advert: false })));
     assert_eq!(effects.last(), Some(&(4026, Effect::Claim)));
-    // A holder that had nobody to take it from stays.
-    let alone = after(Policy::Yield, &[ACQUIRED]);
-    let mut new = machine(Policy::Yield);
-    new.succeed(&alone);
-    assert!(!new.stands_back());
+    // A holder whose policy was already `yield` stays active.
+    let alone = machine_after(Policy::Yield, &[ACQUIRED]);
+    let mut new = standby_machine(Policy::Yield);
+    new.inherit_from(&alone);
+    assert!(!new.should_hand_back());
 }
 
 #[test]
-fn version_2_skews_by_parts_of_a_second_whatever_the_interval() {
+fn v2_skew_time_is_independent_of_the_advert_interval() {
     let slow = 10 * SECOND;
-    assert_eq!(skew(100, VrrpVersion::V2, slow), Duration::from_micros(609_375));
-    assert_eq!(skew(100, VrrpVersion::V3, slow), Duration::from_micros(6_093_750));
-    assert_eq!(skew(254, VrrpVersion::V3, slow), Duration::from_micros(78_125));
+    assert_eq!(skew_time(100, VrrpVersion::V2, slow), Duration::from_micros(609_375));
+    assert_eq!(skew_time(100, VrrpVersion::V3, slow), Duration::from_micros(6_093_750));
+    assert_eq!(skew_time(254, VrrpVersion::V3, slow), Duration::from_micros(78_125));
 }
 
 #[test]
-fn an_interval_of_zero_does_not_make_a_master_vanish_at_once() {
-    let mut machine = after(Policy::Yield, &[ACQUIRED]);
+fn master_with_zero_advert_interval_does_not_expire_at_once() {
+    let mut machine = machine_after(Policy::Yield, &[ACQUIRED]);
     let broken = Foreign { priority: 150, source: ip(9), interval: Duration::ZERO, member: false };
     assert_eq!(machine.step(T0, Input::Heard(broken)), Some(Effect::Silence));
     assert!(machine.deadline().unwrap() > T0.after(Duration::from_millis(30)));
 }
 
-/// A member that holds without a lease.
-fn member(last: u8, priority: u8) -> Input {
+/// Returns an advert from a member that holds without a lease.
+fn member_advert(last: u8, priority: u8) -> Input {
     Input::Heard(Foreign { priority, source: ip(last), interval: SECOND, member: true })
 }
 
-const UNSURE: Input = Input::Acquired { alone: false };
+const ACQUIRED_NOT_ALONE: Input = Input::Acquired { alone: false };
 
-/// Lets it run by its own deadlines until it claims; how long that took, and how many adverts it sent before.
-fn until_claimed(machine: &mut Coexist, from: Mono, mut answers: u32) -> Option<(u128, u32)> {
+/// Runs the timer until the machine claims, answering its first `replies` probes. Returns the elapsed ms and the number
+/// of adverts sent.
+fn run_until_claimed(machine: &mut Coexist, from: Mono, mut replies: u32) -> Option<(u128, u32)> {
     let mut adverts = 0;
     loop {
         let now = machine.deadline().filter(|now| now.since(from) < Duration::from_secs(10))?;
@@ -452,8 +476,8 @@ fn until_claimed(machine: &mut Coexist, from: Mono, mut answers: u32) -> Option<
             Some(Effect::Claim) => return Some((now.since(from).as_millis(), adverts)),
             Some(Effect::Ask { advert }) => {
                 adverts += u32::from(advert);
-                if answers > 0 {
-                    answers -= 1;
+                if replies > 0 {
+                    replies -= 1;
                     assert_ne!(machine.step(now, Input::Sighted), Some(Effect::Claim));
                 }
             }
@@ -463,36 +487,36 @@ fn until_claimed(machine: &mut Coexist, from: Mono, mut answers: u32) -> Option<
 }
 
 #[test]
-fn a_member_that_may_hold_without_a_lease_is_told_first() {
-    let mut machine = machine(Policy::Yield);
-    assert_eq!(machine.step(T0, UNSURE), ADVERT);
+fn advert_precedes_claim_if_a_member_may_hold_without_a_lease() {
+    let mut machine = standby_machine(Policy::Yield);
+    assert_eq!(machine.step(T0, ACQUIRED_NOT_ALONE), PROBE_AND_ADVERT);
     assert_eq!(machine.state(), State::Contesting);
-    // Nobody advertises and nobody answers.
-    assert_eq!(until_claimed(&mut machine, T0, 0), Some((40, 0)));
+    // No foreign adverts and no probe replies.
+    assert_eq!(run_until_claimed(&mut machine, T0, 0), Some((40, 0)));
 }
 
 #[test]
-fn a_member_that_has_not_heard_the_advert_is_told_again() {
-    let mut machine = machine(Policy::Yield);
-    assert_eq!(machine.step(T0, UNSURE), ADVERT);
-    let (after, adverts) = until_claimed(&mut machine, T0, 3).unwrap();
-    assert!(adverts >= 2, "{adverts} adverts within {after} ms");
+fn advert_is_repeated_while_a_member_answers_probes() {
+    let mut machine = standby_machine(Policy::Yield);
+    assert_eq!(machine.step(T0, ACQUIRED_NOT_ALONE), PROBE_AND_ADVERT);
+    let (elapsed_ms, adverts) = run_until_claimed(&mut machine, T0, 3).unwrap();
+    assert!(adverts >= 2, "{adverts} adverts within {elapsed_ms} ms");
     assert_eq!(machine.state(), State::Active);
 }
 
 #[test]
-fn a_member_that_holds_without_a_lease_gives_way_whatever_the_policy_on_others_is() {
+fn unleased_member_is_contested_under_either_policy() {
     for policy in [Policy::Yield, Policy::Contest] {
-        let mut machine = after(policy, &[member(9, 99)]);
-        assert_eq!(machine.step(T0, UNSURE), ADVERT, "{policy:?}");
-        let claimed = until_claimed(&mut machine, T0, 1).unwrap();
+        let mut machine = machine_after(policy, &[member_advert(9, 99)]);
+        assert_eq!(machine.step(T0, ACQUIRED_NOT_ALONE), PROBE_AND_ADVERT, "{policy:?}");
+        let claimed = run_until_claimed(&mut machine, T0, 1).unwrap();
         assert!(claimed.0 < 200, "{claimed:?}: it is silent when it is unreachable any more");
     }
-    // It has promised, and so given way; nobody need be told.
-    let mut machine = after(Policy::Yield, &[member(9, 99)]);
-    assert_eq!(machine.step(T0, ACQUIRED), QUESTION);
-    // It holds on under a lease what it held before.
-    let mut machine = after(Policy::Yield, &[member(9, 99)]);
-    machine.goes_on();
+    // The member has promised and therefore released, so no advert is needed.
+    let mut machine = machine_after(Policy::Yield, &[member_advert(9, 99)]);
+    assert_eq!(machine.step(T0, ACQUIRED), PROBE);
+    // A node that already held without a lease claims at once.
+    let mut machine = machine_after(Policy::Yield, &[member_advert(9, 99)]);
+    machine.mark_already_active();
     assert_eq!(machine.step(T0, ACQUIRED), Some(Effect::Claim));
 }

@@ -1,28 +1,28 @@
-//! What a node's view of the fleet allows one VIP group to do.
+//! The takeover policy of one VIP group, derived from a node's view of the fleet.
 
-/// Whether a group that nobody answers for may be taken, and kept, although there is a leader.
+/// Whether an unserved group may be taken over, and kept, although there is a leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Takeover {
-    /// No. The group is released before a heartbeat is acknowledged.
+    /// Never. The group is released before a heartbeat is acknowledged.
     #[default]
     Forbidden,
-    /// Only if adverts used to arrive. On a network that filters them, silence means nothing.
+    /// Only if adverts used to arrive. On a network that filters adverts, their absence proves nothing.
     IfAdvertsStop,
-    /// Yes: no other director is serving it well.
+    /// Always, because no other director is serving the group properly.
     Allowed,
 }
 
-/// The default allows least.
+/// Conditions under which a director may take over a group without a lease. The default is the most restrictive.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Stance {
+pub struct TakeoverPolicy {
     /// The arbiters are only default gateways. A holder does not need them, and a standby can use other evidence.
     pub gateway_optional: bool,
     /// There are two voters, so no election follows the holder's death.
     pub pair: bool,
     /// The group has no address to probe, so only missing adverts show that the holder is gone.
     pub addressless: bool,
-    /// An unfit member below this priority is preempted.
+    /// An unfit member that advertises a priority below this value is preempted.
     pub preempts_below: u8,
-    /// What applies while there is a leader.
+    /// Whether a takeover is allowed while there is a leader.
     pub takeover: Takeover,
 }

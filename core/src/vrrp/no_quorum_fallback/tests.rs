@@ -12,10 +12,10 @@ fn ip(last: u8) -> IpAddr {
     IpAddr::from([192, 0, 2, last])
 }
 
-fn terms(policy: Policy) -> Terms {
-    Terms {
+fn sample_config(policy: Policy) -> FallbackConfig {
+    FallbackConfig {
         policy,
-        patience: PATIENCE,
+        patience: MIN_QUORUM_TIMEOUT,
         priority: priority(200, 0),
         rank: 0,
         interval: Duration::from_secs(1),
@@ -24,21 +24,21 @@ fn terms(policy: Policy) -> Terms {
     }
 }
 
-/// One that could hold.
-fn fit(terms: Terms) -> Fallback {
-    let mut machine = Fallback::new(terms, T0);
+fn eligible_machine(config: FallbackConfig) -> Fallback {
+    let mut machine = Fallback::new(config, T0);
     assert_eq!(machine.step(T0, Input::Fit(true)), None);
     machine
 }
 
-const ASK: Option<Effect> = Some(Effect::Ask { addresses: true });
+const PROBE: Option<Effect> = Some(Effect::Ask { addresses: true });
 
-/// Lets it run by its own deadlines until it does something else than ask.
-fn run(machine: &mut Fallback, until: u64) -> Option<(u64, Effect)> {
+/// Fires the timer at each deadline up to `until` ms. Returns the first effect other than an address probe, with its
+/// time in ms.
+fn run_timers(machine: &mut Fallback, until: u64) -> Option<(u64, Effect)> {
     loop {
         let now = machine.deadline().filter(|now| *now <= at(until))?;
         match machine.step(now, Input::Timer) {
-            ASK => assert_eq!(machine.step(now, Input::Ready), None),
+            PROBE => assert_eq!(machine.step(now, Input::Ready), None),
             Some(effect) => {
                 return Some((u64::try_from(now.since(T0).as_millis()).unwrap(), effect));
             }
@@ -47,16 +47,16 @@ fn run(machine: &mut Fallback, until: u64) -> Option<(u64, Effect)> {
     }
 }
 
-/// A holder without a lease, from `at(0)`.
-fn sticky(terms: Terms) -> Fallback {
-    let mut machine = fit(terms);
-    machine.listened(at(0));
+/// Returns a holder whose lease expired at `at(0)`.
+fn sticky_holder(config: FallbackConfig) -> Fallback {
+    let mut machine = eligible_machine(config);
+    machine.record_poll(at(0));
     assert_eq!(machine.step(at(0), Input::Expired), Some(Effect::Claim));
     machine
 }
 
 #[test]
-fn auto_follows_the_number_of_directors_that_vote() {
+fn auto_policy_depends_on_the_number_of_voting_directors() {
     #[rustfmt::skip]
     let cases = [
         (NoQuorum::Strict,       1, Policy::Strict),
@@ -66,195 +66,213 @@ fn auto_follows_the_number_of_directors_that_vote() {
         (NoQuorum::Auto,         2, Policy::Vrrp),
         (NoQuorum::Auto,         3, Policy::Strict),
     ];
-    for (word, directors, policy) in cases {
-        assert_eq!(Policy::of(word, directors), policy, "{word:?} {directors}");
+    for (configured, directors, policy) in cases {
+        assert_eq!(Policy::resolve(configured, directors), policy, "{configured:?} {directors}");
     }
 }
 
 #[test]
-fn priorities_are_below_the_holders_and_never_zero() {
+fn fallback_priority_is_below_leased_priority_and_never_zero() {
     assert_eq!([priority(200, 0), priority(200, 1), priority(200, 250)], [199, 198, 1]);
     assert_eq!([priority(2, 0), priority(2, 1)], [1, 1]);
 }
 
 #[test]
-fn a_holder_goes_on_unless_the_policy_is_strict_or_it_is_unfit() {
-    for (policy, goes_on) in [(Policy::Strict, false), (Policy::Sticky, true), (Policy::Vrrp, true)]
+fn holder_keeps_group_after_lease_expiry_unless_strict_or_ineligible() {
+    for (policy, keeps_group) in
+        [(Policy::Strict, false), (Policy::Sticky, true), (Policy::Vrrp, true)]
     {
-        let mut machine = fit(terms(policy));
+        let mut machine = eligible_machine(sample_config(policy));
         let effect = machine.step(at(0), Input::Expired);
-        assert_eq!(effect.is_some(), goes_on, "{policy:?}");
-        assert_eq!(machine.is_master(), goes_on, "{policy:?}");
+        assert_eq!(effect.is_some(), keeps_group, "{policy:?}");
+        assert_eq!(machine.is_master(), keeps_group, "{policy:?}");
         assert!(!machine.may_emit(at(0)), "{policy:?}: not before it has listened");
-        machine.listened(at(0));
-        assert_eq!(machine.may_emit(at(0)), goes_on, "{policy:?}");
+        machine.record_poll(at(0));
+        assert_eq!(machine.may_emit(at(0)), keeps_group, "{policy:?}");
     }
-    let mut unfit = Fallback::new(terms(Policy::Vrrp), T0);
-    assert_eq!(unfit.step(at(0), Input::Expired), None);
-    assert!(!unfit.is_master());
+    let mut ineligible = Fallback::new(sample_config(Policy::Vrrp), T0);
+    assert_eq!(ineligible.step(at(0), Input::Expired), None);
+    assert!(!ineligible.is_master());
 }
 
 #[test]
-fn an_orphaned_group_is_taken_within_vrrps_time_after_three_questions() {
-    // Two adverts, and 600 ms for answers.
-    let mut first = fit(terms(Policy::Vrrp));
-    assert_eq!(run(&mut first, 60_000), Some((2600, Effect::Claim)));
-    // One priority less, one place further back.
-    let mut second = fit(Terms { priority: priority(200, 1), rank: 1, ..terms(Policy::Vrrp) });
-    assert_eq!(run(&mut second, 60_000), Some((2800, Effect::Claim)));
+fn takeover_after_three_probes_is_within_master_down_interval() {
+    // Two advert intervals, plus 600 ms for probe replies.
+    let mut first = eligible_machine(sample_config(Policy::Vrrp));
+    assert_eq!(run_timers(&mut first, 60_000), Some((2600, Effect::Claim)));
+    // The next rank claims one probe interval later.
+    let mut second = eligible_machine(FallbackConfig {
+        priority: priority(200, 1),
+        rank: 1,
+        ..sample_config(Policy::Vrrp)
+    });
+    assert_eq!(run_timers(&mut second, 60_000), Some((2800, Effect::Claim)));
     // The standby of a pair is never slower than a VRRP backup, which waits for more than three intervals.
     for interval in [100, 500, 1000, 5000] {
-        let (patience, rank) = (patience(2, Duration::from_millis(200)), 1);
-        let mut standby = fit(Terms {
-            patience,
+        let (timeout, rank) = (quorum_timeout(2, Duration::from_millis(200)), 1);
+        let mut standby = eligible_machine(FallbackConfig {
+            patience: timeout,
             rank,
             interval: Duration::from_millis(interval),
-            ..terms(Policy::Vrrp)
+            ..sample_config(Policy::Vrrp)
         });
-        assert!(run(&mut standby, 60_000).unwrap().0 < 3 * interval, "{interval}");
+        assert!(run_timers(&mut standby, 60_000).unwrap().0 < 3 * interval, "{interval}");
     }
-    // Nothing is taken sooner than a majority is missed.
-    let patience = Duration::from_secs(20);
-    let mut patient = fit(Terms { patience, ..terms(Policy::Vrrp) });
-    assert_eq!(run(&mut patient, 60_000), Some((20_600, Effect::Claim)));
+    // No takeover starts before the quorum timeout.
+    let timeout = Duration::from_secs(20);
+    let mut long_timeout =
+        eligible_machine(FallbackConfig { patience: timeout, ..sample_config(Policy::Vrrp) });
+    assert_eq!(run_timers(&mut long_timeout, 60_000), Some((20_600, Effect::Claim)));
     for policy in [Policy::Strict, Policy::Sticky] {
-        assert_eq!(run(&mut fit(terms(policy)), 600_000), None, "{policy:?}");
+        assert_eq!(
+            run_timers(&mut eligible_machine(sample_config(policy)), 600_000),
+            None,
+            "{policy:?}"
+        );
     }
-    assert_eq!(run(&mut Fallback::new(terms(Policy::Vrrp), T0), 600_000), None, "unfit");
+    assert_eq!(
+        run_timers(&mut Fallback::new(sample_config(Policy::Vrrp), T0), 600_000),
+        None,
+        "unfit"
+    );
 }
 
 #[test]
-fn whoever_is_heard_of_while_it_waits_or_asks_begins_the_wait_anew() {
-    let heard = Input::Heard { priority: 1, source: ip(9) };
-    for sign in [heard, Input::Sighted, Input::Asked] {
-        let mut machine = fit(terms(Policy::Vrrp));
-        assert_eq!(machine.step(at(3000), sign), None);
-        assert_eq!(run(&mut machine, 60_000), Some((5600, Effect::Claim)), "{sign:?}");
+fn sign_of_holder_or_quorum_restarts_the_takeover_wait() {
+    let advert = Input::Heard { priority: 1, source: ip(9) };
+    for input in [advert, Input::Sighted, Input::Asked] {
+        let mut machine = eligible_machine(sample_config(Policy::Vrrp));
+        assert_eq!(machine.step(at(3000), input), None);
+        assert_eq!(run_timers(&mut machine, 60_000), Some((5600, Effect::Claim)), "{input:?}");
 
-        let mut machine = fit(terms(Policy::Vrrp));
-        assert_eq!(machine.step(at(3300), Input::Timer), ASK);
-        assert_eq!(machine.step(at(3310), sign), None);
-        assert_eq!(machine.state(), State::Idle, "{sign:?}");
-        assert_eq!(run(&mut machine, 60_000), Some((5910, Effect::Claim)), "{sign:?}");
+        let mut machine = eligible_machine(sample_config(Policy::Vrrp));
+        assert_eq!(machine.step(at(3300), Input::Timer), PROBE);
+        assert_eq!(machine.step(at(3310), input), None);
+        assert_eq!(machine.state(), State::Idle, "{input:?}");
+        assert_eq!(run_timers(&mut machine, 60_000), Some((5910, Effect::Claim)), "{input:?}");
     }
-    let mut machine = fit(terms(Policy::Vrrp));
-    assert_eq!(machine.step(at(3300), Input::Timer), ASK);
+    let mut machine = eligible_machine(sample_config(Policy::Vrrp));
+    assert_eq!(machine.step(at(3300), Input::Timer), PROBE);
     assert_eq!(machine.step(at(3310), Input::Contact), None);
-    assert_eq!(run(&mut machine, 60_000), Some((5910, Effect::Claim)), "no holder, but a majority");
+    assert_eq!(
+        run_timers(&mut machine, 60_000),
+        Some((5910, Effect::Claim)),
+        "no holder, but a majority"
+    );
 }
 
 #[test]
-fn nothing_is_taken_before_the_table_stands() {
-    let mut machine = fit(terms(Policy::Vrrp));
-    for asked in 0..10 {
+fn takeover_waits_for_the_ipvs_table() {
+    let mut machine = eligible_machine(sample_config(Policy::Vrrp));
+    for probe_number in 0..10 {
         let now = machine.deadline().unwrap();
-        assert_eq!(machine.step(now, Input::Timer), ASK, "{asked}");
+        assert_eq!(machine.step(now, Input::Timer), PROBE, "{probe_number}");
     }
     assert_eq!(machine.step(machine.deadline().unwrap(), Input::Ready), None);
     assert_eq!(machine.step(machine.deadline().unwrap(), Input::Timer), Some(Effect::Claim));
 }
 
 #[test]
-fn a_holder_without_a_lease_gives_way() {
-    let own = terms(Policy::Vrrp).priority;
-    let heard = |priority, last| Input::Heard { priority, source: ip(last) };
+fn unleased_holder_releases_on_heartbeat_higher_advert_or_fault() {
+    let own_priority = sample_config(Policy::Vrrp).priority;
+    let advert = |priority, last| Input::Heard { priority, source: ip(last) };
     #[rustfmt::skip]
     let cases = [
         ("before it promises",             Input::Asked,           Some(Effect::Silence)),
-        ("to a holder under a lease",      heard(200, 1),          Some(Effect::Silence)),
-        ("to a higher address",            heard(own, 102),        Some(Effect::Silence)),
-        ("not to a lower address",         heard(own, 100),        Some(Effect::Reassert)),
-        ("not to a lower priority",        heard(own - 1, 250),    Some(Effect::Reassert)),
+        ("to a holder under a lease",      advert(200, 1),          Some(Effect::Silence)),
+        ("to a higher address",            advert(own_priority, 102),        Some(Effect::Silence)),
+        ("not to a lower address",         advert(own_priority, 100),        Some(Effect::Reassert)),
+        ("not to a lower priority",        advert(own_priority - 1, 250),    Some(Effect::Reassert)),
         ("when it is unfit",               Input::Fit(false),      Some(Effect::Silence)),
         ("after a suspend",                Input::Suspended,       Some(Effect::Silence)),
         ("not to a leader that only leads", Input::Contact,        None),
         ("to its own lease, unseen",       Input::Lease,           None),
     ];
-    for (why, input, effect) in cases {
-        let mut machine = sticky(terms(Policy::Vrrp));
-        assert_eq!(machine.step(at(10), input), effect, "{why}");
+    for (description, input, effect) in cases {
+        let mut machine = sticky_holder(sample_config(Policy::Vrrp));
+        assert_eq!(machine.step(at(10), input), effect, "{description}");
         let holds = !matches!(effect, Some(Effect::Silence)) && input != Input::Lease;
-        assert_eq!(machine.is_master(), holds, "{why}");
-        assert_eq!(machine.may_emit(at(11)), holds, "{why}");
+        assert_eq!(machine.is_master(), holds, "{description}");
+        assert_eq!(machine.may_emit(at(11)), holds, "{description}");
     }
 }
 
 #[test]
-fn another_who_answers_is_contradicted_once() {
-    let mut machine = sticky(terms(Policy::Sticky));
+fn second_conflict_within_defend_interval_releases_the_group() {
+    let mut machine = sticky_holder(sample_config(Policy::Sticky));
     assert_eq!(machine.step(at(10), Input::Sighted), Some(Effect::Reassert));
     assert_eq!(machine.step(at(10_011), Input::Sighted), Some(Effect::Reassert), "long after");
     assert_eq!(machine.step(at(10_020), Input::Sighted), Some(Effect::Silence));
-    assert_eq!(run(&mut machine, 600_000), None, "sticky takes nothing back");
+    assert_eq!(run_timers(&mut machine, 600_000), None, "sticky takes nothing back");
 }
 
 #[test]
-fn arbiters_have_to_answer_before_and_while_it_holds() {
-    let arbitrated = Terms { arbiters: true, ..terms(Policy::Vrrp) };
-    let mut machine = fit(arbitrated);
+fn arbiter_replies_are_required_to_claim_and_to_keep_the_group() {
+    let with_arbiters = FallbackConfig { arbiters: true, ..sample_config(Policy::Vrrp) };
+    let mut machine = eligible_machine(with_arbiters);
     assert_eq!(
-        run(&mut machine, 60_000),
+        run_timers(&mut machine, 60_000),
         None,
         "nobody vouches for it, and it asks again and again"
     );
 
-    let mut machine = fit(arbitrated);
-    assert_eq!(machine.step(at(3300), Input::Timer), ASK);
+    let mut machine = eligible_machine(with_arbiters);
+    assert_eq!(machine.step(at(3300), Input::Timer), PROBE);
     assert_eq!(machine.step(at(3301), Input::Arbiter), None);
     let claim = Some(Effect::Claim);
-    assert_eq!(machine.step(at(3500), Input::Timer), ASK);
+    assert_eq!(machine.step(at(3500), Input::Timer), PROBE);
     assert_eq!(machine.step(at(3500), Input::Ready), None);
-    assert_eq!(machine.step(at(3700), Input::Timer), ASK);
+    assert_eq!(machine.step(at(3700), Input::Timer), PROBE);
     assert_eq!(machine.step(at(3900), Input::Timer), claim);
-    let arbiters = Some(Effect::Ask { addresses: false });
-    assert_eq!(machine.step(at(3900), Input::Timer), arbiters);
+    let arbiter_probe = Some(Effect::Ask { addresses: false });
+    assert_eq!(machine.step(at(3900), Input::Timer), arbiter_probe);
     assert_eq!(machine.step(at(4300), Input::Arbiter), None);
     for ms in [4400, 4900, 5400] {
-        assert_eq!(machine.step(at(ms), Input::Timer), arbiters, "{ms}");
+        assert_eq!(machine.step(at(ms), Input::Timer), arbiter_probe, "{ms}");
     }
     assert_eq!(machine.step(at(5900), Input::Timer), Some(Effect::Silence));
 
-    let mut holder = sticky(arbitrated);
-    assert_eq!(holder.step(at(0), Input::Timer), arbiters, "asked at once");
+    let mut holder = sticky_holder(with_arbiters);
+    assert_eq!(holder.step(at(0), Input::Timer), arbiter_probe, "asked at once");
     assert_eq!(holder.step(at(1700), Input::Timer), Some(Effect::Silence));
 }
 
 #[test]
-fn a_thread_that_was_stopped_listens_before_it_speaks() {
-    let mut machine = sticky(terms(Policy::Sticky));
+fn stalled_holder_must_poll_the_segment_before_emitting() {
+    let mut machine = sticky_holder(sample_config(Policy::Sticky));
     assert!(machine.may_emit(at(49)));
     assert!(!machine.may_emit(at(50)));
-    machine.listened(at(5000));
+    machine.record_poll(at(5000));
     assert!(machine.may_emit(at(5001)));
 }
 
 #[test]
-fn whoever_is_heard_of_leaves_a_sign() {
-    let heard = Input::Heard { priority: 1, source: ip(1) };
-    for (input, sign) in
-        [(heard, true), (Input::Sighted, true), (Input::Arbiter, false), (Input::Contact, false)]
+fn adverts_and_address_claims_update_holder_seen_at() {
+    let advert = Input::Heard { priority: 1, source: ip(1) };
+    for (input, updates) in
+        [(advert, true), (Input::Sighted, true), (Input::Arbiter, false), (Input::Contact, false)]
     {
-        let mut machine = fit(terms(Policy::Sticky));
+        let mut machine = eligible_machine(sample_config(Policy::Sticky));
         assert_eq!(machine.step(at(7), input), None);
-        assert_eq!(machine.last_sign() >= at(7), sign, "{input:?}");
+        assert_eq!(machine.holder_seen_at() >= at(7), updates, "{input:?}");
     }
 }
 
 #[test]
-fn new_terms_silence_whom_they_do_not_allow() {
-    let mut taken = fit(terms(Policy::Vrrp));
-    assert!(run(&mut taken, 60_000).is_some());
-    assert_eq!(taken.change(at(5000), terms(Policy::Vrrp)), None, "the same");
-    let other = Terms { priority: 150, ..terms(Policy::Vrrp) };
-    assert_eq!(taken.change(at(5000), other), Some(Effect::Claim), "to be said anew");
-    assert_eq!(taken.change(at(5000), terms(Policy::Sticky)), Some(Effect::Silence));
-    let mut held = sticky(terms(Policy::Vrrp));
-    assert_eq!(held.change(at(1), terms(Policy::Sticky)), Some(Effect::Claim));
-    assert_eq!(held.change(at(1), terms(Policy::Strict)), Some(Effect::Silence));
+fn reconfiguration_releases_group_if_new_policy_forbids_holding() {
+    let mut taken = eligible_machine(sample_config(Policy::Vrrp));
+    assert!(run_timers(&mut taken, 60_000).is_some());
+    assert_eq!(taken.reconfigure(at(5000), sample_config(Policy::Vrrp)), None, "the same");
+    let other = FallbackConfig { priority: 150, ..sample_config(Policy::Vrrp) };
+    assert_eq!(taken.reconfigure(at(5000), other), Some(Effect::Claim), "to be said anew");
+    assert_eq!(taken.reconfigure(at(5000), sample_config(Policy::Sticky)), Some(Effect::Silence));
+    let mut held = sticky_holder(sample_config(Policy::Vrrp));
+    assert_eq!(held.reconfigure(at(1), sample_config(Policy::Sticky)), Some(Effect::Claim));
+    assert_eq!(held.reconfigure(at(1), sample_config(Policy::Strict)), Some(Effect::Silence));
 }
 
-fn input() -> impl Strategy<Value = Input> {
-    let heard = (1u8..=254, 1u8..=254)
+fn any_input() -> impl Strategy<Value = Input> {
+    let advert = (1u8..=254, 1u8..=254)
         .prop_map(|(priority, last)| Input::Heard { priority, source: ip(last) });
     prop_oneof![
         1 => Just(Input::Contact),
@@ -262,7 +280,7 @@ fn input() -> impl Strategy<Value = Input> {
         1 => Just(Input::Lease),
         1 => Just(Input::Expired),
         3 => any::<bool>().prop_map(Input::Fit),
-        1 => heard,
+        1 => advert,
         1 => Just(Input::Sighted),
         4 => Just(Input::Arbiter),
         4 => Just(Input::Ready),
@@ -272,58 +290,58 @@ fn input() -> impl Strategy<Value = Input> {
 }
 
 proptest! {
-    /// What ADR 0009 promises, whatever happens.
+    /// The guarantees of ADR 0009 hold for any sequence of inputs.
     #[test]
-    fn nobody_is_doubled_who_can_be_heard(
+    fn never_claims_while_another_holder_is_reachable(
         policy in prop_oneof![Just(Policy::Strict), Just(Policy::Sticky), Just(Policy::Vrrp)],
         arbiters in any::<bool>(),
         rank in 0u8..4,
-        inputs in proptest::collection::vec((input(), 0u64..700), 1..200),
+        inputs in proptest::collection::vec((any_input(), 0u64..700), 1..200),
     ) {
-        let terms = Terms { arbiters, rank, priority: priority(200, rank), ..terms(policy) };
-        let mut machine = Fallback::new(terms, T0);
+        let config = FallbackConfig { arbiters, rank, priority: priority(200, rank), ..sample_config(policy) };
+        let mut machine = Fallback::new(config, T0);
         let (mut now, mut holding) = (T0, false);
         // Since the last sign of a holder or a majority.
-        let (mut asked, mut vouched, mut quiet_since) = (0, false, T0);
+        let (mut probes_sent, mut arbiter_replied, mut quiet_since) = (0, false, T0);
         for (input, pause) in inputs {
             now = now.after(Duration::from_millis(pause));
             if input == Input::Timer && let Some(deadline) = machine.deadline() {
                 now = now.max(deadline);
             }
-            let before = machine.is_master();
+            let was_master = machine.is_master();
             let effect = machine.step(now, input);
             match input {
                 Input::Asked | Input::Suspended | Input::Fit(false) => prop_assert!(!machine.is_master()),
-                Input::Heard { .. } | Input::Sighted if !before => {
+                Input::Heard { .. } | Input::Sighted if !was_master => {
                     prop_assert!(!machine.is_master());
                 }
                 Input::Contact | Input::Lease | Input::Expired | Input::Fit(true) | Input::Arbiter | Input::Ready
                 | Input::Timer | Input::Heard { .. } | Input::Sighted | Input::HeardUnfit { .. } | Input::Goodbye
                 | Input::Received(_) | Input::Stance(_) => {}
             }
-            let sign = matches!(input, Input::Asked | Input::Contact | Input::Heard { .. } | Input::Sighted | Input::Suspended);
-            if sign || effect == Some(Effect::Silence) {
-                (asked, vouched, quiet_since) = (0, false, now);
+            let resets_wait = matches!(input, Input::Asked | Input::Contact | Input::Heard { .. } | Input::Sighted | Input::Suspended);
+            if resets_wait || effect == Some(Effect::Silence) {
+                (probes_sent, arbiter_replied, quiet_since) = (0, false, now);
             }
-            if input == Input::Arbiter && asked > 0 {
-                vouched = true;
+            if input == Input::Arbiter && probes_sent > 0 {
+                arbiter_replied = true;
             }
             match effect {
                 Some(Effect::Ask { addresses: true }) => {
                     prop_assert!(policy == Policy::Vrrp);
-                    prop_assert!(now >= quiet_since.after(PATIENCE));
-                    asked += 1;
+                    prop_assert!(now >= quiet_since.after(MIN_QUORUM_TIMEOUT));
+                    probes_sent += 1;
                 }
                 Some(Effect::Claim) if input == Input::Expired => prop_assert!(policy != Policy::Strict),
                 Some(Effect::Claim) => {
-                    prop_assert!(policy == Policy::Vrrp && asked >= QUESTIONS && (vouched || !arbiters));
+                    prop_assert!(policy == Policy::Vrrp && probes_sent >= PROBE_COUNT && (arbiter_replied || !arbiters));
                 }
                 Some(Effect::Preempt) => prop_assert!(false, "the default stance preempts nobody"),
-                Some(Effect::Silence) => prop_assert!(before && !machine.is_master()),
+                Some(Effect::Silence) => prop_assert!(was_master && !machine.is_master()),
                 Some(Effect::Reassert) | Some(Effect::Ask { addresses: false }) => prop_assert!(machine.is_master()),
                 None => {}
             }
-            // Every change of what is seen is told.
+            // Every change of mastership produces an effect.
             match (holding, machine.is_master()) {
                 (false, true) => prop_assert_eq!(effect, Some(Effect::Claim)),
                 (true, false) => prop_assert!(effect == Some(Effect::Silence) || input == Input::Lease),
@@ -335,18 +353,21 @@ proptest! {
     }
 }
 
-/// The standby of a pair with default timing.
-fn standby(arbiters: bool, takeover: Takeover) -> Fallback {
-    let mut machine =
-        fit(Terms { arbiters, patience: Duration::from_millis(200), ..terms(Policy::Vrrp) });
-    let stance = Stance {
+/// Returns the standby of a pair with default timing.
+fn pair_standby(arbiters: bool, takeover: Takeover) -> Fallback {
+    let mut machine = eligible_machine(FallbackConfig {
+        arbiters,
+        patience: Duration::from_millis(200),
+        ..sample_config(Policy::Vrrp)
+    });
+    let takeover_policy = TakeoverPolicy {
         gateway_optional: true,
         pair: true,
         addressless: false,
         preempts_below: 200,
         takeover,
     };
-    assert_eq!(machine.step(T0, Input::Stance(stance)), None);
+    assert_eq!(machine.step(T0, Input::Stance(takeover_policy)), None);
     machine
 }
 
@@ -354,54 +375,54 @@ const ADVERT: Input =
     Input::Heard { priority: 200, source: IpAddr::V4(std::net::Ipv4Addr::LOCALHOST) };
 
 #[test]
-fn a_pair_fails_over_early_only_if_the_holder_has_answered_probes_and_is_silent() {
-    let claims_at = |answers: bool, afterwards: Option<Input>| {
-        let mut machine = standby(false, Takeover::Forbidden);
+fn pair_fails_over_early_only_if_silent_holder_had_answered_probes() {
+    let claim_time_ms = |holder_replies: bool, later_input: Option<Input>| {
+        let mut machine = pair_standby(false, Takeover::Forbidden);
         for ms in (0..=1000).step_by(25) {
-            if machine.step(at(ms), Input::Asked) == ASK && answers {
+            if machine.step(at(ms), Input::Asked) == PROBE && holder_replies {
                 assert_eq!(machine.step(at(ms), Input::Sighted), None);
             }
         }
-        assert_eq!(afterwards.and_then(|input| machine.step(at(1160), input)), None);
-        run(&mut machine, 60_000).unwrap().0
+        assert_eq!(later_input.and_then(|input| machine.step(at(1160), input)), None);
+        run_timers(&mut machine, 60_000).unwrap().0
     };
-    assert_eq!(claims_at(true, None), 1350);
-    assert_eq!(claims_at(false, None), 3600);
-    assert_eq!(claims_at(true, Some(ADVERT)), 3760);
-    assert_eq!(claims_at(false, Some(Input::Goodbye)), 1260);
+    assert_eq!(claim_time_ms(true, None), 1350);
+    assert_eq!(claim_time_ms(false, None), 3600);
+    assert_eq!(claim_time_ms(true, Some(ADVERT)), 3760);
+    assert_eq!(claim_time_ms(false, Some(Input::Goodbye)), 1260);
 }
 
 #[test]
-fn with_a_silent_gateway_a_standby_needs_fresh_frames_and_a_holder_needs_nothing() {
+fn with_silent_gateway_standby_needs_recent_frames_but_holder_does_not() {
     for (received, claims) in [(900, false), (1100, true)] {
-        let mut machine = standby(true, Takeover::Allowed);
+        let mut machine = pair_standby(true, Takeover::Allowed);
         assert_eq!(machine.step(at(0), ADVERT), None);
         assert_eq!(machine.step(at(1500), Input::Received(at(received))), None);
-        assert_eq!(run(&mut machine, 60_000).is_some(), claims);
-        assert_eq!((run(&mut machine, 60_000), machine.is_master()), (None, claims));
+        assert_eq!(run_timers(&mut machine, 60_000).is_some(), claims);
+        assert_eq!((run_timers(&mut machine, 60_000), machine.is_master()), (None, claims));
     }
 }
 
 #[test]
 fn a_network_that_never_carried_adverts_does_not_override_the_lease() {
-    for heard in [false, true] {
-        let mut machine = standby(true, Takeover::IfAdvertsStop);
-        assert_eq!(heard.then(|| machine.step(at(0), ADVERT)).flatten(), None);
+    for advert_received in [false, true] {
+        let mut machine = pair_standby(true, Takeover::IfAdvertsStop);
+        assert_eq!(advert_received.then(|| machine.step(at(0), ADVERT)).flatten(), None);
         for ms in (0..10_000).step_by(25) {
             for input in [Input::Asked, Input::Timer, Input::Arbiter, Input::Ready] {
                 let _effect = machine.step(at(ms), input);
             }
         }
-        assert_eq!(machine.is_master(), heard);
+        assert_eq!(machine.is_master(), advert_received);
     }
 }
 
 #[test]
 fn a_standby_preempts_only_with_its_table_ready_and_claims_only_after_the_release() {
     for releases in [false, true] {
-        let mut machine = standby(false, Takeover::Forbidden);
-        assert_eq!(machine.step(at(0), Input::HeardUnfit { priority: 12, source: ip(9) }), ASK);
-        assert_eq!(machine.step(at(20), Input::Timer), ASK);
+        let mut machine = pair_standby(false, Takeover::Forbidden);
+        assert_eq!(machine.step(at(0), Input::HeardUnfit { priority: 12, source: ip(9) }), PROBE);
+        assert_eq!(machine.step(at(20), Input::Timer), PROBE);
         assert_eq!(machine.step(at(30), Input::Ready), None);
         for ms in (40..2000).step_by(20) {
             if machine.step(at(ms), Input::Timer) == Some(Effect::Preempt) && !releases {
@@ -417,11 +438,13 @@ fn a_standby_preempts_only_with_its_table_ready_and_claims_only_after_the_releas
 
 #[test]
 fn a_group_without_addresses_is_taken_only_after_three_missed_adverts() {
-    let mut machine = standby(false, Takeover::Forbidden);
-    for input in
-        [Input::Stance(Stance { addressless: true, ..machine.stance }), Input::Asked, ADVERT]
-    {
+    let mut machine = pair_standby(false, Takeover::Forbidden);
+    for input in [
+        Input::Stance(TakeoverPolicy { addressless: true, ..machine.takeover_policy }),
+        Input::Asked,
+        ADVERT,
+    ] {
         assert_eq!(machine.step(at(0), input), None);
     }
-    assert_eq!(run(&mut machine, 60_000).unwrap().0, 3600);
+    assert_eq!(run_timers(&mut machine, 60_000).unwrap().0, 3600);
 }

@@ -81,7 +81,7 @@ pub(super) fn resolved(policy: NoQuorum, status: &StatusResponse) -> (Policy, us
         node.raft == "voter" && node.roles.iter().any(|role| role == "director")
     };
     let directors = status.nodes.iter().filter(votes).count();
-    (Policy::of(policy, directors), directors)
+    (Policy::resolve(policy, directors), directors)
 }
 
 /// How soon a silent holder is replaced. `None`: it holds without a lease, or its agent does not say.
