@@ -1,12 +1,13 @@
-//! The replicated log: [`RaftHandle`] is what the rest of the agent uses.
+//! The replicated log. The rest of the agent accesses it through [`RaftHandle`].
 //!
-//! *In*: proposals, peers' messages, the lease thread's directives. *Out*: the applied state, Raft's status, and requests that wait for the lease.
+//! Inputs: proposals, peer messages and directives from the lease thread. Outputs: the applied state, the Raft status,
+//! and vote gate requests for the lease thread.
 //!
 //! ```text
 //!   RaftHandle ─ inbox ─▶ driver (thread "raft") ─▶ node ─▶ storage (redb)
 //!       ▲                   │       │        └─ watch<Applied>, watch<RaftStatus>
-//!       └ deliver, direct   │       └─▶ TellLease: Gate, Raft, Voters, LeaderHeard, Applied
-//!                           └─▶ transport ═ Peer.Raft ═▶ peers
+//!       └ deliver,          │       └─▶ NotifyLease: Gate, Raft, Voters, LeaderHeard, Applied
+//!         send_directive    └─▶ transport ═ Peer.Raft ═▶ peers
 //! ```
 
 pub mod applied_index;
@@ -29,7 +30,7 @@ use std::thread::JoinHandle;
 use applied_index::AppliedIndex;
 pub use disk_health::clear_regressed;
 pub(crate) use disk_health::is_regressed;
-pub use driver::{Outbound, TellLease};
+pub use driver::{NotifyLease, Outbound};
 pub use error::{BadBatch, ProposeError, RaftError};
 pub use handle::RaftHandle;
 pub use inbox::Directive;
@@ -39,37 +40,40 @@ pub use status::{Applied, RaftStatus};
 #[doc(hidden)]
 pub use {Directive as Verdict, initial_log as start};
 
-/// What Raft needs to start.
+/// Startup configuration of the Raft thread.
 #[derive(Clone, Debug)]
 pub struct RaftConfig {
-    /// The log, made by [`initial_log::found`] or [`initial_log::join`].
+    /// Path of the log, created by [`initial_log::bootstrap`] or [`initial_log::join`].
     pub log: PathBuf,
-    /// Voters with a higher priority do not vote for this node unless its log is newer than theirs.
+    /// Election priority. A voter with a higher priority rejects this node unless this node's log is newer.
     pub priority: i64,
 }
 
-/// Starts Raft: opens the log, restores the state, and starts the thread. The handle has the restored state when this returns.
+/// Opens the log, restores the state and starts the Raft thread. The returned handle already has the restored state.
 ///
-/// The thread ends after [`RaftHandle::shutdown`], or with an error after which it would be unsafe to go on. Then the handle's channels are closed. A
-/// failed write to the log is retried until it succeeds: see [`RaftHandle::fault`].
+/// The thread exits after [`RaftHandle::shutdown`] or a fatal error, which closes the handle's channels. A failed log
+/// write is retried until it succeeds; see [`RaftHandle::fault`].
 ///
 /// # Errors
 ///
-/// If the log cannot be opened or read, or there is no thread to be had.
+/// If the log cannot be opened or read, or the thread cannot be spawned.
 pub fn spawn(
     config: &RaftConfig,
-    applied: AppliedIndex,
-    lease: TellLease,
+    applied_index: AppliedIndex,
+    notify_lease: NotifyLease,
     outbound: impl Outbound,
 ) -> Result<(RaftHandle, JoinHandle<Result<(), RaftError>>), RaftError> {
-    let store = storage::RedbStore::open_to_serve(&config.log)?;
+    let store = storage::RedbStore::open_allowing_read_only(&config.log)?;
     disk_health::check_not_regressed(&store)?;
     driver::spawn(
         store,
-        Some(applied),
+        Some(applied_index),
         config.priority,
         driver::Compaction::default(),
-        lease,
+        notify_lease,
         outbound,
     )
 }
+
+#[doc(hidden)]
+pub use NotifyLease as TellLease;

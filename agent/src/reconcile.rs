@@ -170,7 +170,7 @@ pub async fn run<K: Kernel>(
 
         // A round that sees a new state joins its trace, whatever has started the round.
         let is_new = !Arc::ptr_eq(&state.state, &previous.state);
-        let cause = state.cause_since(&std::mem::replace(&mut previous, state.clone()));
+        let cause = state.traceparent_since(&std::mem::replace(&mut previous, state.clone()));
         let span = if cause.is_empty() {
             tracing::Span::none()
         } else {

@@ -63,11 +63,11 @@ impl Watcher {
 /// Returns when no leader was known for so long.
 async fn alone(status: &mut watch::Receiver<RaftStatus>, patience: Duration) {
     loop {
-        if status.wait_for(|status| !status.is_led()).await.is_err() {
+        if status.wait_for(|status| !status.has_working_leader()).await.is_err() {
             // Raft has ended, and so does the state.
             return std::future::pending().await;
         }
-        if timeout(patience, status.wait_for(RaftStatus::is_led)).await.is_err() {
+        if timeout(patience, status.wait_for(RaftStatus::has_working_leader)).await.is_err() {
             return;
         }
     }

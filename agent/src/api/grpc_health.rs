@@ -44,7 +44,7 @@ fn serves(service: &str, status: &RaftStatus, non_member: Option<&NonMember>) ->
     let takes_part = non_member.is_none() && status.fault.is_none();
     match service {
         "" => Some(takes_part),
-        CONTROL => Some(takes_part && status.is_led()),
+        CONTROL => Some(takes_part && status.has_working_leader()),
         _ => None,
     }
 }

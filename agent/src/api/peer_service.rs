@@ -125,7 +125,7 @@ impl PeerService {
                 action: "act as the Raft leader without a vote".to_owned(),
             });
         }
-        self.handles.fleet.raft.introduce(from, &batch.address);
+        self.handles.fleet.raft.record_peer_address(from, &batch.address);
         self.handles
             .fleet
             .raft

@@ -168,7 +168,7 @@ impl Wiring {
         let mut status = self.handles.fleet.raft.status.clone();
         async move {
             let needed =
-                async { status.wait_for(|status| director || status.votes()).await.is_ok() };
+                async { status.wait_for(|status| director || status.is_voter()).await.is_ok() };
             match stop.run_until_cancelled(needed).await {
                 Some(true) => task.await,
                 Some(false) | None => stop.cancelled().await,

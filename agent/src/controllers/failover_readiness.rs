@@ -54,9 +54,9 @@ pub async fn run(task: Prober, shutdown: CancellationToken) {
 
 async fn test_links(task: &Prober) {
     let mut status = task.fleet.raft.status.clone();
-    while status.wait_for(|status| status.votes()).await.is_ok() {
+    while status.wait_for(|status| status.is_voter()).await.is_ok() {
         let mut tester = Tester::default();
-        while status.borrow().votes() {
+        while status.borrow().is_voter() {
             let (links, ()) = tokio::join!(tester.round(&task.fleet), sleep(ROUND));
             task.survival.send_modify(|found| found.links = links);
         }
@@ -68,7 +68,7 @@ async fn test_links(task: &Prober) {
 /// An idle fleet writes nothing, so a failed disk would show only in the next election.
 async fn test_disk(fleet: &FleetHandle) {
     let mut status = fleet.raft.status.clone();
-    while status.wait_for(|status| status.votes() && status.voters.len() > 1).await.is_ok() {
+    while status.wait_for(|status| status.is_voter() && status.voters.len() > 1).await.is_ok() {
         sleep(lvsmesh_core::failover::DISK_TEST_INTERVAL).await;
         // A failure or a hang shows in the log's status.
         fleet.raft.sync().await;

@@ -28,13 +28,13 @@ pub(crate) async fn run(fleet: FleetHandle, faults: watch::Sender<NodeFaults>) {
             }
             continue;
         }
-        if let Some(position) = fleet.raft.position().await {
+        if let Some(position) = fleet.raft.last_log_position().await {
             let state = fleet.applied();
             let directors = awaited.iter().filter_map(|id| state.member(*id));
             let results = join_all(directors.map(|director| ask(&fleet, director, position))).await;
             if results.len() == awaited.len() && results.iter().all(Result::is_ok) {
                 tracing::info!("the other directors consent; campaigning as the only voter");
-                fleet.raft.lead_alone(position);
+                fleet.raft.allow_leading_alone(position);
             }
             let reasons: Vec<String> = results.into_iter().filter_map(Result::err).collect();
             faults.send_modify(|faults| {
@@ -90,7 +90,7 @@ async fn call(
 /// Answers another director.
 pub(crate) async fn answer(fleet: &FleetHandle, request: ConsentRequest) -> ConsentResponse {
     let last = LogPosition { term: request.last_term, index: request.last_index };
-    match fleet.raft.consent(NodeId(request.id), last).await {
+    match fleet.raft.grant_consent(NodeId(request.id), last).await {
         Some(decision) => response(decision.err()),
         None => {
             ConsentResponse { objection: "its Raft log is unavailable".to_owned(), ahead: false }

@@ -240,7 +240,7 @@ impl Doctor {
         let (status, document) = (self.fleet.raft.status.borrow(), state.document());
         let strict =
             document.fleet.no_quorum == NoQuorum::Strict && document.held().next().is_some();
-        (strict && status.voters.len() == 2 && status.votes())
+        (strict && status.voters.len() == 2 && status.is_voter())
             .then(|| Finding::warning(Check::Membership, STRICT_PAIR.0, STRICT_PAIR.1))
     }
 

@@ -22,7 +22,7 @@ impl FleetHandle {
         let Some(other) = other.filter(|other| other.is_director()) else { return false };
         let takes_alone = Policy::resolve(state.document().fleet.no_quorum, 2) == Policy::Vrrp;
         if status.voters.len() != 2
-            || !status.votes()
+            || !status.is_voter()
             || takes_alone
             || state.document().vips.is_empty()
         {

@@ -35,7 +35,7 @@ impl FleetHandle {
             if self.serving.is_local() {
                 return Some(local().await);
             }
-            let led = self.raft.status.borrow().is_led() && self.raft.fault().is_none();
+            let led = self.raft.status.borrow().has_working_leader() && self.raft.fault().is_none();
             if context.forwarded || led {
                 return None;
             }

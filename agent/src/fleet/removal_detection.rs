@@ -178,10 +178,10 @@ pub async fn run(inquiry: MembershipCheck, shutdown: CancellationToken) {
             biased;
             () = shutdown.cancelled() => return,
             // Not more often than streams are opened again, which has pauses.
-            () = inquiry.raft.doubted() => doubted = true,
+            () = inquiry.raft.wait_for_membership_rejection() => doubted = true,
             _ = interval.tick() => {}
         }
-        let now = inquiry.raft.leader_heard();
+        let now = inquiry.raft.leader_seen_at();
         // A doubt comes between two ticks, too early to tell whether the leader is silent.
         let silent = !doubted && heard.replace(now).is_none_or(|before| before == now);
         if let Some(non_member) = by_own_log(&inquiry) {

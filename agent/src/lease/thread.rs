@@ -57,7 +57,7 @@ pub fn spawn(
     receiver: LeaseReceiver,
     raft: RaftHandle,
 ) -> Result<(LeaseHandle, JoinHandle<()>), LeaseStartError> {
-    spawn_with_sink(config, receiver, Box::new(move |directive| raft.direct(directive)))
+    spawn_with_sink(config, receiver, Box::new(move |directive| raft.send_directive(directive)))
 }
 
 pub(super) fn spawn_with_sink(

@@ -1,7 +1,8 @@
-//! Remembers the newest applied log entry across a crash of the agent.
+//! Records the last applied log entry so that it survives an agent crash.
 //!
-//! The commit index reaches the disk up to 100 ms late. An agent that is killed in that time, and has no quorum after its restart, would act on an older
-//! state than its kernel has, and remove working services. This record costs no fsync: it is on a tmpfs, and lasts as long as the kernel's state.
+//! The commit index reaches the disk up to 100 ms late. An agent that is killed in that window, and has no quorum after
+//! its restart, would apply an older state than the kernel has and remove working services. The record needs no fsync,
+//! because it is on a tmpfs and lives as long as the kernel's state.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -14,63 +15,64 @@ use lvsmesh_core::model::NodeId;
 use super::node::NodeInput;
 use super::sole_voter_record::SoleVoterRecord;
 
-/// Name of the record in the run directory.
-const FILE: &str = "applied";
+const FILE_NAME: &str = "applied";
 
-/// The open record.
+/// The open `applied` file in the run directory.
 #[derive(Debug)]
 pub struct AppliedIndex {
     file: File,
-    /// The fleet and node that it is about.
-    of: String,
-    /// Index and term of the newest entry that an earlier run applied.
-    pub(crate) earlier: Option<(u64, u64)>,
-    /// The other record in the run directory.
+    /// The fleet and node that the record belongs to.
+    owner: String,
+    /// Index and term of the last entry that a previous run applied.
+    pub(crate) previous_run: Option<(u64, u64)>,
     pub(super) sole_voter: SoleVoterRecord,
 }
 
 impl AppliedIndex {
-    /// Opens the record, and reads it if it is of this fleet and node.
+    /// Opens the file, and loads its record if that belongs to this fleet and node.
     ///
     /// # Errors
     ///
-    /// If it cannot be opened.
+    /// If the file cannot be opened.
     pub fn open(run_dir: &Path, fleet: &str, node: NodeId) -> io::Result<Self> {
-        let of = format!("{fleet} {node}");
-        let path = run_dir.join(FILE);
+        let owner = format!("{fleet} {node}");
+        let path = run_dir.join(FILE_NAME);
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
-        let earlier = io::read_to_string(&file).ok().and_then(|text| parse(&text, &of));
-        if earlier.is_none() {
-            // Another record may have been longer.
+        let previous_run =
+            io::read_to_string(&file).ok().and_then(|text| parse_record(&text, &owner));
+        if previous_run.is_none() {
+            // Truncate, because the old content may be longer than a new record.
             file.set_len(0)?;
         }
-        Ok(Self { sole_voter: SoleVoterRecord::new(run_dir, &of), file, of, earlier })
+        Ok(Self { sole_voter: SoleVoterRecord::new(run_dir, &owner), file, owner, previous_run })
     }
 
-    /// Tells Raft what an earlier run knew to be committed.
-    pub(super) fn recovered(&self) -> Option<NodeInput> {
-        self.earlier.map(|(index, term)| NodeInput::Committed { index, term })
+    /// Returns the input that restores the previous run's commit index.
+    pub(super) fn recovered_commit(&self) -> Option<NodeInput> {
+        self.previous_run.map(|(index, term)| NodeInput::Committed { index, term })
     }
 
-    /// Overwrites the record in one system call. All its lines have the same length.
+    /// Overwrites the record in one system call. Records have a fixed length.
     pub(crate) fn record(&self, index: u64, term: u64) {
-        if let Err(error) = self.file.write_all_at(line(&self.of, index, term).as_bytes(), 0) {
+        if let Err(error) =
+            self.file.write_all_at(format_record(&self.owner, index, term).as_bytes(), 0)
+        {
             tracing::warn!(%error, "cannot write the applied index file; after a crash, the agent may briefly apply an older configuration");
         }
     }
 }
 
-fn line(of: &str, index: u64, term: u64) -> String {
-    let fields = format!("{index:020} {term:020} {of}");
+fn format_record(owner: &str, index: u64, term: u64) -> String {
+    let fields = format!("{index:020} {term:020} {owner}");
     format!("{fields} {:016x}\n", fleet_hash(&fields))
 }
 
-fn parse(text: &str, of: &str) -> Option<(u64, u64)> {
+fn parse_record(text: &str, owner: &str) -> Option<(u64, u64)> {
     let mut numbers = text.split(' ').map(|field| field.parse().ok());
     let (index, term) = (numbers.next()??, numbers.next()??);
     // Fails for another node and for a damaged line.
-    (line(of, index, term) == text).then_some((index, term))
+    (format_record(owner, index, term) == text).then_some((index, term))
 }
 
 // Names of earlier releases.
@@ -84,21 +86,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_intact_record_of_this_fleet_and_node_counts() {
+    fn damaged_or_foreign_record_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let open = |fleet, node| AppliedIndex::open(dir.path(), fleet, NodeId(node)).unwrap();
-        assert_eq!(open("web", 2).earlier, None);
+        assert_eq!(open("web", 2).previous_run, None);
         open("web", 2).record(41, 3);
         open("web", 2).record(7, 2);
-        assert_eq!(open("web", 2).earlier, Some((7, 2)));
-        let damaged = fs::read_to_string(dir.path().join(FILE)).unwrap().replacen('7', "9", 1);
-        fs::write(dir.path().join(FILE), damaged).unwrap();
-        assert_eq!(open("web", 2).earlier, None, "damaged");
+        assert_eq!(open("web", 2).previous_run, Some((7, 2)));
+        let damaged = fs::read_to_string(dir.path().join(FILE_NAME)).unwrap().replacen('7', "9", 1);
+        fs::write(dir.path().join(FILE_NAME), damaged).unwrap();
+        assert_eq!(open("web", 2).previous_run, None, "damaged");
         open("web", 2).record(7, 2);
-        assert_eq!(open("web", 3).earlier, None, "another node");
+        assert_eq!(open("web", 3).previous_run, None, "another node");
         open("a-longer-name", 2).record(7, 2);
-        assert_eq!(open("web", 2).earlier, None, "another fleet");
+        assert_eq!(open("web", 2).previous_run, None, "another fleet");
         open("web", 2).record(8, 2);
-        assert_eq!(open("web", 2).earlier, Some((8, 2)), "nothing is left of the longer line");
+        assert_eq!(open("web", 2).previous_run, Some((8, 2)), "nothing is left of the longer line");
     }
 }

@@ -1,4 +1,4 @@
-//! What the rest of the agent sees of the log's disk: failed writes, writes that hang, and a log that went backwards.
+//! Detection of Raft log disk faults: failed writes, hung writes, and a log that has lost acknowledged entries.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,51 +16,55 @@ use super::status::RaftStatus;
 use super::storage::{LogStore, StoreError};
 use crate::telemetry::peak_gauge::Peak;
 
-/// A write that has not finished after this hangs.
-const HANGS: Duration = Duration::from_secs(4);
+/// Time after which an unfinished write is reported as hung.
+const HUNG_WRITE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Between two attempts at a failed write.
-const RETRY: Duration = Duration::from_millis(500);
+const WRITE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Shared between the raft thread and its handles.
+/// Tracks log write latency and controls retries. Shared between the Raft thread and its handles.
 #[derive(Debug, Default)]
-pub(super) struct Writes {
-    /// When the write in progress began; 0 if there is none.
-    since: AtomicU64,
-    longest: Peak,
+pub(super) struct WriteMonitor {
+    /// Monotonic start time of the current write, or 0 if there is none.
+    started_at: AtomicU64,
+    peak_latency: Peak,
     stopping: AtomicBool,
 }
 
-impl Writes {
-    /// Runs something that may wait for the disk.
-    pub(super) fn timed<T>(&self, write: impl FnOnce() -> T) -> T {
-        self.since.store(raw_now().0, Ordering::Relaxed);
+impl WriteMonitor {
+    /// Runs `write` and records its latency.
+    pub(super) fn time_write<T>(&self, write: impl FnOnce() -> T) -> T {
+        self.started_at.store(raw_now().0, Ordering::Relaxed);
         let result = write();
-        self.longest.note(raw_now().since(Mono(self.since.swap(0, Ordering::Relaxed))));
+        self.peak_latency.note(raw_now().since(Mono(self.started_at.swap(0, Ordering::Relaxed))));
         result
     }
 
-    /// The longest of the recent writes, and of the one in progress.
-    pub(super) fn longest(&self) -> Duration {
-        let since = Some(self.since.load(Ordering::Relaxed)).filter(|since| *since != 0);
-        since.map_or(Duration::ZERO, |since| raw_now().since(Mono(since))).max(self.longest.get())
+    /// Returns the highest latency among recent writes and the write in progress.
+    pub(super) fn max_latency(&self) -> Duration {
+        let started_at =
+            Some(self.started_at.load(Ordering::Relaxed)).filter(|started_at| *started_at != 0);
+        started_at
+            .map_or(Duration::ZERO, |started_at| raw_now().since(Mono(started_at)))
+            .max(self.peak_latency.get())
     }
 
-    /// Says so if a write hangs.
-    pub(super) fn fault(&self) -> Option<String> {
-        let since = self.since.load(Ordering::Relaxed);
-        (since != 0 && raw_now().since(Mono(since)) >= HANGS).then(|| {
-            format!("a write to the Raft log has not finished within {} s", HANGS.as_secs())
+    /// Returns a fault message if the current write has hung.
+    pub(super) fn hung_write_fault(&self) -> Option<String> {
+        let started_at = self.started_at.load(Ordering::Relaxed);
+        (started_at != 0 && raw_now().since(Mono(started_at)) >= HUNG_WRITE_TIMEOUT).then(|| {
+            format!(
+                "a write to the Raft log has not finished within {} s",
+                HUNG_WRITE_TIMEOUT.as_secs()
+            )
         })
     }
 
-    /// Ends the retries.
-    pub(super) fn stop(&self) {
+    pub(super) fn stop_retries(&self) {
         self.stopping.store(true, Ordering::Relaxed);
     }
 
-    /// Retries a failed write until the agent stops, and shows the failure in the status meanwhile.
-    pub(super) fn retrying(self: Arc<Self>, status: watch::Sender<RaftStatus>) -> OnFailure {
+    /// Returns a handler that retries a failed write until the agent stops, and reports the failure in `status`.
+    pub(super) fn retry_handler(self: Arc<Self>, status: watch::Sender<RaftStatus>) -> OnFailure {
         Box::new(move |error| {
             let Some(error) = error else {
                 tracing::info!("the Raft log is writable again");
@@ -75,34 +79,35 @@ impl Writes {
                 );
                 status.send_modify(|status| status.fault = Some(fault));
             }
-            std::thread::sleep(RETRY);
+            std::thread::sleep(WRITE_RETRY_DELAY);
             !self.stopping.load(Ordering::Relaxed)
         })
     }
 }
 
-/// The file beside a log that says that the log went backwards. It holds the node's id, so that it does not apply to the log of a later join.
-fn marker(log: &Path) -> PathBuf {
+/// Returns the path of the file that marks `log` as regressed. The file contains the node ID, so that it does not apply
+/// to the log of a later join.
+fn marker_path(log: &Path) -> PathBuf {
     log.with_extension("regressed")
 }
 
-fn owner(id: Option<NodeId>) -> String {
+fn marker_contents(id: Option<NodeId>) -> String {
     format!("{}\n", id.unwrap_or_default())
 }
 
-/// Keeps this log from voting again: another leader could not tell what it has lost.
+/// Marks the log as regressed so that it never votes again, because a later leader could not detect the loss.
 pub(super) fn mark_regressed(store: &impl LogStore) {
-    if let Err(error) = std::fs::write(marker(store.path()), owner(store.id())) {
+    if let Err(error) = std::fs::write(marker_path(store.path()), marker_contents(store.id())) {
         tracing::error!(%error, "cannot mark the Raft log as having lost entries; after a restart, this node could vote with an incomplete log");
     }
 }
 
-/// Whether that node's log was marked.
+/// Returns whether the log of node `id` is marked as having lost acknowledged entries.
 pub(crate) fn is_regressed(log: &Path, id: NodeId) -> bool {
-    std::fs::read_to_string(marker(log)).is_ok_and(|marked| marked == owner(Some(id)))
+    std::fs::read_to_string(marker_path(log))
+        .is_ok_and(|marked| marked == marker_contents(Some(id)))
 }
 
-/// Refuses a log that was marked.
 pub(super) fn check_not_regressed(store: &impl LogStore) -> Result<(), StoreError> {
     if store.id().is_some_and(|id| is_regressed(store.path(), id)) {
         return Err(StoreError::Regressed { path: store.path().to_owned() });
@@ -110,8 +115,9 @@ pub(super) fn check_not_regressed(store: &impl LogStore) -> Result<(), StoreErro
     Ok(())
 }
 
-/// For a log that starts a new fleet, in which nobody has its old acknowledgements.
+/// Removes the regression marker. Safe for a log that starts afresh, because no node relies on its old
+/// acknowledgements.
 pub fn clear_regressed(log: &Path) {
     // There is usually no marker.
-    drop(std::fs::remove_file(marker(log)));
+    drop(std::fs::remove_file(marker_path(log)));
 }

@@ -1,7 +1,8 @@
-//! The raft thread: takes jobs from its queue, feeds them to the node, and carries out the node's effects.
+//! The Raft thread: takes jobs from its queue, feeds them to the node, and executes the node's effects.
 //!
-//! Jobs that are queued together share one write to the disk. In each round, messages go out first. Then entries are applied, and the new state and
-//! status are published. Callers get their answers last, so that each can read its own write. Nothing here waits for netlink, a peer or a caller.
+//! Jobs that are queued together share one disk write. Each round first sends messages, then applies entries and
+//! publishes the new state and status. Replies are sent last, so that callers read their own writes. The thread never
+//! waits for netlink, a peer or a caller.
 
 #[cfg(test)]
 mod tests;
@@ -24,57 +25,57 @@ use raft::eraftpb::Message;
 use tokio::sync::{oneshot, watch};
 
 use super::applied_index::AppliedIndex;
-use super::disk_health::{self, Writes};
+use super::disk_health::{self, WriteMonitor};
 use super::error::{ProposeError, RaftError};
 use super::handle::RaftHandle;
-use super::inbox::{Directive, Job, Outlet, Write, inbox};
+use super::inbox::{DirectWrite, Directive, InboxReceiver, Job, new_inbox};
 use super::node::{Node, NodeEffect, NodeInput, Refusal, TICK_MS};
-use super::state_machine::Machine;
+use super::state_machine::StateMachine;
 use super::status::{Applied, RaftStatus};
 use super::storage::{FIRST_TERM, LogStore, StoreError};
 
-const TICK: Duration = Duration::from_millis(TICK_MS);
-/// A node without a vote elects nobody and sends no heartbeats, so it takes so many ticks at a time: most machines of a large fleet are like that.
-const TICKS_WITHOUT_VOTE: u32 = 100;
-/// Jobs that may share one round, so that the first answer does not wait for too many others.
-const MOST_AT_ONCE: usize = 1024;
+const TICK_INTERVAL: Duration = Duration::from_millis(TICK_MS);
+/// Ticks that a non-voter processes per wakeup. It neither votes nor sends heartbeats, and most nodes of a large fleet
+/// are non-voters.
+const NON_VOTER_TICK_BATCH: u32 = 100;
+/// Limits the jobs in one round, and so the delay of the first job's reply.
+const MAX_JOBS_PER_ROUND: usize = 1024;
 
-/// Where messages to peers go. Called on the raft thread: must not block.
+/// Transport for outgoing Raft messages. Called on the Raft thread, so it must not block.
 pub trait Outbound: Send + 'static {
-    /// Sends messages, each to its `to`; losing any of them is legal.
+    /// Sends each message to the node in its `to` field. Messages may be lost.
     fn send(&mut self, messages: Vec<Message>);
 }
 
-/// Passes votes that need the lease's permission, terms and voters on to the lease thread. Called on the raft thread: must not block.
-pub type TellLease = Box<dyn Fn(Input) + Send>;
+/// Callback that forwards vote gate requests, terms and voters to the lease thread. Called on the Raft thread, so it
+/// must not block.
+pub type NotifyLease = Box<dyn Fn(Input) + Send>;
 
-/// When the log is compacted.
+/// Thresholds for log compaction. Reaching either maximum triggers a snapshot.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Compaction {
-    /// After so many entries …
-    entries: u64,
-    /// … or so many bytes of them.
-    bytes: u64,
-    /// Entries that stay for followers that lag a little.
-    keep: u64,
+    max_entries: u64,
+    max_bytes: u64,
+    /// Number of entries kept before the snapshot, for slightly lagging followers.
+    trailing_entries: u64,
 }
 
 impl Default for Compaction {
     fn default() -> Self {
-        Self { entries: 10_000, bytes: 64 << 20, keep: 500 }
+        Self { max_entries: 10_000, max_bytes: 64 << 20, trailing_entries: 500 }
     }
 }
 
-/// Somebody who waits for an answer.
+/// The reply channel of a pending request.
 #[derive(Debug)]
 enum Waiter {
     Proposal(oneshot::Sender<Result<Outcome, ProposeError>>),
     Change(oneshot::Sender<Result<(), ProposeError>>),
 }
 
-/// An answer that is held back until the state is published.
+/// A response that is deferred until the state is published.
 #[derive(Debug)]
-enum Answer {
+enum Response {
     Outcome(Outcome),
     Configured,
     Failed(ProposeError),
@@ -82,27 +83,27 @@ enum Answer {
 
 struct Driver<S: LogStore, O> {
     node: Node<S>,
-    machine: Machine,
-    applied: Option<AppliedIndex>,
-    outlet: Outlet,
+    state_machine: StateMachine,
+    applied_index: Option<AppliedIndex>,
+    inbox: InboxReceiver,
     outbound: O,
-    lease: TellLease,
-    state: watch::Sender<Applied>,
-    status: watch::Sender<RaftStatus>,
-    waiting: BTreeMap<u64, Waiter>,
-    /// Done after the next flush.
-    wanted: Vec<(Write, oneshot::Sender<bool>)>,
-    told: LeaseView,
+    notify_lease: NotifyLease,
+    state_tx: watch::Sender<Applied>,
+    status_tx: watch::Sender<RaftStatus>,
+    waiters: BTreeMap<u64, Waiter>,
+    /// Writes to perform after the next flush.
+    deferred_writes: Vec<(DirectWrite, oneshot::Sender<bool>)>,
+    lease_view: LeaseView,
     compaction: Compaction,
-    heard: Arc<AtomicU64>,
-    writes: Arc<Writes>,
-    /// This node is not a member any more.
+    leader_seen_at: Arc<AtomicU64>,
+    write_monitor: Arc<WriteMonitor>,
+    /// Whether this node has been removed from the fleet.
     retired: bool,
-    /// This node has joined, and has not published a complete state yet.
+    /// Whether this node has joined but not yet published a complete state.
     joining: bool,
 }
 
-/// What was last sent to the lease thread.
+/// The values last sent to the lease thread.
 #[derive(Debug, Default)]
 struct LeaseView {
     view: RaftView,
@@ -110,13 +111,13 @@ struct LeaseView {
     applied: u64,
 }
 
-/// Opens the node, brings its state back, and starts the thread.
+/// Opens the node, restores its state, and starts the thread.
 pub(super) fn spawn<S>(
     store: S,
-    applied: Option<AppliedIndex>,
+    applied_index: Option<AppliedIndex>,
     priority: i64,
     compaction: Compaction,
-    lease: TellLease,
+    notify_lease: NotifyLease,
     outbound: impl Outbound,
 ) -> Result<(RaftHandle, JoinHandle<Result<(), RaftError>>), RaftError>
 where
@@ -124,43 +125,45 @@ where
 {
     let voted_before = may_have_voted(&store)?;
     let proposer = getrandom::u64().map_err(|error| RaftError::System(error.into()))?;
-    let (inbox, outlet) = inbox(proposer);
+    let (sender, receiver) = new_inbox(proposer);
     let (mut node, mut effects) = Node::new(store, priority)?;
-    if let Some(committed) = applied.as_ref().and_then(AppliedIndex::recovered) {
+    if let Some(committed) = applied_index.as_ref().and_then(AppliedIndex::recovered_commit) {
         effects.extend(node.step(committed)?);
     }
-    let (state, state_seen) = watch::channel(Applied::default());
-    let (status, status_seen) = watch::channel(RaftStatus::default());
+    let (state_tx, state_rx) = watch::channel(Applied::default());
+    let (status_tx, status_rx) = watch::channel(RaftStatus::default());
     let mut driver = Driver {
         node,
-        machine: Machine::default(),
-        applied,
-        outlet,
+        state_machine: StateMachine::default(),
+        applied_index,
+        inbox: receiver,
         outbound,
-        lease,
-        state,
-        status,
-        waiting: BTreeMap::new(),
-        wanted: Vec::new(),
-        told: LeaseView::default(),
+        notify_lease,
+        state_tx,
+        status_tx,
+        waiters: BTreeMap::new(),
+        deferred_writes: Vec::new(),
+        lease_view: LeaseView::default(),
         compaction,
-        heard: Arc::default(),
-        writes: Arc::default(),
+        leader_seen_at: Arc::default(),
+        write_monitor: Arc::default(),
         retired: false,
         joining: false,
     };
-    driver.replay(effects)?;
-    driver.joining = driver.machine.state().applied() == 0;
-    driver.node.set_directors(driver.machine.state());
-    if let Some(position) = driver.applied.as_ref().and_then(|it| it.sole_voter.read()) {
+    driver.replay_effects(effects)?;
+    driver.joining = driver.state_machine.state().applied() == 0;
+    driver.node.set_directors(driver.state_machine.state());
+    if let Some(position) = driver.applied_index.as_ref().and_then(|it| it.sole_voter.read()) {
         driver.node.allow_leading_alone(position);
     }
     let mut effects = Vec::new();
     driver.node.flush(&mut effects)?;
-    driver.carry_out(effects)?;
-    let (heard, writes) = (Arc::clone(&driver.heard), Arc::clone(&driver.writes));
-    driver.node.retry_writes(Arc::clone(&writes).retrying(driver.status.clone()));
-    let handle = RaftHandle::new(state_seen, status_seen, voted_before, inbox, heard, writes);
+    driver.execute_effects(effects)?;
+    let (leader_seen_at, write_monitor) =
+        (Arc::clone(&driver.leader_seen_at), Arc::clone(&driver.write_monitor));
+    driver.node.retry_writes(Arc::clone(&write_monitor).retry_handler(driver.status_tx.clone()));
+    let handle =
+        RaftHandle::new(state_rx, status_rx, voted_before, sender, leader_seen_at, write_monitor);
     let thread = std::thread::Builder::new()
         .name("raft".to_owned())
         .spawn(move || driver.run())
@@ -168,71 +171,72 @@ where
     Ok((handle, thread))
 }
 
-/// A node that has seen a later term than the fleet's first may have voted or led in it.
+/// Returns whether this node has voted, or has seen a term after the fleet's first, in which it may have voted or led.
 fn may_have_voted<S: LogStore>(store: &S) -> Result<bool, RaftError> {
-    let state = store.initial_state().map_err(super::node::unreadable)?;
+    let state = store.initial_state().map_err(super::node::into_store_error)?;
     Ok(state.hard_state.vote != 0 || state.hard_state.term > FIRST_TERM)
 }
 
 impl<S: LogStore, O: Outbound> Driver<S, O> {
     fn run(mut self) -> Result<(), RaftError> {
-        let result = self.rounds();
+        let result = self.run_loop();
         if matches!(result, Err(RaftError::Store(StoreError::Regressed { .. }))) {
             disk_health::mark_regressed(self.node.store());
         }
         match &result {
             Ok(()) => tracing::debug!("the Raft thread is stopping"),
-            // The agent reports it again with a hint when it ends; this line has the time at which it happened.
+            // The agent reports the error again with a hint when it exits. This line records when it happened.
             Err(error) => tracing::error!(%error, "the Raft thread failed"),
         }
         let closed = self.node.close();
         result.and(closed.map_err(RaftError::from))
     }
 
-    fn rounds(&mut self) -> Result<(), RaftError> {
-        let (mut next_tick, mut ticks) = (Instant::now() + TICK, 1);
+    fn run_loop(&mut self) -> Result<(), RaftError> {
+        let (mut next_tick, mut ticks) = (Instant::now() + TICK_INTERVAL, 1);
         let mut effects = Vec::new();
-        let mut favoured = false;
+        let mut priority_raised = false;
         loop {
-            if self.node.view().votes() {
-                // Otherwise a busy machine delays elections. If this is not permitted, the lease thread reports it.
-                if !std::mem::replace(&mut favoured, true) {
+            if self.node.view().is_voter() {
+                // Raise the thread's priority, or a busy machine delays elections. The lease thread reports if that is
+                // not permitted.
+                if !std::mem::replace(&mut priority_raised, true) {
                     let _allowed = favour().is_ok();
                 }
                 if ticks > 1 {
-                    (next_tick, ticks) = (Instant::now() + TICK, 1);
+                    (next_tick, ticks) = (Instant::now() + TICK_INTERVAL, 1);
                 }
             }
-            let patience = next_tick.saturating_duration_since(Instant::now());
+            let timeout = next_tick.saturating_duration_since(Instant::now());
             let mut running = true;
-            match self.outlet.queue.recv_timeout(patience) {
-                Ok(job) => running = self.take(job, &mut effects),
+            match self.inbox.queue.recv_timeout(timeout) {
+                Ok(job) => running = self.handle_job(job, &mut effects),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
-            for _ in 1..MOST_AT_ONCE {
+            for _ in 1..MAX_JOBS_PER_ROUND {
                 if !running {
                     break;
                 }
-                let Ok(job) = self.outlet.queue.try_recv() else { break };
-                running = self.take(job, &mut effects);
+                let Ok(job) = self.inbox.queue.try_recv() else { break };
+                running = self.handle_job(job, &mut effects);
             }
             let now = Instant::now();
             if now >= next_tick {
-                // A late thread does not catch up on ticks: they only pace heartbeats and repetitions.
+                // Missed ticks are skipped, because ticks only pace heartbeats and retransmissions.
                 for _ in 0..ticks {
                     self.node.feed(NodeInput::Tick, &mut effects);
                 }
-                ticks = if self.node.view().votes() { 1 } else { TICKS_WITHOUT_VOTE };
-                next_tick = (next_tick + TICK * ticks).max(now);
-                self.waiting.retain(|_, waiter| !waiter.has_gone());
+                ticks = if self.node.view().is_voter() { 1 } else { NON_VOTER_TICK_BATCH };
+                next_tick = (next_tick + TICK_INTERVAL * ticks).max(now);
+                self.waiters.retain(|_, waiter| !waiter.is_cancelled());
             }
-            self.writes.timed(|| self.node.flush(&mut effects))?;
-            self.node.flushed(now.elapsed());
-            // Before the other voter learns that it may stop.
+            self.write_monitor.time_write(|| self.node.flush(&mut effects))?;
+            self.node.record_flush_latency(now.elapsed());
+            // Must precede the messages that allow the other voter to stop.
             self.record_sole_voter(self.node.sole_voter_record());
-            self.carry_out(std::mem::take(&mut effects))?;
-            self.write_wanted()?;
+            self.execute_effects(std::mem::take(&mut effects))?;
+            self.perform_deferred_writes()?;
             self.compact_if_due()?;
             if !running {
                 return Ok(());
@@ -240,12 +244,12 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
         }
     }
 
-    /// Feeds one job to the node; false if it was the last.
-    fn take(&mut self, job: Job, effects: &mut Vec<NodeEffect>) -> bool {
+    /// Handles one job. Returns `false` if the thread must stop.
+    fn handle_job(&mut self, job: Job, effects: &mut Vec<NodeEffect>) -> bool {
         let input = match job {
             Job::Stop => return false,
             Job::Messages(messages) => {
-                self.outlet.took(messages.len());
+                self.inbox.release_capacity(messages.len());
                 if self.retired {
                     return true;
                 }
@@ -257,7 +261,7 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
             Job::Retire => {
                 self.retired = true;
                 let status = self.node.view().clone();
-                self.tell_lease(&status);
+                self.update_lease_view(&status);
                 NodeInput::StepDown { term: status.term }
             }
             // A node that was removed must not help to elect a leader.
@@ -271,22 +275,22 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
                 Directive::HandOver { term, to } => NodeInput::HandOver { term, to },
             },
             Job::Propose { request, data, reply } => {
-                self.waiting.insert(request, Waiter::Proposal(reply));
+                self.waiters.insert(request, Waiter::Proposal(reply));
                 NodeInput::Propose { request, data }
             }
-            Job::Position(reply) => {
-                let _heard = reply.send(self.node.position());
+            Job::GetLastLogPosition(reply) => {
+                let _sent = reply.send(self.node.position());
                 return true;
             }
             Job::Consent(requester, last, reply) => {
                 let decision = self.node.consent(requester, last);
                 if !self.retired && (decision.is_err() || self.record_sole_voter(None)) {
-                    let _heard = reply.send(decision);
+                    let _sent = reply.send(decision);
                 }
                 return true;
             }
             Job::LeadAlone(position) => {
-                // Otherwise another leader has written to the log since the question.
+                // A different position shows that another leader has written to the log since consent was requested.
                 if self.node.position() == position {
                     self.node.allow_leading_alone(position);
                 }
@@ -301,17 +305,17 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
                     tracing::error!(
                         "cannot delete `sole-voter` in run_dir; no voter is added until it is gone"
                     );
-                    let _heard = reply.send(Err(ProposeError::Busy));
+                    let _sent = reply.send(Err(ProposeError::Busy));
                     return true;
                 }
-                self.waiting.insert(request, Waiter::Change(reply));
+                self.waiters.insert(request, Waiter::Change(reply));
                 NodeInput::Change { request, change }
             }
             Job::Write(write, reply) => {
-                self.wanted.push((write, reply));
+                self.deferred_writes.push((write, reply));
                 return true;
             }
-            Job::Priority(priority) => NodeInput::SetPriority(priority),
+            Job::SetPriority(priority) => NodeInput::SetPriority(priority),
             Job::Unreachable(peer) => NodeInput::Unreachable(peer),
         };
         self.node.feed(input, effects);
@@ -319,10 +323,10 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
     }
 
     fn record_sole_voter(&mut self, position: Option<LogPosition>) -> bool {
-        self.applied.as_mut().is_none_or(|records| records.sole_voter.set(position))
+        self.applied_index.as_mut().is_none_or(|records| records.sole_voter.set(position))
     }
 
-    fn carry_out(&mut self, effects: Vec<NodeEffect>) -> Result<(), RaftError> {
+    fn execute_effects(&mut self, effects: Vec<NodeEffect>) -> Result<(), RaftError> {
         let mut messages: Vec<Message> = Vec::new();
         let mut rest = Vec::with_capacity(effects.len());
         for effect in effects {
@@ -336,167 +340,171 @@ impl<S: LogStore, O: Outbound> Driver<S, O> {
             self.outbound.send(messages);
         }
 
-        let mut answers: Vec<(u64, Answer)> = Vec::new();
-        let (mut changed, mut heard, mut wanted) = (false, false, false);
-        let (mut view, mut newest) = (None, None);
+        let mut responses: Vec<(u64, Response)> = Vec::new();
+        let (mut state_changed, mut leader_seen, mut snapshot_wanted) = (false, false, false);
+        let (mut view, mut last_applied) = (None, None);
         for effect in rest {
             match effect {
                 NodeEffect::Send(_) => {}
-                NodeEffect::Gate(request) => (self.lease)(Input::Gate(request)),
-                NodeEffect::LeaderHeard => heard = true,
+                NodeEffect::Gate(request) => (self.notify_lease)(Input::Gate(request)),
+                NodeEffect::LeaderHeard => leader_seen = true,
                 NodeEffect::Restore { index, data } => {
-                    self.machine.restore(index, &data)?;
-                    changed = true;
+                    self.state_machine.restore(index, &data)?;
+                    state_changed = true;
                 }
                 NodeEffect::Apply(committed) => {
-                    let outcome = self.machine.apply(&committed)?;
-                    newest = Some((committed.index, committed.term));
-                    answers.extend(committed.request.map(|id| (id, Answer::Outcome(outcome))));
-                    changed = true;
+                    let outcome = self.state_machine.apply(&committed)?;
+                    last_applied = Some((committed.index, committed.term));
+                    responses.extend(committed.request.map(|id| (id, Response::Outcome(outcome))));
+                    state_changed = true;
                 }
-                NodeEffect::Configured { request } => answers.push((request, Answer::Configured)),
+                NodeEffect::Configured { request } => {
+                    responses.push((request, Response::Configured))
+                }
                 NodeEffect::Lost { request } => {
-                    answers.push((request, Answer::Failed(ProposeError::Lost)));
+                    responses.push((request, Response::Failed(ProposeError::Lost)));
                 }
-                NodeEffect::Refused { request, why } => {
-                    let error = match why {
+                NodeEffect::Refused { request, why: reason } => {
+                    let error = match reason {
                         Refusal::NotLeader(leader) => ProposeError::NotLeader { leader },
                         Refusal::Busy => ProposeError::Busy,
                         Refusal::Configuration => ProposeError::Configuration,
                     };
-                    answers.push((request, Answer::Failed(error)));
+                    responses.push((request, Response::Failed(error)));
                 }
                 NodeEffect::View(status) => view = Some(status),
-                NodeEffect::SnapshotWanted => wanted = true,
+                NodeEffect::SnapshotWanted => snapshot_wanted = true,
             }
         }
-        if heard {
-            self.heard.store(raw_now().0, Ordering::Relaxed);
-            (self.lease)(Input::LeaderHeard);
+        if leader_seen {
+            self.leader_seen_at.store(raw_now().0, Ordering::Relaxed);
+            (self.notify_lease)(Input::LeaderHeard);
         }
-        if let (Some(applied), Some((index, term))) = (&self.applied, newest) {
-            // Before anything acts on the new state.
-            applied.record(index, term);
+        if let (Some(applied_index), Some((index, term))) = (&self.applied_index, last_applied) {
+            // Record the index before anything acts on the new state.
+            applied_index.record(index, term);
         }
-        if changed {
-            self.node.set_directors(self.machine.state());
+        if state_changed {
+            self.node.set_directors(self.state_machine.state());
         }
         if self.joining {
-            // The kernel of a node that joins again is ahead of a partly replayed state.
-            self.joining = self.machine.state().applied() == 0 || self.node.is_catching_up();
-            changed = !self.joining;
+            // Do not publish a partly replayed state, because the kernel of a rejoining node is ahead of it.
+            self.joining = self.state_machine.state().applied() == 0 || self.node.is_catching_up();
+            state_changed = !self.joining;
         }
-        if changed {
-            self.state.send_replace(self.machine.published());
+        if state_changed {
+            self.state_tx.send_replace(self.state_machine.to_applied());
         }
         if let Some(status) = view {
-            self.tell_lease(&status);
-            self.status.send_replace(status);
+            self.update_lease_view(&status);
+            self.status_tx.send_replace(status);
         }
-        for (request, answer) in answers {
-            if let Some(waiter) = self.waiting.remove(&request) {
-                waiter.answer(answer);
+        for (request, response) in responses {
+            if let Some(waiter) = self.waiters.remove(&request) {
+                waiter.respond(response);
             }
         }
-        if wanted { self.compact() } else { Ok(()) }
+        if snapshot_wanted { self.compact() } else { Ok(()) }
     }
 
-    /// As [`Driver::carry_out`], for what was applied before this process started.
-    fn replay(&mut self, effects: Vec<NodeEffect>) -> Result<(), RaftError> {
-        let known = self.node.store().applied();
-        let mut fresh = Vec::new();
+    /// Like [`Driver::execute_effects`], but replays entries that were applied before this process started.
+    fn replay_effects(&mut self, effects: Vec<NodeEffect>) -> Result<(), RaftError> {
+        let stored_applied = self.node.store().applied();
+        let mut remaining = Vec::new();
         for effect in effects {
             if let NodeEffect::Restore { index, data } = &effect
-                && *index <= known
+                && *index <= stored_applied
             {
-                self.machine.restore(*index, data)?;
+                self.state_machine.restore(*index, data)?;
             } else if let NodeEffect::Apply(committed) = &effect
-                && committed.index <= known
+                && committed.index <= stored_applied
             {
-                self.machine.replay(committed)?;
+                self.state_machine.replay(committed)?;
             } else {
-                fresh.push(effect);
+                remaining.push(effect);
             }
         }
-        self.state.send_replace(self.machine.published());
-        self.carry_out(fresh)
+        self.state_tx.send_replace(self.state_machine.to_applied());
+        self.execute_effects(remaining)
     }
 
-    /// Tells the lease thread about voters, term, leader and applied index, where they changed.
-    fn tell_lease(&mut self, status: &RaftStatus) {
-        // A node that is no voter neither holds nor campaigns.
+    /// Sends the voters, term, leader and applied index to the lease thread if they have changed.
+    fn update_lease_view(&mut self, status: &RaftStatus) {
+        // A non-voter neither holds nor campaigns.
         let voters = if self.retired { BTreeSet::new() } else { status.lease_voters() };
-        if self.told.voters != voters {
-            self.told.voters.clone_from(&voters);
-            (self.lease)(Input::Voters(voters));
+        if self.lease_view.voters != voters {
+            self.lease_view.voters.clone_from(&voters);
+            (self.notify_lease)(Input::Voters(voters));
         }
         let view = RaftView { term: status.term, leader: status.leader, settled: status.settled };
-        if self.told.view != view {
-            self.told.view = view;
-            (self.lease)(Input::Raft(view));
+        if self.lease_view.view != view {
+            self.lease_view.view = view;
+            (self.notify_lease)(Input::Raft(view));
         }
-        if self.told.applied != status.applied {
-            self.told.applied = status.applied;
-            (self.lease)(Input::Applied(status.applied));
+        if self.lease_view.applied != status.applied {
+            self.lease_view.applied = status.applied;
+            (self.notify_lease)(Input::Applied(status.applied));
         }
     }
 
-    fn write_wanted(&mut self) -> Result<(), RaftError> {
-        for (write, reply) in std::mem::take(&mut self.wanted) {
+    fn perform_deferred_writes(&mut self) -> Result<(), RaftError> {
+        for (write, reply) in std::mem::take(&mut self.deferred_writes) {
             if reply.is_closed() {
                 continue;
             }
-            let effects = self.writes.timed(|| match write {
-                Write::Sync => {
+            let effects = self.write_monitor.time_write(|| match write {
+                DirectWrite::Sync => {
                     self.node.sync().map(|()| self.node.store().has_room().then(Vec::new))
                 }
-                Write::Exclude(_) | Write::ForceSoleVoter(_) if self.retired => Ok(None),
-                Write::ForceSoleVoter(peer) => self.node.force_sole_voter(peer),
-                Write::Exclude(peer) => self.node.exclude(peer),
+                DirectWrite::Exclude(_) | DirectWrite::ForceSoleVoter(_) if self.retired => {
+                    Ok(None)
+                }
+                DirectWrite::ForceSoleVoter(peer) => self.node.force_sole_voter(peer),
+                DirectWrite::Exclude(peer) => self.node.exclude(peer),
             })?;
             let done = effects.is_some();
-            self.carry_out(effects.unwrap_or_default())?;
-            let _heard = reply.send(done);
+            self.execute_effects(effects.unwrap_or_default())?;
+            let _sent = reply.send(done);
         }
         Ok(())
     }
 
     fn compact_if_due(&mut self) -> Result<(), RaftError> {
-        let (entries, bytes) = self.machine.since_snapshot(self.node.view().applied);
-        if entries >= self.compaction.entries || bytes >= self.compaction.bytes {
+        let (entries, bytes) = self.state_machine.log_size_since_snapshot(self.node.view().applied);
+        if entries >= self.compaction.max_entries || bytes >= self.compaction.max_bytes {
             self.compact()?;
         }
         Ok(())
     }
 
-    /// Stores a snapshot of the applied state. Called when all effects have been carried out, so it contains every applied entry.
+    /// Stores a snapshot of the applied state. Must be called after all effects are executed, so that the snapshot
+    /// contains every applied entry.
     fn compact(&mut self) -> Result<(), RaftError> {
         let index = self.node.view().applied;
-        let data = self.machine.snapshot(index);
+        let data = self.state_machine.take_snapshot(index);
         tracing::debug!(index, bytes = data.len(), "snapshot stored");
-        let snapshot = NodeInput::Snapshot { index, data, keep: self.compaction.keep };
-        let effects = self.writes.timed(|| self.node.step(snapshot))?;
-        self.carry_out(effects)
+        let snapshot = NodeInput::Snapshot { index, data, keep: self.compaction.trailing_entries };
+        let effects = self.write_monitor.time_write(|| self.node.step(snapshot))?;
+        self.execute_effects(effects)
     }
 }
 
 impl Waiter {
-    /// Whether the caller has given up.
-    fn has_gone(&self) -> bool {
+    fn is_cancelled(&self) -> bool {
         match self {
             Self::Proposal(reply) => reply.is_closed(),
             Self::Change(reply) => reply.is_closed(),
         }
     }
 
-    fn answer(self, answer: Answer) {
-        // A caller that gave up does not want to know.
-        match (self, answer) {
-            (Self::Proposal(reply), Answer::Outcome(outcome)) => drop(reply.send(Ok(outcome))),
-            (Self::Change(reply), Answer::Configured) => drop(reply.send(Ok(()))),
-            (Self::Proposal(reply), Answer::Failed(error)) => drop(reply.send(Err(error))),
-            (Self::Change(reply), Answer::Failed(error)) => drop(reply.send(Err(error))),
-            (Self::Proposal(_), Answer::Configured) | (Self::Change(_), Answer::Outcome(_)) => {
+    fn respond(self, response: Response) {
+        // Sending fails only if the caller has cancelled.
+        match (self, response) {
+            (Self::Proposal(reply), Response::Outcome(outcome)) => drop(reply.send(Ok(outcome))),
+            (Self::Change(reply), Response::Configured) => drop(reply.send(Ok(()))),
+            (Self::Proposal(reply), Response::Failed(error)) => drop(reply.send(Err(error))),
+            (Self::Change(reply), Response::Failed(error)) => drop(reply.send(Err(error))),
+            (Self::Proposal(_), Response::Configured) | (Self::Change(_), Response::Outcome(_)) => {
                 unreachable!("a request is either a proposal or a change, and the node knows which")
             }
         }

@@ -1,4 +1,4 @@
-//! What can go wrong with the log, with a proposal, and with a peer's batch.
+//! Errors of the Raft thread, of proposals, and of incoming message batches.
 
 use std::time::Duration;
 
@@ -7,32 +7,30 @@ use lvsmesh_proto::convert::DecodeError;
 
 use super::storage::StoreError;
 
-/// Why Raft cannot start, or why it ended.
+/// A fatal error that prevents the Raft thread from starting or continuing.
 #[derive(Debug, thiserror::Error)]
 pub enum RaftError {
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A log entry that this version cannot decode.
     #[error("this version of lvs-agent cannot read entry {index} of the Raft log")]
     Entry {
         index: u64,
         #[source]
         source: DecodeError,
     },
-    /// A snapshot that this version cannot decode.
     #[error("this version of lvs-agent cannot read the Raft snapshot at entry {index}")]
     Snapshot {
         index: u64,
         #[source]
         source: DecodeError,
     },
-    /// The system has no thread or no random number for it.
+    /// Spawning the thread or obtaining a random number failed.
     #[error("cannot start the Raft thread")]
     System(#[source] std::io::Error),
 }
 
 impl RaftError {
-    /// What the operator can do about it, where we know.
+    /// Returns advice for the operator, if there is any.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
@@ -45,64 +43,59 @@ impl RaftError {
     }
 }
 
-/// Why a proposal has no outcome.
+/// The reason why a proposal has no outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Another node leads, or none does. Nothing happened.
+    /// This node is not the leader. The proposal had no effect.
     #[error("this node is not the leader")]
     NotLeader {
-        /// Who does, if that is known.
+        /// The current leader, if known.
         leader: Option<NodeId>,
     },
-    /// Leadership is being handed over, or too much waits to be committed. Nothing happened.
+    /// A leadership transfer is in progress, or too much data is uncommitted. The proposal had no effect.
     #[error("the leader is not accepting changes at the moment")]
     Busy,
-    /// The configuration cannot be changed like this, or not yet. Nothing happened.
+    /// The membership change is invalid, or another one is pending. The proposal had no effect.
     #[error(
         "another Raft membership change is in progress, or this one is not valid for the current membership"
     )]
     Configuration,
-    /// A member might not be able to read the entry. Nothing happened.
+    /// A member might not be able to decode the entry. The proposal had no effect.
     #[error(
         "the Raft log entry requires cluster version {needed}, but the fleet is at cluster version {cluster_version}"
     )]
     NotFinalized {
-        /// The entry's feature level.
+        /// The cluster version that the entry requires.
         needed: u32,
-        /// That of the fleet.
         cluster_version: u32,
     },
-    /// Another leader has overwritten the entry. Almost certainly nothing happened.
+    /// Another leader has overwritten the entry. The proposal almost certainly had no effect.
     #[error("leadership changed before the change was committed")]
     Lost,
-    /// Nobody knows yet whether it happened.
+    /// The entry was not committed in time, but may still be.
     #[error("no majority confirmed the change within {} s", after.as_secs())]
-    TimedOut {
-        /// How long was waited.
-        after: Duration,
-    },
-    /// The log cannot be written at the moment. Nothing happened.
+    TimedOut { after: Duration },
+    /// The log is currently not writable. The proposal had no effect.
     #[error("this node's Raft log cannot be written")]
     Disk,
-    /// The raft thread has ended. Nobody knows whether it happened.
+    /// The Raft thread has exited. The entry may or may not have been committed.
     #[error("the agent is stopping")]
     Stopped,
 }
 
-/// A batch of messages that cannot be used.
+/// An invalid batch of Raft messages from a peer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadBatch {
-    /// It cannot be decoded.
     #[error("messages: invalid Raft encoding")]
     Encoding(#[from] prost::DecodeError),
-    /// A message in it names another sender.
+    /// A message's `from` field differs from the batch's sender.
     #[error(
         "messages: a Raft message names node {found} as its sender, but node {from} sent the batch"
     )]
     Sender {
-        /// Who sent the batch.
+        /// The node that sent the batch.
         from: NodeId,
-        /// Who the message says sent it.
+        /// The sender named in the message.
         found: NodeId,
     },
 }

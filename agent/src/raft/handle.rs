@@ -1,4 +1,4 @@
-//! What the rest of the agent uses of Raft.
+//! The agent's interface to the Raft thread.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,90 +19,90 @@ use raft::eraftpb::Message;
 use tokio::sync::{Notify, oneshot, watch};
 use tracing::{Instrument, info_span};
 
-use super::disk_health::Writes;
+use super::disk_health::WriteMonitor;
 use super::error::{BadBatch, ProposeError};
-use super::inbox::{Directive, Inbox, Job, Write};
+use super::inbox::{DirectWrite, Directive, Inbox, Job};
 use super::status::{Applied, RaftStatus};
 use crate::telemetry::propagate;
 use crate::transport::authenticator::Authenticator;
 
-/// A proposal that is neither committed nor lost after this is reported as unconfirmed. Longer than an election of the slowest timing profile, so that a
-/// change which the next leader commits still gets its outcome.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Time after which a proposal that is neither committed nor lost is reported as unconfirmed. Longer than an election
+/// in the slowest timing profile, so that an entry committed by the next leader still gets its outcome.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A node that has heard no leader for this long may have missed membership changes. Heartbeats come at least once
-/// a second.
-const LEADER_SILENCE: Duration = Duration::from_secs(2);
+/// Time without a message from the leader after which this node may have missed membership changes. Heartbeats arrive
+/// at least once a second.
+const LEADER_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// So many peers are remembered that the applied state does not name.
-const MOST_INTRODUCED: usize = 64;
+/// Maximum number of self-reported peer addresses to keep, for peers that are missing from the applied state.
+const MAX_ADVERTISED_ADDRESSES: usize = 64;
 
-/// The way into the raft thread, and what it publishes.
+/// A cloneable handle for sending requests to the Raft thread and watching its state.
 #[derive(Clone, Debug)]
 pub struct RaftHandle {
     /// The newest applied state.
     pub state: watch::Receiver<Applied>,
-    /// Raft's status.
     pub status: watch::Receiver<RaftStatus>,
-    /// Whether this node may have voted or led before its agent started. It may then have made promises that it does not remember.
+    /// Whether this node may have voted or led before the agent started, and so may have made promises that it has no
+    /// record of.
     pub voted_before: bool,
     inbox: Inbox,
-    heard: Arc<AtomicU64>,
-    writes: Arc<Writes>,
-    doubted: Arc<Notify>,
+    leader_seen_at: Arc<AtomicU64>,
+    write_monitor: Arc<WriteMonitor>,
+    membership_rejected: Arc<Notify>,
     stopping: Arc<AtomicBool>,
-    introduced: Arc<watch::Sender<BTreeMap<NodeId, SocketAddr>>>,
+    advertised_addresses: Arc<watch::Sender<BTreeMap<NodeId, SocketAddr>>>,
 }
 
 impl RaftHandle {
-    /// `heard`: when a leader was last heard.
     pub(super) fn new(
         state: watch::Receiver<Applied>,
         status: watch::Receiver<RaftStatus>,
         voted_before: bool,
         inbox: Inbox,
-        heard: Arc<AtomicU64>,
-        writes: Arc<Writes>,
+        leader_seen_at: Arc<AtomicU64>,
+        write_monitor: Arc<WriteMonitor>,
     ) -> Self {
-        let introduced = Arc::new(watch::Sender::default());
+        let advertised_addresses = Arc::new(watch::Sender::default());
         Self {
             state,
             status,
             voted_before,
             inbox,
-            heard,
-            writes,
-            doubted: Arc::default(),
+            leader_seen_at,
+            write_monitor,
+            membership_rejected: Arc::default(),
             stopping: Arc::default(),
-            introduced,
+            advertised_addresses,
         }
     }
 
-    /// Why the log cannot be written at the moment, in one line: a write has failed, or hangs.
+    /// Returns a one-line description if a log write has failed or hung.
     #[must_use]
     pub fn fault(&self) -> Option<String> {
         let failed = self.status.borrow().fault.clone();
-        failed.or_else(|| self.writes.fault())
+        failed.or_else(|| self.write_monitor.hung_write_fault())
     }
 
-    /// How long the slowest recent write to the log took, with its fsync.
+    /// Returns the latency of the slowest recent log write, including its fsync.
     #[must_use]
     pub fn slowest_write(&self) -> Duration {
-        self.writes.longest()
+        self.write_monitor.max_latency()
     }
 
-    /// Proposes a command, if this node leads, and waits until it is applied here.
+    /// Proposes a command and waits until it is applied locally. This node must be the leader.
     ///
     /// # Errors
     ///
-    /// See [`ProposeError`], which says for each case what the caller may conclude. A command that every node rejected is an [`Outcome`].
+    /// Each [`ProposeError`] documents whether the proposal may have taken effect. A command that the state machine
+    /// rejects is an [`Outcome`], not an error.
     ///
     /// Dropping the future does not withdraw the proposal.
     pub async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
         self.propose_at(unix_ms(), command).await
     }
 
-    /// As [`Self::propose`], for something that happened at that time, in milliseconds since 1970.
+    /// Like [`Self::propose`], with an explicit timestamp in Unix milliseconds.
     ///
     /// # Errors
     ///
@@ -112,7 +112,7 @@ impl RaftHandle {
         unix_ms: u64,
         command: Command,
     ) -> Result<Outcome, ProposeError> {
-        // Every entry passes here, so no task can end the time in which the fleet may be downgraded.
+        // Every entry passes this check, so no task can accidentally make a downgrade impossible.
         let cluster_version = self.state.borrow().state.cluster_version();
         if !command.is_allowed_at(cluster_version) {
             return Err(ProposeError::NotFinalized { needed: command.level(), cluster_version });
@@ -120,98 +120,104 @@ impl RaftHandle {
         if self.fault().is_some() {
             return Err(ProposeError::Disk);
         }
-        let ask = async {
-            let (reply, answer) = oneshot::channel();
+        let proposal = async {
+            let (reply, reply_rx) = oneshot::channel();
             let traceparent = propagate::current_traceparent();
             let (proposer, request) = self.inbox.next_request();
             let data = convert::encode_entry_at(unix_ms, &command, &traceparent, proposer, request);
-            self.inbox.put(Job::Propose { request, data, reply });
-            patiently(answer).await
+            self.inbox.send(Job::Propose { request, data, reply });
+            wait_for_reply(reply_rx).await
         };
-        ask.instrument(info_span!("raft.propose")).await
+        proposal.instrument(info_span!("raft.propose")).await
     }
 
-    /// Changes Raft's configuration by one step, if this node leads, and waits until that is applied here. Returns as soon as a [`Change::HandOver`] has started.
+    /// Proposes a single membership change and waits until it is applied locally. This node must be the leader. A
+    /// [`Change::HandOver`] returns as soon as it has started.
     ///
     /// # Errors
     ///
-    /// As [`RaftHandle::propose`], and if another change is under way.
+    /// As [`RaftHandle::propose`], or if another change is pending.
     pub async fn change(&self, change: Change) -> Result<(), ProposeError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, reply_rx) = oneshot::channel();
         let (_, request) = self.inbox.next_request();
-        self.inbox.put(Job::Change { request, change, reply });
-        patiently(answer).await
+        self.inbox.send(Job::Change { request, change, reply });
+        wait_for_reply(reply_rx).await
     }
 
-    /// Whether a write to the log succeeds and leaves room for an election. A disk that is frozen or full shows no fault until something is written.
+    /// Makes a test write, and returns whether it succeeded and left space for an election. A frozen or full disk shows
+    /// no fault until something is written.
     pub async fn sync(&self) -> bool {
-        self.write(Write::Sync).await
+        self.request_write(DirectWrite::Sync).await
     }
 
-    /// Takes the vote from the other of two voters without its consent. Returns whether it did.
+    /// Demotes `peer`, the other of two voters, without its consent. Returns whether it was demoted.
     pub async fn exclude(&self, peer: NodeId) -> bool {
-        self.write(Write::Exclude(peer)).await
+        self.request_write(DirectWrite::Exclude(peer)).await
     }
 
-    /// See [`super::node::Node::force_sole_voter`]. Returns whether it did.
+    /// See [`super::node::Node::force_sole_voter`]. Returns whether `peer` was demoted.
     pub(crate) async fn force_sole_voter(&self, peer: NodeId) -> bool {
-        self.write(Write::ForceSoleVoter(peer)).await
+        self.request_write(DirectWrite::ForceSoleVoter(peer)).await
     }
 
-    /// The end of the log; `None` if the raft thread does not answer.
-    pub(crate) async fn position(&self) -> Option<LogPosition> {
-        self.query(Job::Position).await
+    /// Returns the term and index of the last log entry, or `None` if the Raft thread does not reply.
+    pub(crate) async fn last_log_position(&self) -> Option<LogPosition> {
+        self.query(Job::GetLastLogPosition).await
     }
 
-    /// See [`super::node::Node::consent`]; `None` if the raft thread does not answer.
-    pub(crate) async fn consent(
+    /// See [`super::node::Node::grant_consent`]. Returns `None` if the Raft thread does not reply.
+    pub(crate) async fn grant_consent(
         &self,
         requester: NodeId,
-        last: LogPosition,
+        requester_last_log: LogPosition,
     ) -> Option<Result<(), Objection>> {
-        self.query(|reply| Job::Consent(requester, last, reply)).await
+        self.query(|reply| Job::Consent(requester, requester_last_log, reply)).await
     }
 
-    /// Every other director has consented to a log that ends at `position`.
-    pub(crate) fn lead_alone(&self, position: LogPosition) {
-        self.inbox.put(Job::LeadAlone(position));
+    /// Allows this node to lead as sole voter, after every other director has consented to a log that ends at
+    /// `position`.
+    pub(crate) fn allow_leading_alone(&self, position: LogPosition) {
+        self.inbox.send(Job::LeadAlone(position));
     }
 
-    /// The agent is stopping: this node still votes, but never campaigns again.
+    /// Stops this node from ever campaigning again, for shutdown. It still votes.
     pub(crate) fn stop_campaigning(&self) {
         self.stopping.store(true, Ordering::Relaxed);
-        self.inbox.put(Job::StopCampaigning);
+        self.inbox.send(Job::StopCampaigning);
     }
 
     pub(crate) fn is_stopping(&self) -> bool {
         self.stopping.load(Ordering::Relaxed)
     }
 
-    /// Identifies peers by the applied state and Raft's configuration. `epoch` is this node's.
+    /// Returns an authenticator that identifies peers by the applied state and the Raft configuration. `epoch` is this
+    /// node's epoch.
     pub(crate) fn authenticator(&self, epoch: u64) -> Authenticator {
-        let (applied, status, heard) =
-            (self.state.clone(), self.status.clone(), Arc::clone(&self.heard));
+        let (applied, status, leader_seen_at) =
+            (self.state.clone(), self.status.clone(), Arc::clone(&self.leader_seen_at));
         Authenticator::new(move || {
             let state = Arc::clone(&applied.borrow().state);
             let status = status.borrow();
             let learners =
                 state.departed().map(|it| it.id).filter(|id| status.learners.contains(id));
-            let removed = |id: &NodeId| *id < state.next_id() && state.member(*id).is_none();
-            let departing = status.voters.iter().copied().filter(removed).chain(learners).collect();
+            let is_removed = |id: &NodeId| *id < state.next_id() && state.member(*id).is_none();
+            let departing =
+                status.voters.iter().copied().filter(is_removed).chain(learners).collect();
             let may_lead = |it: &Member| it.is_director() || status.voters.contains(&it.id);
             let up_to_date = if status.leading {
-                // A sole voter cannot know whether its disk was restored.
+                // A sole voter cannot detect that its disk was restored from a backup.
                 status.backed && status.voters.len() > 1
             } else {
-                raw_now().since(Mono(heard.load(Ordering::Relaxed))) < LEADER_SILENCE
+                raw_now().since(Mono(leader_seen_at.load(Ordering::Relaxed)))
+                    < LEADER_CONTACT_TIMEOUT
                     && status.leader.and_then(|id| state.member(id)).is_some_and(may_lead)
             };
-            let (own, voters, leader) = (status.id, status.voters.clone(), status.leader);
-            FleetView { own, epoch, state, voters, departing, leader, up_to_date }
+            let (local_id, voters, leader) = (status.id, status.voters.clone(), status.leader);
+            FleetView { own: local_id, epoch, state, voters, departing, leader, up_to_date }
         })
     }
 
-    async fn write(&self, write: Write) -> bool {
+    async fn request_write(&self, write: DirectWrite) -> bool {
         self.query(|reply| Job::Write(write, reply)).await == Some(true)
     }
 
@@ -219,16 +225,16 @@ impl RaftHandle {
         if self.fault().is_some() {
             return None;
         }
-        let (reply, answer) = oneshot::channel();
-        self.inbox.put(job(reply));
-        tokio::time::timeout(PATIENCE, answer).await.ok()?.ok()
+        let (reply, reply_rx) = oneshot::channel();
+        self.inbox.send(job(reply));
+        tokio::time::timeout(REQUEST_TIMEOUT, reply_rx).await.ok()?.ok()
     }
 
-    /// Takes the messages of one batch that a peer sent. Drops them if the raft thread is far behind: they are sent again.
+    /// Queues a batch of messages from a peer. Drops them if the Raft thread is overloaded, because Raft retransmits.
     ///
     /// # Errors
     ///
-    /// If the batch is malformed; none of it is taken then.
+    /// If the batch is malformed. None of its messages are queued then.
     pub fn deliver<M: AsRef<[u8]>>(&self, from: NodeId, batch: &[M]) -> Result<(), BadBatch> {
         let mut messages = Vec::with_capacity(batch.len());
         for bytes in batch {
@@ -238,75 +244,79 @@ impl RaftHandle {
             }
             messages.push(message);
         }
-        self.inbox.put_messages(messages);
+        self.inbox.send_messages(messages);
         Ok(())
     }
 
-    /// Notes where a peer says that it takes calls; nothing if it does not say so.
-    pub fn introduce(&self, peer: NodeId, address: &str) {
+    /// Records the gRPC address that `peer` reports for itself. Ignores an empty or invalid address.
+    pub fn record_peer_address(&self, peer: NodeId, address: &str) {
         let Ok(address) = address.parse() else { return };
-        self.introduced.send_if_modified(|known| {
-            let room = known.len() < MOST_INTRODUCED || known.contains_key(&peer);
-            room && known.insert(peer, address) != Some(address)
+        self.advertised_addresses.send_if_modified(|addresses| {
+            let has_room =
+                addresses.len() < MAX_ADVERTISED_ADDRESSES || addresses.contains_key(&peer);
+            has_room && addresses.insert(peer, address) != Some(address)
         });
     }
 
-    /// Where peers say that they take calls. The applied state may be too old to name them.
+    /// Watches the gRPC addresses that peers report for themselves. The applied state may be too old to list these
+    /// peers.
     #[must_use]
-    pub fn introduced(&self) -> watch::Receiver<BTreeMap<NodeId, SocketAddr>> {
-        self.introduced.subscribe()
+    pub fn watch_peer_addresses(&self) -> watch::Receiver<BTreeMap<NodeId, SocketAddr>> {
+        self.advertised_addresses.subscribe()
     }
 
-    /// Takes a directive of the lease thread. Never blocks.
-    pub fn direct(&self, directive: Directive) {
-        self.inbox.put(Job::Directive(directive));
+    /// Queues a directive from the lease thread. Never blocks.
+    pub fn send_directive(&self, directive: Directive) {
+        self.inbox.send(Job::Directive(directive));
     }
 
-    /// Sets how much this node is preferred as a leader. Among equally new logs, a voter refuses candidates of a lower priority than its own, except for
-    /// one that the leader has told to take over.
+    /// Sets this node's election priority. If logs are equally up to date, a voter rejects a candidate of lower
+    /// priority than its own, unless the candidate is the target of a leadership transfer.
     pub fn set_priority(&self, priority: i64) {
-        self.inbox.put(Job::Priority(priority));
+        self.inbox.send(Job::SetPriority(priority));
     }
 
-    /// Increases with messages from leaders. If it stands still for some time, this node hears no leader.
+    /// Returns the monotonic time of the last message from a leader. An unchanged value shows that no leader is in
+    /// contact.
     #[must_use]
-    pub fn leader_heard(&self) -> u64 {
-        self.heard.load(Ordering::Relaxed)
+    pub fn leader_seen_at(&self) -> u64 {
+        self.leader_seen_at.load(Ordering::Relaxed)
     }
 
-    /// Notes that a peer ended a stream because it does not take this node for a member.
-    pub fn doubt(&self) {
-        self.doubted.notify_one();
+    /// Signals that a peer closed a stream because it does not consider this node a member.
+    pub fn report_membership_rejected(&self) {
+        self.membership_rejected.notify_one();
     }
 
-    /// Waits for such a peer.
-    pub async fn doubted(&self) {
-        self.doubted.notified().await;
+    /// Waits until [`Self::report_membership_rejected`] is called.
+    pub async fn wait_for_membership_rejection(&self) {
+        self.membership_rejected.notified().await;
     }
 
-    /// Notes that this node is not a member any more: it steps down, and from now on neither campaigns nor votes nor acknowledges.
+    /// Handles this node's removal from the fleet: it steps down, and no longer campaigns, votes or acknowledges
+    /// entries.
     pub fn retire(&self) {
-        self.inbox.put(Job::Retire);
+        self.inbox.send(Job::Retire);
     }
 
-    /// Notes that messages to this node are being lost.
+    /// Reports that messages to `peer` are being lost.
     pub fn unreachable(&self, peer: NodeId) {
-        self.inbox.put(Job::Unreachable(peer));
+        self.inbox.send(Job::Unreachable(peer));
     }
 
-    /// Ends the raft thread after what is queued before this.
+    /// Stops the Raft thread after the jobs that are already queued.
     pub fn shutdown(&self) {
-        self.writes.stop();
-        self.inbox.put(Job::Stop);
+        self.write_monitor.stop_retries();
+        self.inbox.send(Job::Stop);
     }
 }
 
-async fn patiently<T>(
-    answer: oneshot::Receiver<Result<T, ProposeError>>,
+async fn wait_for_reply<T>(
+    response: oneshot::Receiver<Result<T, ProposeError>>,
 ) -> Result<T, ProposeError> {
-    match tokio::time::timeout(PATIENCE, answer).await {
-        Ok(Ok(answer)) => answer,
+    match tokio::time::timeout(REQUEST_TIMEOUT, response).await {
+        Ok(Ok(response)) => response,
         Ok(Err(_)) => Err(ProposeError::Stopped),
-        Err(_) => Err(ProposeError::TimedOut { after: PATIENCE }),
+        Err(_) => Err(ProposeError::TimedOut { after: REQUEST_TIMEOUT }),
     }
 }

@@ -1,6 +1,6 @@
-//! The raft thread's queue.
+//! The Raft thread's job queue.
 //!
-//! Only peers' messages are limited: directives must not be lost, and a caller that proposes waits for its answer.
+//! Only peer messages are bounded: directives must not be lost, and proposers wait for their replies anyway.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -15,33 +15,29 @@ use tokio::sync::oneshot;
 
 use super::error::ProposeError;
 
-/// Further messages of peers are dropped. Raft sends them again.
-const MOST_MESSAGES: usize = 4096;
+/// Maximum number of queued peer messages. Further ones are dropped, and Raft retransmits them.
+const MAX_QUEUED_MESSAGES: usize = 4096;
 
-/// What the lease thread tells Raft.
+/// A command from the lease thread to the Raft thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Directive {
-    /// Permits the step with this ticket.
+    /// Perform the gated step with this ticket.
     Pass(u64),
-    /// Forbids the step with this ticket.
+    /// Discard the gated step with this ticket.
     Drop(u64),
-    /// Campaign.
+    /// Start an election.
     Campaign,
-    /// Step down from this term.
-    StepDown {
-        /// The term that is over for this node.
-        term: u64,
-    },
-    /// Hand the leadership of this term over, and step down from it in any case.
+    /// Step down, if still in `term`.
+    StepDown { term: u64 },
+    /// Transfer leadership of `term`, and step down even if the transfer fails.
     HandOver {
-        /// The term that is over for this node.
         term: u64,
         /// The successor.
         to: NodeId,
     },
 }
 
-/// What can be put into the queue.
+/// A request to the Raft thread.
 #[derive(Debug)]
 pub(super) enum Job {
     Messages(Vec<Message>),
@@ -56,79 +52,82 @@ pub(super) enum Job {
         change: Change,
         reply: oneshot::Sender<Result<(), ProposeError>>,
     },
-    Write(Write, oneshot::Sender<bool>),
-    Priority(i64),
+    Write(DirectWrite, oneshot::Sender<bool>),
+    SetPriority(i64),
     Unreachable(NodeId),
-    Position(oneshot::Sender<LogPosition>),
-    /// Another director asks for consent.
+    GetLastLogPosition(oneshot::Sender<LogPosition>),
+    /// Another director requests consent to lead as sole voter.
     Consent(NodeId, LogPosition, oneshot::Sender<Result<(), Objection>>),
-    /// The others have consented to a log that ended there.
+    /// All other directors have consented to a log that ends at this position.
     LeadAlone(LogPosition),
     StopCampaigning,
     Retire,
     Stop,
 }
 
-/// A write outside Raft's protocol. The answer says whether it was made.
+/// A log write outside the Raft protocol. The reply is whether it was made.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Write {
+pub(super) enum DirectWrite {
     Sync,
     Exclude(NodeId),
     ForceSoleVoter(NodeId),
 }
 
-/// The sending end.
+/// The sending half of the queue.
 #[derive(Clone, Debug)]
 pub(super) struct Inbox {
     queue: mpsc::Sender<Job>,
-    waiting: Arc<AtomicUsize>,
-    proposer: u64,
-    requests: Arc<AtomicU64>,
+    queued_messages: Arc<AtomicUsize>,
+    proposer_id: u64,
+    last_request_id: Arc<AtomicU64>,
 }
 
-/// The raft thread's end.
+/// The receiving half of the queue, owned by the Raft thread.
 #[derive(Debug)]
-pub(super) struct Outlet {
+pub(super) struct InboxReceiver {
     pub(super) queue: mpsc::Receiver<Job>,
-    waiting: Arc<AtomicUsize>,
+    queued_messages: Arc<AtomicUsize>,
 }
 
-/// Makes a queue. The proposer's number marks this process' entries in the log.
-pub(super) fn inbox(proposer: u64) -> (Inbox, Outlet) {
+/// Creates the queue. `proposer_id` identifies this process's entries in the log.
+pub(super) fn new_inbox(proposer_id: u64) -> (Inbox, InboxReceiver) {
     let (sender, receiver) = mpsc::channel();
-    let waiting = Arc::new(AtomicUsize::new(0));
-    let inbox =
-        Inbox { queue: sender, waiting: Arc::clone(&waiting), proposer, requests: Arc::default() };
-    (inbox, Outlet { queue: receiver, waiting })
+    let queued_messages = Arc::new(AtomicUsize::new(0));
+    let inbox = Inbox {
+        queue: sender,
+        queued_messages: Arc::clone(&queued_messages),
+        proposer_id,
+        last_request_id: Arc::default(),
+    };
+    (inbox, InboxReceiver { queue: receiver, queued_messages })
 }
 
 impl Inbox {
-    /// Queues a job. Never blocks. Once the thread has ended the job is dropped, and with it the sender of its answer.
-    pub(super) fn put(&self, job: Job) {
-        // If the thread has ended, the caller sees that its answer's sender was dropped.
+    /// Queues a job without blocking. If the thread has exited, the job is dropped, which closes its reply channel.
+    pub(super) fn send(&self, job: Job) {
         drop(self.queue.send(job));
     }
 
-    pub(super) fn put_messages(&self, messages: Vec<Message>) {
+    pub(super) fn send_messages(&self, messages: Vec<Message>) {
         let count = messages.len();
-        if self.waiting.fetch_add(count, Ordering::Relaxed) + count > MOST_MESSAGES {
-            self.waiting.fetch_sub(count, Ordering::Relaxed);
+        if self.queued_messages.fetch_add(count, Ordering::Relaxed) + count > MAX_QUEUED_MESSAGES {
+            self.queued_messages.fetch_sub(count, Ordering::Relaxed);
             tracing::debug!(count, "the Raft thread is overloaded; messages dropped");
             return;
         }
-        self.put(Job::Messages(messages));
+        self.send(Job::Messages(messages));
     }
 
-    /// Who proposes, and the number of a new request.
+    /// Returns the proposer ID and a new request ID.
     pub(super) fn next_request(&self) -> (u64, u64) {
-        (self.proposer, self.requests.fetch_add(1, Ordering::Relaxed) + 1)
+        (self.proposer_id, self.last_request_id.fetch_add(1, Ordering::Relaxed) + 1)
     }
 }
 
-impl Outlet {
-    /// Messages were taken out.
-    pub(super) fn took(&self, messages: usize) {
-        self.waiting.fetch_sub(messages, Ordering::Relaxed);
+impl InboxReceiver {
+    /// Frees the queue capacity of `count` received messages.
+    pub(super) fn release_capacity(&self, count: usize) {
+        self.queued_messages.fetch_sub(count, Ordering::Relaxed);
     }
 }
 
@@ -137,15 +136,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_of_messages_is_dropped_and_verdicts_never_are() {
-        let (inbox, outlet) = inbox(1);
-        for _ in 0..MOST_MESSAGES + 10 {
-            inbox.put_messages(vec![Message::default()]);
+    fn full_queue_drops_peer_messages_but_not_directives() {
+        let (inbox, receiver) = new_inbox(1);
+        for _ in 0..MAX_QUEUED_MESSAGES + 10 {
+            inbox.send_messages(vec![Message::default()]);
         }
-        inbox.put(Job::Directive(Directive::Campaign));
-        assert_eq!(outlet.queue.try_iter().count(), MOST_MESSAGES + 1);
-        outlet.took(MOST_MESSAGES);
-        inbox.put_messages(vec![Message::default()]);
-        assert_eq!(outlet.queue.try_iter().count(), 1);
+        inbox.send(Job::Directive(Directive::Campaign));
+        assert_eq!(receiver.queue.try_iter().count(), MAX_QUEUED_MESSAGES + 1);
+        receiver.release_capacity(MAX_QUEUED_MESSAGES);
+        inbox.send_messages(vec![Message::default()]);
+        assert_eq!(receiver.queue.try_iter().count(), 1);
     }
 }

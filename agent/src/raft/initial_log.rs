@@ -1,4 +1,4 @@
-//! Creates the log of a new fleet, and that of a node that joins one.
+//! Creates the initial Raft log of a fleet's first node or of a joining node.
 
 use std::path::Path;
 
@@ -13,20 +13,19 @@ use raft::eraftpb::{ConfState, Snapshot};
 use super::storage::{FIRST_INDEX, FIRST_TERM, LogStore, RedbStore, StoreError};
 use crate::node::identity::random_bits;
 
-/// The id of a fleet's first node.
 pub const FIRST_NODE: NodeId = NodeId(1);
 
-/// Starts a fleet: a log whose snapshot has this one member, [`FIRST_NODE`], and whose configuration has it as its only voter. `doors` is empty unless the
-/// fleet makes its own certificates.
+/// Creates the log of a new fleet, with [`FIRST_NODE`] as its only member and voter. `join_tokens` is empty unless the
+/// fleet issues its own certificates.
 ///
 /// # Errors
 ///
-/// If there is a log of some node already, or it cannot be written.
-pub fn found(
+/// If the log already belongs to a node, or cannot be written.
+pub fn bootstrap(
     log: &Path,
     fleet: &str,
     first: Candidate,
-    doors: JoinTokens,
+    join_tokens: JoinTokens,
 ) -> Result<(), StoreError> {
     let random = random_bits().map_err(|error| StoreError::Io {
         action: "generate the fleet ID for",
@@ -34,34 +33,34 @@ pub fn found(
         source: error.into(),
     })?;
     let state = State::init(fleet, first)
-        .with_doors(doors)
+        .with_doors(join_tokens)
         .with_fleet_id(Some(FleetId::for_new_fleet(random)));
     super::clear_regressed(log);
-    found_as(&mut RedbStore::open(log)?, state)
+    bootstrap_with_state(&mut RedbStore::open(log)?, state)
 }
 
-/// The state that a joining node starts with: the members and nothing else. The node needs their addresses to answer the leader, before the leader has
-/// sent it the whole state.
+/// Builds a joining node's initial state, which has only the members. The node needs their addresses to reply to the
+/// leader before it has received the full state.
 ///
 /// # Errors
 ///
-/// If two of the members share an id or a name, or one has id 0.
+/// If two members share an ID or a name, or a member has ID 0.
 pub fn seed(fleet: &str, members: Vec<Member>) -> Result<State, Inconsistent> {
     let next_id = members.iter().map(|member| member.id.0).max().unwrap_or(0) + 1;
     State::from_parts(Parts { fleet: fleet.to_owned(), members, next_id, ..Parts::default() })
 }
 
-/// Starts a node of an existing fleet: an empty log that is this node's. The leader sends it everything.
+/// Creates an empty log for node `id` of an existing fleet. The leader then replicates the state to it.
 ///
 /// # Errors
 ///
-/// If there is a log of some node already, or it cannot be written.
+/// If the log already belongs to a node, or cannot be written.
 pub fn join(log: &Path, id: NodeId, seed: &State) -> Result<(), StoreError> {
     super::clear_regressed(log);
     join_in(&mut RedbStore::open(log)?, id, seed)
 }
 
-/// As [`join`], in any store.
+/// Like [`join`], for any store.
 ///
 /// # Errors
 ///
@@ -71,20 +70,20 @@ pub fn join_in<S: LogStore>(store: &mut S, id: NodeId, seed: &State) -> Result<(
     store.install(id, Some(&Snapshot { data, ..Snapshot::default() }))
 }
 
-/// As [`found`], in any store.
+/// Like [`bootstrap`], for any store.
 ///
 /// # Errors
 ///
-/// As [`found`].
-pub fn found_in<S: LogStore>(
+/// As [`bootstrap`].
+pub fn bootstrap_in<S: LogStore>(
     store: &mut S,
     fleet: &str,
     first: Candidate,
 ) -> Result<(), StoreError> {
-    found_as(store, State::init(fleet, first))
+    bootstrap_with_state(store, State::init(fleet, first))
 }
 
-fn found_as<S: LogStore>(store: &mut S, mut state: State) -> Result<(), StoreError> {
+fn bootstrap_with_state<S: LogStore>(store: &mut S, mut state: State) -> Result<(), StoreError> {
     state.skip(FIRST_INDEX);
     let mut snapshot = Snapshot { data: convert::encode_snapshot(&state), ..Snapshot::default() };
     let meta = snapshot.mut_metadata();
@@ -93,3 +92,6 @@ fn found_as<S: LogStore>(store: &mut S, mut state: State) -> Result<(), StoreErr
     meta.set_conf_state(ConfState { voters: vec![FIRST_NODE.0], ..ConfState::default() });
     store.install(FIRST_NODE, Some(&snapshot))
 }
+
+#[doc(hidden)]
+pub use {bootstrap as found, bootstrap_in as found_in};

@@ -1,18 +1,24 @@
-//! One Raft node, without threads, clocks or sockets: `step(input) -> effects`.
+//! A sans-I/O Raft node, without threads, clocks or sockets: `step(input) -> effects`.
 //!
-//! *In*: peers' messages, proposals, the lease's directives, ticks. *Out*: messages, entries to apply, steps that need the lease's permission, a view.
+//! Inputs: peer messages, proposals, lease directives and ticks. Outputs: messages, entries to apply, vote gate
+//! requests and status updates.
 //!
-//! Three things differ from Raft as the thesis has it:
+//! It differs from the Raft thesis in three ways:
 //!
-//! - **Nobody campaigns by a timer.** The lease machine says when; a follower's ticks are not passed on to raft-rs at all.
-//! - **Every step that could elect a leader waits for the lease.** Requests for votes, the last pre-vote before a candidacy, an order to campaign at
-//!   once: each is parked under a ticket, asked for with [`NodeEffect::Gate`], and taken when [`NodeInput::Pass`] names it.
-//! - **A newer log beats priority, and so does an order.** raft-rs lets a voter of higher priority refuse a candidate whose last entry is of a newer
-//!   term but has no higher index; if the third voter is dead, nobody could ever be elected. And it lets one refuse the candidate that the leader
-//!   has just told to take over, who would then have deposed the leader for nothing.
+//! - **No election timer.** The lease state machine starts campaigns. A follower's ticks never reach raft-rs.
+//! - **Vote gate.** Every step that could elect a leader waits for the lease thread: vote requests, the pre-vote that
+//!   completes a majority, and TimeoutNow. The step is parked under a ticket, reported with [`NodeEffect::Gate`], and
+//!   performed on [`NodeInput::Pass`].
+//! - **A newer log or a leadership transfer overrides priority.** raft-rs lets a voter of higher priority reject a
+//!   candidate whose last entry has a newer term but no higher index, so with the third voter dead no node could win.
+//!   It also lets that voter reject a transfer's target, which has by then deposed the leader.
 //!
-//! What happens to one `Ready`, in this order: the leader's messages go out; snapshot, entries and hard state become durable in one write; only
-//! then a follower's or candidate's messages go out (they are promises about what is durable); committed entries become effects.
+//! Each `Ready` is processed in this order:
+//!
+//! 1. Send the leader's messages.
+//! 2. Persist the snapshot, entries and hard state in one write.
+//! 3. Send a follower's or candidate's messages, which assert that the write is durable.
+//! 4. Emit committed entries as effects.
 
 mod election_backoff;
 mod force_remove_voter;
@@ -39,102 +45,102 @@ use raft::eraftpb::{
 };
 use raft::{RawNode, SnapshotStatus, StateRole};
 
-pub(crate) use self::replay::unreadable;
+pub(crate) use self::replay::into_store_error;
 use super::status::RaftStatus;
 use super::storage::{Batch, LogStore, StoreError};
 pub use inputs_and_effects::{Committed, NodeEffect, NodeInput, Refusal, TICK_MS};
 pub(crate) use message_kind::has_leader_message;
-use message_kind::{is_for_peers, is_from_leader, is_vote_request};
-use pending_proposals::{Kind, Pending};
-use vote_withholding::{Gate, Step};
+use message_kind::{is_from_leader, is_peer_message, is_vote_request};
+use pending_proposals::{PendingProposals, ProposalKind};
+use vote_withholding::{GatedStep, VoteGate};
 
-/// A leader tells followers this often how far the log is committed. Not a sign of life: the lease has its own.
+/// Interval of Raft heartbeats, which propagate the commit index. Failure detection uses the lease's own heartbeats.
 const HEARTBEAT_TICKS: usize = 10;
-/// A hand-over of leadership has failed after this.
-const TRANSFER_TICKS: usize = 30;
-/// With more learners than this, only one heartbeat in [`LEARNER_HEARTBEATS`] goes to each: they get entries as soon as those are committed, and
-/// heartbeats only repair what was lost.
-const FEW_LEARNERS: usize = 20;
-const LEARNER_HEARTBEATS: u64 = 10;
-/// A follower that has not confirmed a snapshot after this is sent another.
-const SNAPSHOT_TICKS: u64 = 500;
-/// And so many bytes of it are given another tick: 1 Mbit/s. A connection that is lost says so, but a slow one would carry every further copy as well.
-const SNAPSHOT_BYTES: u64 = 1_250;
-/// A leader that was not heard from for two heartbeats may be dead.
+const TRANSFER_TIMEOUT_TICKS: usize = 30;
+/// With more learners than this, each gets only one in [`LEARNER_HEARTBEAT_DIVISOR`] heartbeats. Learners get entries
+/// as soon as they are committed, so heartbeats only repair losses.
+const LEARNER_THROTTLE_THRESHOLD: usize = 20;
+const LEARNER_HEARTBEAT_DIVISOR: u64 = 10;
+/// Base timeout after which an unacknowledged snapshot is sent again.
+const SNAPSHOT_TIMEOUT_TICKS: u64 = 500;
+/// Extends the snapshot timeout for a 1 Mbit/s link. A lost connection is reported anyway, but a slow one would have to
+/// carry every retransmission too.
+const SNAPSHOT_BYTES_PER_TICK: u64 = 1_250;
+/// Time without a message from the leader after which it may be dead.
 const LEADER_SILENT_TICKS: u64 = 2 * HEARTBEAT_TICKS as u64;
-/// A leader counts a voter as behind it for so long after its last message. Heartbeats ask for one every [`HEARTBEAT_TICKS`].
-const BACKED_TICKS: u64 = 20 * HEARTBEAT_TICKS as u64;
-/// How long commit and applied index may stay in memory only. Both can be learned again from the leader; on disk they let a node that boots alone
-/// act on what it had applied.
-const COMMIT_TICKS: u64 = 10;
+/// Time for which a leader counts a peer as active after its last message. Each heartbeat prompts a response.
+const PEER_ACTIVE_TICKS: u64 = 20 * HEARTBEAT_TICKS as u64;
+/// Maximum delay before the commit and applied indexes are persisted. The leader can supply both again, but on disk
+/// they let a node that restarts without a quorum restore its applied state.
+const COMMIT_PERSIST_DELAY_TICKS: u64 = 10;
 
-/// Entries in flight to one follower.
+/// Maximum number of append messages in flight to one follower.
 const MAX_INFLIGHT: usize = 64;
-/// Bytes in one append message; a larger entry travels alone.
+/// Maximum size of an append message. A larger entry is sent alone.
 const MAX_APPEND_BYTES: u64 = 256 << 10;
-/// Bytes proposed and not committed; proposals above it are refused.
+/// Maximum size of uncommitted entries. Further proposals are rejected.
 const MAX_UNCOMMITTED_BYTES: u64 = 16 << 20;
-/// Bytes of committed entries handed out at once.
+/// Maximum size of the committed entries in one `Ready`.
 const MAX_APPLY_BYTES: u64 = 1 << 20;
 
-/// Role, term, leader, commit index, applied index, number of configuration changes.
-type Seen = Option<(StateRole, u64, u64, u64, u64, u64)>;
+/// Cache key of the published status: role, term, leader, commit index, applied index and number of configuration
+/// changes. `None` forces a refresh.
+type StatusKey = Option<(StateRole, u64, u64, u64, u64, u64)>;
 
-/// Told of each failed attempt to write, and with `None` when the write has succeeded after all. It waits, and returns whether to try again.
+/// Callback for log write failures. Gets each error, waits, and returns whether to retry. Gets `None` when a retry has
+/// succeeded.
 pub type OnFailure = Box<dyn FnMut(Option<&StoreError>) -> bool + Send>;
 
-/// One Raft node.
+/// A sans-I/O Raft node that wraps raft-rs.
 pub struct Node<S: LogStore> {
     raw: RawNode<S>,
     id: NodeId,
-    gate: Gate,
-    pending: Pending,
-    view: RaftStatus,
+    vote_gate: VoteGate,
+    pending_proposals: PendingProposals,
+    status: RaftStatus,
     ticks: u64,
-    /// The tick at which the leader was last heard from.
-    heard: u64,
-    /// The tick of the last message of each node that the configuration knows.
-    answered: BTreeMap<u64, u64>,
-    /// Snapshots on their way: to whom, and the tick at which to give up.
-    snapshots: BTreeMap<u64, u64>,
-    /// A [`NodeInput::Snapshot`] that is not stored yet.
-    snapshot: Option<(u64, Vec<u8>, u64)>,
-    /// How often the configuration has changed.
-    configurations: u64,
-    /// What the published view depends on, but for `matched`, which is looked at once a tick.
-    seen: Seen,
-    /// The tick since which commit or applied index are ahead of the store.
+    leader_seen_tick: u64,
+    /// Tick of the last message from each node in the configuration.
+    peer_seen_ticks: BTreeMap<u64, u64>,
+    /// Deadline tick of each snapshot in flight, by recipient.
+    snapshot_deadlines: BTreeMap<u64, u64>,
+    /// Index, data and `keep` of a [`NodeInput::Snapshot`] that is not stored yet.
+    pending_snapshot: Option<(u64, Vec<u8>, u64)>,
+    conf_change_count: u64,
+    /// Detects when the status must be republished. Omits `matched`, which is refreshed once a tick.
+    status_key: StatusKey,
+    /// Tick since which the commit or applied index has been ahead of the store.
     unsaved_since: Option<u64>,
-    /// The term whose leadership is being handed over.
-    leaving: Option<u64>,
-    truce: election_backoff::ElectionBackoff,
-    /// Something was written since [`Node::flushed`].
-    wrote: bool,
-    given_up: bool,
-    /// The leader has shown that the log lacks entries that this node had acknowledged.
+    /// The term whose leadership is being transferred.
+    handover_term: Option<u64>,
+    election_backoff: election_backoff::ElectionBackoff,
+    /// Whether the log was written since the last [`Node::record_flush_latency`].
+    has_written: bool,
+    store_failed: bool,
+    /// Whether a heartbeat has shown that the log lacks entries that this node had acknowledged.
     regressed: bool,
-    /// The fleet's other directors, if this node is one.
+    /// The fleet's other directors. Empty unless this node is a director.
     other_directors: BTreeSet<NodeId>,
-    /// As the only voter, it may elect itself.
+    /// Whether this node may elect itself as the sole voter.
     may_lead_alone: bool,
-    /// Its agent is stopping.
+    /// Whether the agent is shutting down.
     stopping: bool,
-    /// Followers that acknowledged entries that this node lacks, with the term in which it led.
-    ahead: BTreeMap<NodeId, u64>,
+    /// Followers that acknowledged entries that this leader lacks, each with the term in which that happened.
+    followers_ahead: BTreeMap<NodeId, u64>,
     /// The highest commit index that a leader has sent.
     leader_commit: u64,
-    on_failure: OnFailure,
+    on_write_failure: OnFailure,
 }
 
 impl<S: LogStore> std::fmt::Debug for Node<S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Node").field("view", &self.view).finish_non_exhaustive()
+        f.debug_struct("Node").field("view", &self.status).finish_non_exhaustive()
     }
 }
 
 impl<S: LogStore> Node<S> {
-    /// Starts from what a store holds. The effects restore the state machine as it was: the stored snapshot, then every entry that is known to be
-    /// applied. What is committed beyond that follows with the first input.
+    /// Creates a node from `store`. The returned effects restore the state machine: the stored snapshot, then the
+    /// entries up to the stored applied index. Later committed entries follow with the first input.
     ///
     /// # Errors
     ///
@@ -144,9 +150,10 @@ impl<S: LogStore> Node<S> {
         let config = raft::Config {
             id: id.0,
             applied: store.applied(),
-            election_tick: TRANSFER_TICKS,
+            election_tick: TRANSFER_TIMEOUT_TICKS,
             heartbeat_tick: HEARTBEAT_TICKS,
-            // Never reached, because only a leader's ticks are passed on. Equal bounds, so that raft-rs draws no random number.
+            // Never reached, because only a leader is ticked. The range has one value, so that the timeout is not
+            // random.
             min_election_tick: 1_000_000,
             max_election_tick: 1_000_001,
             check_quorum: false,
@@ -158,43 +165,43 @@ impl<S: LogStore> Node<S> {
             priority,
             ..raft::Config::default()
         };
-        let raw = RawNode::new(&config, store, &logging::logger()).map_err(unreadable)?;
+        let raw = RawNode::new(&config, store, &logging::logger()).map_err(into_store_error)?;
         let mut node = Self {
             raw,
             id,
-            gate: Gate::default(),
-            pending: Pending::default(),
-            view: RaftStatus::default(),
+            vote_gate: VoteGate::default(),
+            pending_proposals: PendingProposals::default(),
+            status: RaftStatus::default(),
             ticks: 0,
-            heard: 0,
-            answered: BTreeMap::new(),
-            snapshots: BTreeMap::new(),
-            snapshot: None,
-            configurations: 0,
-            seen: Seen::default(),
+            leader_seen_tick: 0,
+            peer_seen_ticks: BTreeMap::new(),
+            snapshot_deadlines: BTreeMap::new(),
+            pending_snapshot: None,
+            conf_change_count: 0,
+            status_key: StatusKey::default(),
             unsaved_since: None,
-            leaving: None,
-            truce: election_backoff::ElectionBackoff::default(),
-            wrote: false,
-            given_up: false,
+            handover_term: None,
+            election_backoff: election_backoff::ElectionBackoff::default(),
+            has_written: false,
+            store_failed: false,
             regressed: false,
             other_directors: BTreeSet::new(),
             may_lead_alone: false,
             stopping: false,
-            ahead: BTreeMap::new(),
+            followers_ahead: BTreeMap::new(),
             leader_commit: 0,
-            on_failure: Box::new(|_| false),
+            on_write_failure: Box::new(|_| false),
         };
         node.flush(&mut effects)?;
         Ok((node, effects))
     }
 
-    /// Has failed writes retried. To Raft that is one slow write: nothing that depends on it is sent before it has succeeded.
+    /// Enables retries of failed writes. Raft sees one slow write: no dependent message is sent until it succeeds.
     pub fn retry_writes(&mut self, on_failure: OnFailure) {
-        self.on_failure = on_failure;
+        self.on_write_failure = on_failure;
     }
 
-    /// Takes one input to its end: [`Node::feed`], then [`Node::flush`].
+    /// Processes one input completely: [`Node::feed`], then [`Node::flush`].
     ///
     /// # Errors
     ///
@@ -206,77 +213,83 @@ impl<S: LogStore> Node<S> {
         Ok(effects)
     }
 
-    /// Takes an input without making anything durable. Several may be fed before one [`Node::flush`], and share its write.
+    /// Processes an input without persisting anything. Several inputs may share the write of one [`Node::flush`].
     pub fn feed(&mut self, input: NodeInput, effects: &mut Vec<NodeEffect>) {
         match input {
             NodeInput::Tick => self.tick(),
-            NodeInput::Message(message) => self.message(*message, effects),
+            NodeInput::Message(message) => self.receive_message(*message, effects),
             NodeInput::Propose { request, data } => self.propose(request, data, effects),
-            NodeInput::Change { request, change } => self.change(request, change, effects),
-            NodeInput::Campaign if self.truce.delays(self.ticks, self.id.0, &self.raw.raft) => {}
+            NodeInput::Change { request, change } => {
+                self.propose_conf_change(request, change, effects)
+            }
+            NodeInput::Campaign
+                if self.election_backoff.should_delay(self.ticks, self.id.0, &self.raw.raft) => {}
             NodeInput::Campaign => self.campaign(effects),
-            NodeInput::Pass(ticket) => self.pass(ticket, effects),
-            NodeInput::Drop(ticket) => self.gate.drop(ticket),
+            NodeInput::Pass(ticket) => self.run_gated_step(ticket, effects),
+            NodeInput::Drop(ticket) => self.vote_gate.discard(ticket),
             NodeInput::StepDown { term } => self.step_down(term),
             NodeInput::HandOver { term, to } => self.hand_over(term, to),
             NodeInput::SetPriority(_) if self.stopping => {}
             NodeInput::SetPriority(priority) => self.raw.set_priority(priority),
-            NodeInput::Snapshot { index, data, keep } => self.snapshot = Some((index, data, keep)),
+            NodeInput::Snapshot { index, data, keep } => {
+                self.pending_snapshot = Some((index, data, keep))
+            }
             NodeInput::Committed { index, term } => {
                 if index <= self.last_log().1 {
                     self.raw.raft.raft_log.maybe_commit(index, term);
                 }
             }
-            NodeInput::Unreachable(id) => self.unreachable(id.0),
+            NodeInput::Unreachable(id) => self.report_unreachable(id.0),
         }
     }
 
-    /// Makes durable what the inputs led to, and says what is to be done about it.
+    /// Persists the results of the fed inputs, and appends their effects to `effects`.
     ///
     /// # Errors
     ///
-    /// If the store fails. What was not yet said is lost with it, which Raft allows; this node takes no further step.
+    /// If the store fails. Effects not yet emitted are lost, which Raft tolerates, and all later flushes fail.
     pub fn flush(&mut self, effects: &mut Vec<NodeEffect>) -> Result<(), StoreError> {
-        if self.given_up {
+        if self.store_failed {
             return Err(StoreError::GivenUp { path: self.raw.store().path().to_owned() });
         }
         let result = match self.regressed {
             true => Err(StoreError::Regressed { path: self.raw.store().path().to_owned() }),
             false => self.try_flush(effects),
         };
-        self.given_up = result.is_err();
+        self.store_failed = result.is_err();
         result
     }
 
-    /// Ends the node: makes durable what could wait until now, so that it starts where it stopped without hearing from anyone.
+    /// Persists the commit and applied indexes, so that the node can restart where it stopped without contacting a
+    /// peer.
     ///
     /// # Errors
     ///
-    /// If the store fails; nothing that was promised is lost.
+    /// If the store fails. No acknowledged data is lost.
     pub fn close(mut self) -> Result<(), StoreError> {
-        if self.unsaved_since.is_some() && !self.given_up {
-            self.save(Batch::default())?;
+        if self.unsaved_since.is_some() && !self.store_failed {
+            self.persist(Batch::default())?;
         }
         Ok(())
     }
 
-    /// Says how long the last [`Node::flush`] took. To be called before the next input.
-    pub fn flushed(&mut self, took: Duration) {
-        if std::mem::take(&mut self.wrote) {
-            self.truce.wrote(self.ticks, took, self.raw.raft.term);
+    /// Reports how long the last [`Node::flush`] took. Must be called before the next input.
+    pub fn record_flush_latency(&mut self, latency: Duration) {
+        if std::mem::take(&mut self.has_written) {
+            self.election_backoff.record_write(self.ticks, latency, self.raw.raft.term);
         }
     }
 
-    /// Writes to the log without changing it, which shows whether the disk works. To be called after [`Node::flush`].
+    /// Tests the disk with a write that does not change the log. Must be called after [`Node::flush`].
     ///
     /// # Errors
     ///
     /// As [`Node::flush`].
     pub fn sync(&mut self) -> Result<(), StoreError> {
-        self.save(Batch::default()).inspect_err(|_| self.given_up = true)
+        self.persist(Batch::default()).inspect_err(|_| self.store_failed = true)
     }
 
-    /// From now on this node never campaigns, and its priority is no reason to refuse a vote.
+    /// Stops this node from campaigning, and from rejecting candidates because of its priority.
     pub fn stop_campaigning(&mut self) {
         self.stopping = true;
         self.raw.set_priority(i64::MIN);
@@ -285,18 +298,19 @@ impl<S: LogStore> Node<S> {
         }
     }
 
-    /// Whether a live leader is still sending committed entries that this node has not applied.
+    /// Returns whether a live leader is still sending committed entries that this node has not applied.
     pub(super) fn is_catching_up(&self) -> bool {
-        self.view.applied < self.leader_commit && self.ticks < self.heard + BACKED_TICKS
+        self.status.applied < self.leader_commit
+            && self.ticks < self.leader_seen_tick + PEER_ACTIVE_TICKS
     }
 
-    /// The newest view.
+    /// Returns the last published status.
     #[must_use]
     pub fn view(&self) -> &RaftStatus {
-        &self.view
+        &self.status
     }
 
-    /// The store, for tests and simulations to look into.
+    /// Returns the store, for inspection by tests and simulations.
     #[must_use]
     pub fn store(&self) -> &S {
         self.raw.store()
@@ -304,152 +318,160 @@ impl<S: LogStore> Node<S> {
 
     fn tick(&mut self) {
         self.ticks += 1;
-        if self.leads() {
+        if self.is_leader() {
             self.raw.tick();
-            self.seen = Seen::default();
+            self.status_key = StatusKey::default();
         }
-        self.leave();
+        self.step_down_if_transfer_ended();
         let overdue: Vec<u64> = self
-            .snapshots
+            .snapshot_deadlines
             .iter()
             .filter(|(_, deadline)| **deadline <= self.ticks)
             .map(|(id, _)| *id)
             .collect();
         for id in overdue {
-            self.snapshots.remove(&id);
+            self.snapshot_deadlines.remove(&id);
             self.raw.report_snapshot(id, SnapshotStatus::Failure);
         }
     }
 
-    fn unreachable(&mut self, id: u64) {
+    fn report_unreachable(&mut self, id: u64) {
         self.raw.report_unreachable(id);
-        if self.snapshots.remove(&id).is_some() {
+        if self.snapshot_deadlines.remove(&id).is_some() {
             self.raw.report_snapshot(id, SnapshotStatus::Failure);
         }
     }
 
-    fn message(&mut self, message: Message, effects: &mut Vec<NodeEffect>) {
-        // A kind of a later version reads as `MsgHup` here, which is not for peers either; `get_msg_type` would panic.
-        if message.to != self.id.0 || !is_for_peers(message.msg_type()) || self.ignores(&message) {
+    fn receive_message(&mut self, message: Message, effects: &mut Vec<NodeEffect>) {
+        // An unknown message type reads as `MsgHup` here, and is rejected as local. `get_msg_type` would panic.
+        if message.to != self.id.0
+            || !is_peer_message(message.msg_type())
+            || self.should_ignore(&message)
+        {
             return;
         }
-        match vote_withholding::asks_for(&self.raw, &message) {
+        match vote_withholding::required_permission(&self.raw, &message) {
             Some((candidate, term, binding)) => {
-                let request =
-                    self.gate.park(Step::Message(Box::new(message)), candidate, term, binding);
+                let request = self.vote_gate.park(
+                    GatedStep::Message(Box::new(message)),
+                    candidate,
+                    term,
+                    binding,
+                );
                 effects.push(NodeEffect::Gate(request));
             }
-            None => self.take(message, effects),
+            None => self.step_message(message, effects),
         }
     }
 
-    /// Hands a message to raft-rs.
-    fn take(&mut self, mut message: Message, effects: &mut Vec<NodeEffect>) {
+    /// Passes a message to raft-rs.
+    fn step_message(&mut self, mut message: Message, effects: &mut Vec<NodeEffect>) {
         let kind = message.get_msg_type();
         let (from, term) = (message.from, message.term);
-        let asked = (message.log_term, message.index);
-        // A heartbeat's commit index is at most what its receiver has acknowledged.
+        let sender_last_log = (message.log_term, message.index);
+        // A heartbeat's commit index never exceeds what the follower has acknowledged.
         self.regressed |= kind == MessageType::MsgHeartbeat && message.commit > self.last_log().1;
-        let rival = kind == MessageType::MsgRequestPreVote
-            && self.truce.delays(self.ticks, from, &self.raw.raft);
-        if self.regressed || rival || self.ignores(&message) {
+        let backed_off = kind == MessageType::MsgRequestPreVote
+            && self.election_backoff.should_delay(self.ticks, from, &self.raw.raft);
+        if self.regressed || backed_off || self.should_ignore(&message) {
             return;
         }
-        let acknowledges = kind == MessageType::MsgAppendResponse && !message.reject;
-        if acknowledges
-            && self.leads()
+        let is_append_ack = kind == MessageType::MsgAppendResponse && !message.reject;
+        if is_append_ack
+            && self.is_leader()
             && term == self.raw.raft.term
             && message.index > self.last_log().1
         {
-            self.ahead.insert(NodeId(from), term);
+            self.followers_ahead.insert(NodeId(from), term);
             return;
         }
         if kind == MessageType::MsgAppend {
             self.leader_commit = self.leader_commit.max(message.commit);
         }
-        let unanswered = slow_vote_handling::is_unanswered(&self.raw.raft, &message);
+        let vote_lost = slow_vote_handling::is_vote_lost(&self.raw.raft, &message);
         if self.raw.raft.prs().get(from).is_some() {
-            self.answered.insert(from, self.ticks);
-            if acknowledges {
-                self.truce.acknowledged(self.ticks, from, message.index);
+            self.peer_seen_ticks.insert(from, self.ticks);
+            if is_append_ack {
+                self.election_backoff.record_ack(self.ticks, from, message.index);
             }
         }
-        let ordered = message.context == raft::CAMPAIGN_TRANSFER;
-        if is_vote_request(kind) && (ordered || asked.0 > self.last_log().0) {
+        let is_transfer = message.context == raft::CAMPAIGN_TRANSFER;
+        if is_vote_request(kind) && (is_transfer || sender_last_log.0 > self.last_log().0) {
             message.priority = i64::MAX;
         }
-        let rejected_before = self.rejections();
-        // It fails for a response of a node that was removed, and a dropped message is legal.
+        let rejected_before = self.queued_pre_vote_rejections();
+        // Fails for a response from a removed node. Raft tolerates dropped messages.
         if let Err(error) = self.raw.step(message) {
             tracing::debug!(from, ?kind, %error, "raft message dropped");
         }
         if is_from_leader(kind) && self.raw.raft.term == term && self.raw.raft.leader_id == from {
-            self.heard = self.ticks;
+            self.leader_seen_tick = self.ticks;
             effects.push(NodeEffect::LeaderHeard);
         }
-        if unanswered {
-            self.hup();
+        if vote_lost {
+            self.start_election();
         }
-        let rejected = self.rejections() > rejected_before;
-        if kind == MessageType::MsgRequestPreVote && rejected && asked < self.last_log() {
-            self.stand_in(effects);
+        let rejected = self.queued_pre_vote_rejections() > rejected_before;
+        if kind == MessageType::MsgRequestPreVote && rejected && sender_last_log < self.last_log() {
+            self.campaign_if_leaderless(effects);
         }
     }
 
-    /// Campaigns in place of a node that would lead if its log were not older than ours: with the third voter dead, nobody else can. Not while a
-    /// leader is heard: then it is the one that lags, or that was removed, who is wrong.
-    fn stand_in(&mut self, effects: &mut Vec<NodeEffect>) {
-        let silent = self.ticks >= self.heard + LEADER_SILENT_TICKS;
-        if self.leader().is_none() || silent {
+    /// Campaigns after rejecting a pre-candidate with an older log, because with the third voter dead no other node can
+    /// win. Does nothing while a leader is in contact, because the pre-candidate is then just lagging or removed.
+    fn campaign_if_leaderless(&mut self, effects: &mut Vec<NodeEffect>) {
+        let leader_silent = self.ticks >= self.leader_seen_tick + LEADER_SILENT_TICKS;
+        if self.leader().is_none() || leader_silent {
             self.campaign_through_gate(effects);
         }
     }
 
-    /// Asks the other voters whether they would elect this node. A lone voter would be elected by that, so it needs the lease's permission first.
+    /// Starts a pre-vote. A sole voter would win immediately, so its campaign goes through the vote gate.
     fn campaign(&mut self, effects: &mut Vec<NodeEffect>) {
         if self.raw.raft.prs().is_singleton() {
             self.campaign_through_gate(effects);
         } else if self.raw.raft.state == StateRole::Candidate {
-            slow_vote_handling::probe(&mut self.raw.raft);
+            slow_vote_handling::probe_missing_votes(&mut self.raw.raft);
         } else {
-            self.hup();
+            self.start_election();
         }
     }
 
-    /// Campaigns once the lease permits it.
+    /// Parks a campaign at the vote gate.
     fn campaign_through_gate(&mut self, effects: &mut Vec<NodeEffect>) {
         let raft = &self.raw.raft;
         if !self.may_campaign() || matches!(raft.state, StateRole::Leader | StateRole::Candidate) {
             return;
         }
         let (term, binding) = (raft.term + 1, raft.prs().is_singleton());
-        let request = self.gate.park(Step::Campaign, self.id, term, binding);
+        let request = self.vote_gate.park(GatedStep::Campaign, self.id, term, binding);
         effects.push(NodeEffect::Gate(request));
     }
 
-    /// Takes a step that the lease has permitted.
-    fn pass(&mut self, ticket: u64, effects: &mut Vec<NodeEffect>) {
-        match self.gate.take(ticket, self.raw.raft.term) {
+    /// Performs the parked step that the vote gate has passed.
+    fn run_gated_step(&mut self, ticket: u64, effects: &mut Vec<NodeEffect>) {
+        match self.vote_gate.take(ticket, self.raw.raft.term) {
             None => {}
-            Some(Step::Campaign) => self.hup(),
-            Some(Step::Message(message)) => {
+            Some(GatedStep::Campaign) => self.start_election(),
+            Some(GatedStep::Message(message)) => {
                 if message.get_msg_type() == MessageType::MsgTimeoutNow {
-                    self.follow(&message);
+                    self.become_follower_for_transfer(&message);
                 }
-                self.take(*message, effects);
+                self.step_message(*message, effects);
             }
         }
     }
 
-    /// Gives up a campaign of this term in favour of one that the term's leader has ordered: raft-rs would rather ignore the order.
-    fn follow(&mut self, order: &Message) {
+    /// Abandons a campaign in the current term on a TimeoutNow from that term's leader, which raft-rs would otherwise
+    /// ignore.
+    fn become_follower_for_transfer(&mut self, timeout_now: &Message) {
         let raft = &mut self.raw.raft;
-        if raft.term == order.term && raft.state != StateRole::Leader {
-            raft.become_follower(order.term, order.from);
+        if raft.term == timeout_now.term && raft.state != StateRole::Leader {
+            raft.become_follower(timeout_now.term, timeout_now.from);
         }
     }
 
-    fn hup(&mut self) {
+    fn start_election(&mut self) {
         if self.may_campaign()
             && let Err(error) = self.raw.campaign()
         {
@@ -459,21 +481,21 @@ impl<S: LogStore> Node<S> {
 
     fn propose(&mut self, request: u64, data: Vec<u8>, effects: &mut Vec<NodeEffect>) {
         assert!(!data.is_empty(), "an empty entry is a new leader's first");
-        // A follower of raft-rs 0.7 would forward it, and nobody here would learn what became of it.
-        if !self.leads() {
+        // A raft-rs 0.7 follower would forward the proposal, and this node could not track its outcome.
+        if !self.is_leader() {
             let leader = self.leader();
             effects.push(NodeEffect::Refused { request, why: Refusal::NotLeader(leader) });
             return;
         }
         match self.raw.propose(Vec::new(), data) {
-            Ok(()) => self.note_pending(request, Kind::Proposal),
+            Ok(()) => self.track_proposal(request, ProposalKind::Command),
             Err(_) => effects.push(NodeEffect::Refused { request, why: Refusal::Busy }),
         }
     }
 
-    fn change(&mut self, request: u64, change: Change, effects: &mut Vec<NodeEffect>) {
-        let refuse = |why| NodeEffect::Refused { request, why };
-        if !self.leads() {
+    fn propose_conf_change(&mut self, request: u64, change: Change, effects: &mut Vec<NodeEffect>) {
+        let refuse = |reason| NodeEffect::Refused { request, why: reason };
+        if !self.is_leader() {
             effects.push(refuse(Refusal::NotLeader(self.leader())));
             return;
         }
@@ -487,41 +509,42 @@ impl<S: LogStore> Node<S> {
                 return;
             }
         };
-        // raft-rs would let a leader without a vote go on leading, and would replace a second pending change by an empty entry.
-        let own_vote = id == self.id && kind != ConfChangeType::AddNode;
-        if own_vote || self.raw.raft.has_pending_conf() {
+        // raft-rs would let a demoted leader keep leading, and would replace a second pending change with an empty
+        // entry.
+        let removes_own_vote = id == self.id && kind != ConfChangeType::AddNode;
+        if removes_own_vote || self.raw.raft.has_pending_conf() {
             effects.push(refuse(Refusal::Configuration));
             return;
         }
         let change =
             ConfChange { change_type: kind.into(), node_id: id.0, ..ConfChange::default() };
         match self.raw.propose_conf_change(Vec::new(), change) {
-            Ok(()) => self.note_pending(request, Kind::Change),
+            Ok(()) => self.track_proposal(request, ProposalKind::ConfChange),
             Err(_) => effects.push(refuse(Refusal::Busy)),
         }
     }
 
-    fn note_pending(&mut self, request: u64, kind: Kind) {
+    fn track_proposal(&mut self, request: u64, kind: ProposalKind) {
         let raft = &self.raw.raft;
-        self.pending.push(raft.raft_log.last_index(), raft.term, request, kind);
-        self.truce.appended(self.ticks, raft.raft_log.last_index());
+        self.pending_proposals.push(raft.raft_log.last_index(), raft.term, request, kind);
+        self.election_backoff.record_append(self.ticks, raft.raft_log.last_index());
     }
 
     fn hand_over(&mut self, term: u64, to: NodeId) {
-        if self.leads() && self.raw.raft.term == term {
+        if self.is_leader() && self.raw.raft.term == term {
             self.raw.transfer_leader(to.0);
-            self.truce.hand_over(self.ticks, term, to.0);
-            self.leaving = Some(term);
-            self.leave();
+            self.election_backoff.record_handover(self.ticks, term, to.0);
+            self.handover_term = Some(term);
+            self.step_down_if_transfer_ended();
         } else {
             self.step_down(term);
         }
     }
 
-    /// Steps down from a leadership that is being handed over once raft-rs has given up on that, or never took it up.
-    fn leave(&mut self) {
+    /// Steps down if a leadership transfer was requested and raft-rs has aborted it or never started it.
+    fn step_down_if_transfer_ended(&mut self) {
         if self.raw.raft.lead_transferee.is_none()
-            && let Some(term) = self.leaving.take()
+            && let Some(term) = self.handover_term.take()
         {
             self.step_down(term);
         }
@@ -534,13 +557,17 @@ impl<S: LogStore> Node<S> {
         }
     }
 
-    fn leads(&self) -> bool {
+    fn is_leader(&self) -> bool {
         self.raw.raft.state == StateRole::Leader
     }
 
-    /// Whether this node, or one that was heard from lately.
-    fn is_heard(&self, id: NodeId) -> bool {
-        id == self.id || self.answered.get(&id.0).is_some_and(|at| at + BACKED_TICKS >= self.ticks)
+    /// Returns whether `id` is this node or has recently sent a message.
+    fn is_recently_active(&self, id: NodeId) -> bool {
+        id == self.id
+            || self
+                .peer_seen_ticks
+                .get(&id.0)
+                .is_some_and(|at| at + PEER_ACTIVE_TICKS >= self.ticks)
     }
 
     fn leader(&self) -> Option<NodeId> {
@@ -548,119 +575,122 @@ impl<S: LogStore> Node<S> {
         (id != raft::INVALID_ID).then_some(NodeId(id))
     }
 
-    /// Term and index of the last entry, in the order in which Raft compares logs.
+    /// Returns the term and index of the last entry, in the order in which Raft compares logs.
     fn last_log(&self) -> (u64, u64) {
         let log = &self.raw.raft.raft_log;
         (log.last_term(), log.last_index())
     }
 
-    /// Refusals of pre-votes that wait to be sent.
-    fn rejections(&self) -> usize {
-        let refused = |message: &&Message| {
+    /// Counts the pre-vote rejections that are queued for sending.
+    fn queued_pre_vote_rejections(&self) -> usize {
+        let is_rejection = |message: &&Message| {
             message.get_msg_type() == MessageType::MsgRequestPreVoteResponse && message.reject
         };
-        self.raw.raft.msgs.iter().filter(refused).count()
+        self.raw.raft.msgs.iter().filter(is_rejection).count()
     }
 
     fn try_flush(&mut self, effects: &mut Vec<NodeEffect>) -> Result<(), StoreError> {
         while self.raw.has_ready() {
-            self.ready(effects)?;
+            self.handle_ready(effects)?;
         }
-        if let Some((index, data, keep)) = self.snapshot.take()
+        if let Some((index, data, keep)) = self.pending_snapshot.take()
             && index == self.raw.raft.raft_log.applied()
         {
             self.compact(index, data, keep)?;
             while self.raw.has_ready() {
-                self.ready(effects)?;
+                self.handle_ready(effects)?;
             }
         }
-        if self.unsaved_since.is_some_and(|since| self.ticks >= since + COMMIT_TICKS) {
-            self.save(Batch::default())?;
+        if self.unsaved_since.is_some_and(|since| self.ticks >= since + COMMIT_PERSIST_DELAY_TICKS)
+        {
+            self.persist(Batch::default())?;
         }
-        if !self.leads() {
+        if !self.is_leader() {
             let log = &self.raw.raft.raft_log;
-            for request in self.pending.overwritten(|index, term| log.match_term(index, term)) {
+            for request in
+                self.pending_proposals.take_overwritten(|index, term| log.match_term(index, term))
+            {
                 effects.push(NodeEffect::Lost { request });
             }
         }
         if !self.raw.mut_store().take_wanted().is_empty() {
             effects.push(NodeEffect::SnapshotWanted);
         }
-        self.update_sole_voter();
-        self.publish(effects);
+        self.update_may_lead_alone();
+        self.publish_status(effects);
         Ok(())
     }
 
-    /// One round of raft-rs's protocol with its user. Nothing is stepped, proposed or ticked within it.
-    fn ready(&mut self, effects: &mut Vec<NodeEffect>) -> Result<(), StoreError> {
+    /// Processes one raft-rs `Ready`. The node must not be stepped, proposed to or ticked meanwhile.
+    fn handle_ready(&mut self, effects: &mut Vec<NodeEffect>) -> Result<(), StoreError> {
         let mut ready = self.raw.ready();
         let messages = ready.take_messages();
-        self.send(messages, effects);
+        self.send_messages(messages, effects);
 
         let snapshot = (!ready.snapshot().is_empty()).then(|| ready.snapshot().clone());
-        let restored = snapshot.as_ref().map(|snapshot| snapshot.get_metadata().index);
-        if let (Some(snapshot), Some(index)) = (&snapshot, restored) {
-            self.configurations += 1;
-            for request in self.pending.covered(index) {
+        let snapshot_index = snapshot.as_ref().map(|snapshot| snapshot.get_metadata().index);
+        if let (Some(snapshot), Some(index)) = (&snapshot, snapshot_index) {
+            self.conf_change_count += 1;
+            for request in self.pending_proposals.take_covered_by_snapshot(index) {
                 effects.push(NodeEffect::Lost { request });
             }
             effects.push(NodeEffect::Restore { index, data: snapshot.data.clone() });
         }
         let entries = ready.take_entries();
         if ready.must_sync() || !entries.is_empty() || snapshot.is_some() {
-            self.save(Batch { snapshot, entries, ..Batch::default() })?;
+            self.persist(Batch { snapshot, entries, ..Batch::default() })?;
         } else if ready.hs().is_some() {
             self.unsaved_since.get_or_insert(self.ticks);
         }
         let messages = ready.take_persisted_messages();
-        self.send(messages, effects);
+        self.send_messages(messages, effects);
 
         let mut committed = ready.take_committed_entries();
-        let mut light = self.raw.advance_append(ready);
-        if let Some(index) = restored {
+        let mut light_ready = self.raw.advance_append(ready);
+        if let Some(index) = snapshot_index {
             self.raw.advance_apply_to(index);
         }
-        if light.commit_index().is_some() {
+        if light_ready.commit_index().is_some() {
             self.unsaved_since.get_or_insert(self.ticks);
         }
-        let messages = light.take_messages();
-        self.send(messages, effects);
-        committed.append(&mut light.take_committed_entries());
-        self.apply(committed, effects)
+        let messages = light_ready.take_messages();
+        self.send_messages(messages, effects);
+        committed.append(&mut light_ready.take_committed_entries());
+        self.apply_entries(committed, effects)
     }
 
-    /// Makes a batch durable, with the newest hard state and applied index.
-    fn save(&mut self, mut batch: Batch) -> Result<(), StoreError> {
+    /// Persists `batch` together with the current hard state and applied index.
+    fn persist(&mut self, mut batch: Batch) -> Result<(), StoreError> {
         batch.hard_state = Some(self.raw.raft.hard_state());
         if batch.snapshot.is_none() {
             batch.applied = Some(self.raw.raft.raft_log.applied());
         }
-        self.durably(|store| store.write(&batch))?;
+        self.write_with_retry(|store| store.write(&batch))?;
         self.unsaved_since = None;
         Ok(())
     }
 
-    /// Repeats a write until it succeeds, or until `on_failure` gives up.
-    fn durably(
+    /// Retries `write` until it succeeds or `on_write_failure` returns `false`.
+    fn write_with_retry(
         &mut self,
         write: impl Fn(&mut S) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
-        self.wrote = true;
+        self.has_written = true;
         let store = self.raw.mut_store();
         let Err(mut error) = write(store) else { return Ok(()) };
-        while (self.on_failure)(Some(&error)) {
+        while (self.on_write_failure)(Some(&error)) {
             match store.reopen().and_then(|()| write(store)) {
                 Ok(()) => {
-                    (self.on_failure)(None);
+                    (self.on_write_failure)(None);
                     return Ok(());
                 }
-                Err(again) => error = again,
+                Err(retry_error) => error = retry_error,
             }
         }
         Err(error)
     }
 
-    fn apply(
+    fn apply_entries(
         &mut self,
         entries: Vec<Entry>,
         effects: &mut Vec<NodeEffect>,
@@ -668,10 +698,14 @@ impl<S: LogStore> Node<S> {
         let Some(last) = entries.last().map(|entry| entry.index) else { return Ok(()) };
         for entry in entries {
             let kind = entry.get_entry_type();
-            let (settled, lost) = self.pending.settle(
+            let (request_id, lost) = self.pending_proposals.resolve_committed(
                 entry.index,
                 entry.term,
-                if kind == EntryType::EntryNormal { Kind::Proposal } else { Kind::Change },
+                if kind == EntryType::EntryNormal {
+                    ProposalKind::Command
+                } else {
+                    ProposalKind::ConfChange
+                },
             );
             effects.extend(lost.into_iter().map(|request| NodeEffect::Lost { request }));
             match kind {
@@ -680,12 +714,12 @@ impl<S: LogStore> Node<S> {
                     index: entry.index,
                     term: entry.term,
                     data: entry.data,
-                    request: settled,
+                    request: request_id,
                 })),
                 EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
-                    let taken = self.configure(&entry)?;
-                    effects.extend(settled.map(|request| {
-                        if taken {
+                    let accepted = self.apply_conf_change_entry(&entry)?;
+                    effects.extend(request_id.map(|request| {
+                        if accepted {
                             NodeEffect::Configured { request }
                         } else {
                             NodeEffect::Refused { request, why: Refusal::Configuration }
@@ -695,17 +729,17 @@ impl<S: LogStore> Node<S> {
             }
         }
         self.raw.advance_apply_to(last);
-        // A node can be elected with its own demotion in its log, and raft-rs would let it go on leading.
-        if self.leads() && !self.raw.raft.promotable() {
-            self.leaving = Some(self.raw.raft.term);
+        // A node can be elected with its own demotion in its log, and raft-rs would let it keep leading.
+        if self.is_leader() && !self.raw.raft.promotable() {
+            self.handover_term = Some(self.raw.raft.term);
         }
         self.unsaved_since.get_or_insert(self.ticks);
         Ok(())
     }
 
-    /// Applies a configuration change and makes it durable together with its index, so that it is never applied twice. Returns whether the present
-    /// configuration allowed it, which is the same on every node.
-    fn configure(&mut self, entry: &Entry) -> Result<bool, StoreError> {
+    /// Applies a configuration change and persists it together with its index, so that it is never applied twice.
+    /// Returns whether the current configuration allowed the change; the result is the same on every node.
+    fn apply_conf_change_entry(&mut self, entry: &Entry) -> Result<bool, StoreError> {
         let applied = if entry.get_entry_type() == EntryType::EntryConfChange {
             let change = ConfChange::decode(entry.data.as_slice());
             change.map(|change| self.raw.apply_conf_change(&change))
@@ -724,65 +758,65 @@ impl<S: LogStore> Node<S> {
                 None
             }
         };
-        let taken = conf_state.is_some();
+        let accepted = conf_state.is_some();
         let batch = Batch {
             hard_state: Some(self.raw.raft.hard_state()),
             applied: Some(entry.index),
             conf_state,
             ..Batch::default()
         };
-        self.durably(|store| store.write(&batch))?;
-        self.configurations += 1;
-        Ok(taken)
+        self.write_with_retry(|store| store.write(&batch))?;
+        self.conf_change_count += 1;
+        Ok(accepted)
     }
 
     fn compact(&mut self, index: u64, data: Vec<u8>, keep: u64) -> Result<(), StoreError> {
-        // The store's applied index must reach the snapshot's, or a crash between the two would leave a log that contradicts itself.
-        self.save(Batch::default())?;
+        // Persist the applied index first, or a crash would leave a snapshot that is ahead of it.
+        self.persist(Batch::default())?;
         let raft = &self.raw.raft;
         let mut snapshot = Snapshot { data, ..Snapshot::default() };
         let meta = snapshot.mut_metadata();
         meta.index = index;
-        meta.term = raft.raft_log.term(index).map_err(unreadable)?;
+        meta.term = raft.raft_log.term(index).map_err(into_store_error)?;
         meta.set_conf_state(raft.prs().conf().to_conf_state());
-        self.durably(|store| store.compact(&snapshot, keep))?;
-        if self.leads() {
-            // These followers asked for a snapshot before it was there.
-            for id in self.behind(index, keep) {
+        self.write_with_retry(|store| store.compact(&snapshot, keep))?;
+        if self.is_leader() {
+            // These followers needed a snapshot before it was available.
+            for id in self.followers_needing_snapshot(index, keep) {
                 self.raw.raft.send_append(id);
             }
         }
         Ok(())
     }
 
-    /// Followers whose logs end before the first entry that is kept.
-    fn behind(&self, index: u64, keep: u64) -> Vec<u64> {
+    /// Returns the followers whose logs end before the first entry that is kept.
+    fn followers_needing_snapshot(&self, index: u64, keep: u64) -> Vec<u64> {
         let prs = self.raw.raft.prs().iter();
-        let first = index.saturating_sub(keep);
-        prs.filter(|(id, progress)| **id != self.id.0 && progress.matched < first)
+        let first_kept = index.saturating_sub(keep);
+        prs.filter(|(id, progress)| **id != self.id.0 && progress.matched < first_kept)
             .map(|(id, _)| *id)
             .collect()
     }
 
-    fn send(&mut self, messages: Vec<Message>, effects: &mut Vec<NodeEffect>) {
+    fn send_messages(&mut self, messages: Vec<Message>, effects: &mut Vec<NodeEffect>) {
         let learners = self.raw.raft.prs().conf().learners();
         for message in messages {
             let kind = message.get_msg_type();
             if kind == MessageType::MsgHeartbeat
-                && learners.len() > FEW_LEARNERS
+                && learners.len() > LEARNER_THROTTLE_THRESHOLD
                 && learners.contains(&message.to)
             {
-                // Spread over time, so that not all learners get theirs at once.
+                // Stagger by node ID, so that not all learners get a heartbeat at once.
                 if !(self.ticks / HEARTBEAT_TICKS as u64 + message.to)
-                    .is_multiple_of(LEARNER_HEARTBEATS)
+                    .is_multiple_of(LEARNER_HEARTBEAT_DIVISOR)
                 {
                     continue;
                 }
             }
             if kind == MessageType::MsgSnapshot {
                 let length = message.get_snapshot().data.len() as u64;
-                let patience = SNAPSHOT_TICKS + length / SNAPSHOT_BYTES;
-                self.snapshots.insert(message.to, self.ticks + patience);
+                let timeout_ticks = SNAPSHOT_TIMEOUT_TICKS + length / SNAPSHOT_BYTES_PER_TICK;
+                self.snapshot_deadlines.insert(message.to, self.ticks + timeout_ticks);
             }
             effects.push(NodeEffect::Send(message));
         }

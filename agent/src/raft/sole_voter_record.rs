@@ -9,7 +9,8 @@ use lvsmesh_core::sole_voter::LogPosition;
 #[derive(Debug)]
 pub(super) struct SoleVoterRecord {
     path: PathBuf,
-    /// Boot, fleet and node. `run_dir` can be configured to be on the disk, and so be part of an image.
+    /// Boot ID, fleet and node. The boot ID is needed because `run_dir` may be on disk, and so be part of a restored
+    /// image.
     owner: Option<String>,
     /// The argument of the last [`Self::set`] that took effect.
     stored: Option<Option<LogPosition>>,
@@ -22,7 +23,7 @@ impl SoleVoterRecord {
         Self { path: run_dir.join("sole-voter"), owner, stored: None }
     }
 
-    /// Where the log ended when an earlier run last had the right to lead alone.
+    /// Returns the last log position at which a previous run was allowed to lead alone.
     pub(super) fn read(&self) -> Option<LogPosition> {
         let text = fs::read_to_string(&self.path).ok()?;
         let mut fields = text.lines().next()?.splitn(3, ' ');
@@ -36,7 +37,7 @@ impl SoleVoterRecord {
             return true;
         }
         if let Some((LogPosition { term, index }, owner)) = position.zip(self.owner.as_ref()) {
-            // In place and in one system call, so that a killed agent leaves a complete record.
+            // Overwrite in place with one system call, so that a killed agent leaves a complete record.
             let file = File::options().write(true).create(true).truncate(false).open(&self.path);
             let line = format!("{term:020} {index:020} {owner}\n");
             if let Err(error) = file.and_then(|mut file| file.write_all(line.as_bytes())) {

@@ -1,4 +1,4 @@
-//! The replicated state machine: committed bytes in, [`State`] and answers out.
+//! The replicated state machine, which applies committed entries to the [`State`] and returns their outcomes.
 
 use std::sync::Arc;
 
@@ -13,46 +13,45 @@ use super::node::Committed;
 use super::status::Applied;
 use crate::telemetry::propagate;
 
-/// The last state before each multiple of this many entries is a checkpoint.
-const CHECKPOINT: u64 = 64;
+/// The last state before each multiple of this index is kept as a checkpoint.
+const CHECKPOINT_INTERVAL: u64 = 64;
 
-/// The state and what is known about its last change.
+/// The replicated state, with the trace context of its last change.
 #[derive(Debug, Default)]
-pub(super) struct Machine {
+pub(super) struct StateMachine {
     state: State,
     traceparent: String,
     revision_traceparent: String,
-    /// As in [`Applied`].
+    /// See [`Applied::checkpoints`].
     checkpoints: Vec<Arc<State>>,
-    /// Bytes applied since the last snapshot was made or restored.
-    bytes: u64,
-    /// Index of that snapshot.
-    snapshot: u64,
+    /// Size of the entries applied since the last snapshot was taken or restored.
+    bytes_since_snapshot: u64,
+    snapshot_index: u64,
 }
 
-impl Machine {
-    /// Starts over from a snapshot.
+impl StateMachine {
+    /// Replaces the state with a snapshot.
     pub(super) fn restore(&mut self, index: u64, data: &[u8]) -> Result<(), RaftError> {
         let state = convert::decode_snapshot(data)
             .map_err(|source| RaftError::Snapshot { index, source })?;
-        *self = Self { state, snapshot: index, ..Self::default() };
+        *self = Self { state, snapshot_index: index, ..Self::default() };
         Ok(())
     }
 
-    /// Applies an entry, as a part of the trace of the call that proposed it.
+    /// Applies an entry within the trace of the request that proposed it.
     pub(super) fn apply(&mut self, committed: &Committed) -> Result<Outcome, RaftError> {
         let (index, term) = (committed.index, committed.term);
         let entry = convert::decode_entry(&committed.data)
             .map_err(|source| RaftError::Entry { index, source })?;
         let span = info_span!("raft.apply", raft.index = index, raft.term = term, revision = Empty);
         propagate::set_parent(&span, &entry.traceparent);
-        self.bytes += committed.data.len() as u64;
-        self.checkpoint(index);
+        self.bytes_since_snapshot += committed.data.len() as u64;
+        self.checkpoint_if_due(index);
         Ok(span.in_scope(|| {
             self.traceparent = propagate::current_traceparent();
-            let before = self.state.revision();
+            let previous_revision = self.state.revision();
             let outcome = self.state.apply_at(index, entry.unix_ms, entry.command);
-            if self.state.revision() != before {
+            if self.state.revision() != previous_revision {
                 span.record("revision", self.state.revision());
                 self.revision_traceparent.clone_from(&self.traceparent);
             }
@@ -60,19 +59,19 @@ impl Machine {
         }))
     }
 
-    /// Applies an entry again that was applied before this process started. Belongs to no trace.
+    /// Reapplies an entry that a previous run had applied, without a trace.
     pub(super) fn replay(&mut self, committed: &Committed) -> Result<(), RaftError> {
         let index = committed.index;
         let entry = convert::decode_entry(&committed.data)
             .map_err(|source| RaftError::Entry { index, source })?;
-        self.bytes += committed.data.len() as u64;
-        self.checkpoint(index);
+        self.bytes_since_snapshot += committed.data.len() as u64;
+        self.checkpoint_if_due(index);
         self.state.apply_at(index, entry.unix_ms, entry.command);
         Ok(())
     }
 
-    fn checkpoint(&mut self, next: u64) {
-        if next / CHECKPOINT > self.state.applied() / CHECKPOINT {
+    fn checkpoint_if_due(&mut self, next_index: u64) {
+        if next_index / CHECKPOINT_INTERVAL > self.state.applied() / CHECKPOINT_INTERVAL {
             let previous = self.checkpoints.pop();
             self.checkpoints = previous.into_iter().chain([Arc::new(self.state.clone())]).collect();
         }
@@ -82,8 +81,8 @@ impl Machine {
         &self.state
     }
 
-    /// A copy for readers. It shares the documents, so it is cheap.
-    pub(super) fn published(&self) -> Applied {
+    /// Returns a copy for readers, which is cheap because it shares the documents.
+    pub(super) fn to_applied(&self) -> Applied {
         Applied {
             state: Arc::new(self.state.clone()),
             traceparent: self.traceparent.clone(),
@@ -92,15 +91,15 @@ impl Machine {
         }
     }
 
-    /// Entries and bytes since the last snapshot.
-    pub(super) fn since_snapshot(&self, applied: u64) -> (u64, u64) {
-        (applied.saturating_sub(self.snapshot), self.bytes)
+    /// Returns the number and size in bytes of the entries since the last snapshot.
+    pub(super) fn log_size_since_snapshot(&self, applied: u64) -> (u64, u64) {
+        (applied.saturating_sub(self.snapshot_index), self.bytes_since_snapshot)
     }
 
-    /// The state as of entry `applied`.
-    pub(super) fn snapshot(&mut self, applied: u64) -> Vec<u8> {
-        self.snapshot = applied;
-        self.bytes = 0;
+    /// Encodes the state as a snapshot at index `applied`, and resets the compaction counters.
+    pub(super) fn take_snapshot(&mut self, applied: u64) -> Vec<u8> {
+        self.snapshot_index = applied;
+        self.bytes_since_snapshot = 0;
         convert::encode_snapshot(&self.state)
     }
 }
@@ -114,14 +113,14 @@ mod tests {
 
     use super::*;
 
-    fn entry(index: u64, traceparent: &str) -> Committed {
+    fn sample_entry(index: u64, traceparent: &str) -> Committed {
         let command = Command::Remove { name: "nobody".to_owned(), vacates: true };
         let data = convert::encode_entry(&command, traceparent, 1, index);
         Committed { index, term: 2, data, request: None }
     }
 
     #[test]
-    fn an_entry_is_applied_in_the_trace_of_whoever_proposed_it() {
+    fn entry_is_applied_in_the_proposers_trace() {
         let provider = SdkTracerProvider::builder().build();
         let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test"));
         let subscriber = tracing_subscriber::registry().with(layer);
@@ -129,17 +128,17 @@ mod tests {
         let _second = tracing::Dispatch::new(tracing_subscriber::registry());
         tracing::subscriber::with_default(subscriber, || {
             let proposer = info_span!("raft.propose").in_scope(propagate::current_traceparent);
-            let mut machine = Machine::default();
-            machine.apply(&entry(5, &proposer)).unwrap();
-            // What the reconciler does next is a child of this.
-            let applied = machine.published().traceparent;
+            let mut machine = StateMachine::default();
+            machine.apply(&sample_entry(5, &proposer)).unwrap();
+            // The reconciler's next span is a child of this one.
+            let applied = machine.to_applied().traceparent;
             let part = |text: &str, at| text.split('-').nth(at).map(str::to_owned);
             assert_eq!(part(&applied, 1), part(&proposer, 1), "another trace");
             assert_ne!(part(&applied, 2), part(&proposer, 2), "not a span of its own");
 
             // A reader that sees a revision together with a later entry joins the revision's trace.
             machine.state = crate::fixtures::TestFleet::new().state;
-            let (before, next) = (machine.published(), machine.state.applied() + 1);
+            let (before, next) = (machine.to_applied(), machine.state.applied() + 1);
             let mut document = crate::fixtures::document();
             document.services.clear();
             let change = Command::Apply(lvsmesh_core::command::Apply {
@@ -150,53 +149,53 @@ mod tests {
                 unix_ms: 0,
             });
             let data = convert::encode_entry(&change, &proposer, 1, next);
-            machine.apply(&Committed { data, ..entry(next, "") }).unwrap();
-            let revised = machine.published();
-            machine.apply(&entry(next + 1, "")).unwrap();
-            let after = machine.published();
+            machine.apply(&Committed { data, ..sample_entry(next, "") }).unwrap();
+            let revised = machine.to_applied();
+            machine.apply(&sample_entry(next + 1, "")).unwrap();
+            let after = machine.to_applied();
             assert_ne!(after.traceparent, revised.traceparent);
-            assert_eq!(after.cause_since(&before), revised.traceparent);
-            assert_eq!(after.cause_since(&revised), after.traceparent);
-            assert_eq!(after.cause_since(&after), "");
+            assert_eq!(after.traceparent_since(&before), revised.traceparent);
+            assert_eq!(after.traceparent_since(&revised), after.traceparent);
+            assert_eq!(after.traceparent_since(&after), "");
         });
     }
 
     #[test]
-    fn what_was_applied_before_a_start_belongs_to_no_trace() {
-        let mut machine = Machine::default();
+    fn replayed_entry_has_no_trace() {
+        let mut machine = StateMachine::default();
         machine
-            .replay(&entry(5, "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"))
+            .replay(&sample_entry(5, "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"))
             .unwrap();
-        let published = machine.published();
+        let published = machine.to_applied();
         assert_eq!((published.state.applied(), published.traceparent.as_str()), (5, ""));
     }
 
     #[test]
-    fn nodes_that_are_some_entries_apart_have_a_checkpoint_in_common() {
-        let after = |last: u64| {
-            let mut machine = Machine::default();
+    fn nodes_a_few_entries_apart_share_a_checkpoint() {
+        let checkpoints_after = |last: u64| {
+            let mut machine = StateMachine::default();
             // Raft's own entries leave gaps.
             for index in (1..=last).filter(|index| index % 64 != 63) {
-                machine.apply(&entry(index, "")).unwrap();
+                machine.apply(&sample_entry(index, "")).unwrap();
             }
-            machine.published().checkpoints.iter().map(|it| it.applied()).collect::<Vec<_>>()
+            machine.to_applied().checkpoints.iter().map(|it| it.applied()).collect::<Vec<_>>()
         };
-        assert_eq!([after(190), after(200)], [[62, 126], [126, 190]]);
+        assert_eq!([checkpoints_after(190), checkpoints_after(200)], [[62, 126], [126, 190]]);
     }
 
     #[test]
-    fn a_snapshot_starts_the_count_of_entries_anew() {
-        let mut machine = Machine::default();
-        machine.apply(&entry(5, "")).unwrap();
-        machine.apply(&entry(6, "")).unwrap();
-        let (entries, bytes) = machine.since_snapshot(6);
+    fn snapshot_resets_the_compaction_counters() {
+        let mut machine = StateMachine::default();
+        machine.apply(&sample_entry(5, "")).unwrap();
+        machine.apply(&sample_entry(6, "")).unwrap();
+        let (entries, bytes) = machine.log_size_since_snapshot(6);
         assert_eq!(entries, 6);
         assert!(bytes > 0);
-        let data = machine.snapshot(6);
-        assert_eq!(machine.since_snapshot(8), (2, 0));
-        let mut other = Machine::default();
+        let data = machine.take_snapshot(6);
+        assert_eq!(machine.log_size_since_snapshot(8), (2, 0));
+        let mut other = StateMachine::default();
         other.restore(6, &data).unwrap();
-        assert_eq!(other.published().state, machine.published().state);
-        assert_eq!(other.since_snapshot(8), (2, 0));
+        assert_eq!(other.to_applied().state, machine.to_applied().state);
+        assert_eq!(other.log_size_since_snapshot(8), (2, 0));
     }
 }

@@ -1,14 +1,15 @@
-//! The log on disk, and what else Raft must not forget.
+//! Stable storage for the Raft log, hard state, applied index and configuration.
 //!
-//! *In*: batches of entries, hard state, applied index and configuration. *Out*: the same, after any crash.
+//! Crash guarantees that `node` relies on:
 //!
-//! Crash rules, on which `node` builds:
-//!
-//! 1. When [`LogStore::write`] returns `Ok`, all of the batch survives a power cut; after a crash within it, all of it is there or none.
-//! 2. When it returns an error, nothing is known about the batch. A disk that failed one `fsync` may have dropped the pages that the next one
-//!    would report as written, so the batch may be written again only after [`LogStore::reopen`].
-//! 3. `applied`, the configuration and the entries that led to it move together, so a node never replays a configuration change.
-//! 4. A store that cannot be read as a whole is not opened. A voter that has lost a part of it could vote twice in one term.
+//! 1. If [`LogStore::write`] returns `Ok`, the whole batch survives a power cut. A crash during the write leaves all of
+//!    the batch or none.
+//! 2. If the write returns an error, the state of the batch is unknown. After a failed `fsync` the disk may have
+//!    dropped pages that the next `fsync` would report as written, so a retry must follow [`LogStore::reopen`].
+//! 3. `applied`, the configuration and the entries that led to it are updated atomically, so a node never replays a
+//!    configuration change.
+//! 4. A store that cannot be read completely is not opened, because a voter that has lost data could vote twice in one
+//!    term.
 
 mod grow_only_file;
 mod log_index;
@@ -27,50 +28,57 @@ use raft::eraftpb::{ConfState, Entry, Snapshot};
 
 pub use self::memory::{Disk, Fault, MemoryStore};
 pub use self::redb::RedbStore;
-pub use log_index::Outline;
+pub use log_index::LogMetadata;
 
-/// Index of the snapshot with which a fleet starts. Above 0, so that a node that joins with an empty log can only be served a snapshot, which
-/// carries the configuration, and never the bare entries.
+/// Index of a new fleet's initial snapshot. Above 0, so that a node that joins with an empty log is always sent a
+/// snapshot, which carries the configuration, rather than just entries.
 pub const FIRST_INDEX: u64 = 1;
 
-/// Term of the snapshot with which a fleet starts.
+/// Term of a new fleet's initial snapshot.
 pub const FIRST_TERM: u64 = 1;
 
-/// What one [`LogStore::write`] makes durable, all or nothing.
+/// The changes that one [`LogStore::write`] persists atomically.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Batch {
     /// Replaces the log, the configuration and the applied index.
     pub snapshot: Option<Snapshot>,
-    /// Follow the snapshot or the log; those with an index that the log has replace it and everything after it.
+    /// Entries to append after the snapshot or the log. An entry with an existing index truncates the log at that
+    /// index.
     pub entries: Vec<Entry>,
     /// Term, vote and commit index.
     pub hard_state: Option<raft::eraftpb::HardState>,
-    /// Newest applied entry. At most the commit index.
+    /// The applied index, which must not exceed the commit index.
     pub applied: Option<u64>,
     /// The configuration as of `applied`.
     pub conf_state: Option<ConfState>,
 }
 
-/// A log on stable storage, and all else that Raft must remember.
+/// Stable storage for the Raft log and Raft's other persistent state.
 ///
-/// Reads are [`raft::Storage`]; its `snapshot` never builds one, it serves the stored one or notes who asked, for [`LogStore::take_wanted`].
+/// Reads use [`raft::Storage`]. Its `snapshot` method never builds a snapshot: it returns the stored one, or records
+/// the request for [`LogStore::take_wanted`].
 pub trait LogStore: Storage {
-    /// The file, for messages.
+    /// Returns the path to show in error messages.
     fn path(&self) -> &Path;
 
-    /// Whose log this is; `None` until [`LogStore::install`].
+    /// Returns the ID of the node that owns this log, or `None` before [`LogStore::install`].
     fn id(&self) -> Option<NodeId>;
 
-    /// Newest entry that is known to be applied.
+    /// Returns the stored applied index.
     fn applied(&self) -> u64;
 
-    /// Makes an empty store that of `id`. A fleet's first node starts from `floor`. Every other node's log is empty until it is sent a snapshot;
-    /// its `floor` has index 0 and no configuration, and is only a state to begin with, which knows the other members.
+    /// Initializes an empty store for node `id`. A fleet's first node starts from `initial_snapshot`. Any other node's
+    /// log is empty until the leader sends a snapshot; its `initial_snapshot` has index 0, no configuration, and only
+    /// lists the members.
     ///
     /// # Errors
     ///
-    /// [`StoreError::Occupied`] if it is a node's already; [`StoreError::Io`].
-    fn install(&mut self, id: NodeId, floor: Option<&Snapshot>) -> Result<(), StoreError>;
+    /// [`StoreError::Occupied`] if the store is already initialized, or [`StoreError::Io`].
+    fn install(
+        &mut self,
+        id: NodeId,
+        initial_snapshot: Option<&Snapshot>,
+    ) -> Result<(), StoreError>;
 
     /// Makes a batch durable before it returns.
     ///
@@ -80,11 +88,11 @@ pub trait LogStore: Storage {
     ///
     /// # Panics
     ///
-    /// If the batch does not follow the log: a gap before its entries, or an applied index that the log does not reach.
+    /// If the batch is inconsistent with the log: its entries leave a gap, or its applied index is beyond the log.
     fn write(&mut self, batch: &Batch) -> Result<(), StoreError>;
 
-    /// Replaces the stored snapshot and drops the entries that it covers, except for the last `keep` of them, which spare followers that lag
-    /// a little a whole snapshot.
+    /// Replaces the stored snapshot and deletes the entries that it covers. Keeps the last `keep` of them, so that
+    /// slightly lagging followers need no snapshot.
     ///
     /// # Errors
     ///
@@ -92,75 +100,66 @@ pub trait LogStore: Storage {
     ///
     /// # Panics
     ///
-    /// If the log does not reach the snapshot.
+    /// If the snapshot is beyond the log.
     fn compact(&mut self, snapshot: &Snapshot, keep: u64) -> Result<(), StoreError>;
 
-    /// After a failed write: drops all cached data and reads the store from the device again. It then has all of that write or none of it.
+    /// Drops all cached data and reloads the store after a failed write. The store then has all of that write or none.
     ///
     /// # Errors
     ///
     /// If the device still fails, or has lost an earlier write.
     fn reopen(&mut self) -> Result<(), StoreError>;
 
-    /// Whether the device has space left for the writes of an election. A full one may take a write and fail the next.
+    /// Returns whether the device has space for the writes of an election. A full device may accept one write and fail
+    /// the next.
     fn has_room(&self) -> bool {
         true
     }
 
-    /// The stored snapshot, with its data; `None` if there is none.
+    /// Returns the stored snapshot with its data, if there is one.
     ///
     /// # Errors
     ///
-    /// If it cannot be read.
+    /// If the snapshot cannot be read.
     fn stored_snapshot(&self) -> Result<Option<Snapshot>, StoreError>;
 
-    /// Nodes for which a snapshot was asked for that is newer than the stored one. Asking resets it.
+    /// Returns and clears the set of nodes that need a newer snapshot than the stored one.
     fn take_wanted(&mut self) -> BTreeSet<u64>;
 }
 
-/// Why a log cannot be used.
+/// An error of a [`LogStore`].
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// The device or the file system failed.
     #[error("cannot {action} the Raft log {path}", path = path.display())]
     Io {
-        /// What was attempted: `open`, `write`, …
+        /// The failed operation, such as `open` or `write`.
         action: &'static str,
         path: PathBuf,
-        /// What the system said.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// Its content contradicts itself or is incomplete.
+    /// The log is inconsistent or incomplete.
     #[error("the Raft log {path} is corrupt: {fault}", path = path.display())]
-    Damaged {
-        path: PathBuf,
-        /// What is wrong with it.
-        fault: String,
-    },
-    /// The leader has an acknowledgement from this node for entries that the log lacks.
+    Damaged { path: PathBuf, fault: String },
+    /// The log lacks entries that this node had acknowledged to the leader.
     #[error("the Raft log {path} has lost entries that this node had acknowledged, for example after a restore from an older disk image", path = path.display())]
     Regressed { path: PathBuf },
-    /// Another process has it open.
     #[error("the Raft log {path} is in use by another process", path = path.display())]
     InUse { path: PathBuf },
-    /// It was never given to a node.
+    /// The log has not been initialized for a node.
     #[error("the Raft log {path} is not initialized", path = path.display())]
     Vacant { path: PathBuf },
-    /// It already belongs to a node.
+    /// The log is already initialized for a node.
     #[error("the Raft log {path} already belongs to node {id}", path = path.display())]
-    Occupied {
-        path: PathBuf,
-        /// Whose it is.
-        id: NodeId,
-    },
-    /// An earlier write failed, and nothing is known about what is on the device since.
+    Occupied { path: PathBuf, id: NodeId },
+    /// An earlier write failed, so the state of the device is unknown.
     #[error("the Raft log {path} was closed after a failed write", path = path.display())]
     GivenUp { path: PathBuf },
 }
 
 impl StoreError {
-    /// What the operator can do about it, where we know.
+    /// Returns advice for the operator, if there is any.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
         match self {
@@ -187,3 +186,6 @@ impl StoreError {
         }
     }
 }
+
+#[doc(hidden)]
+pub use LogMetadata as Outline;

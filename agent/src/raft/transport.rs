@@ -1,9 +1,9 @@
-//! Sends Raft's messages to the peers, over one client-streaming call to each.
+//! Sends Raft messages to peers, over one client-streaming gRPC call for each peer.
 //!
-//! A stream is opened before there is anything to send, kept alive by HTTP/2 pings, and opened again when it ends. Otherwise a dead stream would only be
-//! noticed by losing a message, and after the death of a leader that would be a request for a vote.
+//! Streams are opened in advance, kept alive by HTTP/2 pings, and reopened when they end. Otherwise a dead stream would
+//! be detected only by losing a message, which after a leader failure would be a vote request.
 //!
-//! Each peer has a queue of `QUEUE` messages. Further ones are dropped, and Raft sends them again.
+//! Each peer's queue holds `PEER_QUEUE_CAPACITY` messages. Further messages are dropped, and Raft retransmits them.
 
 #[cfg(test)]
 mod tests;
@@ -33,67 +33,65 @@ use crate::transport::channels::reason;
 use crate::transport::dial::Connector;
 use crate::transport::trailers::NO_MEMBER;
 
-/// Messages that wait for one peer.
-const QUEUE: usize = 512;
-/// Batches that wait for the connection.
-const BATCHES: usize = 4;
-/// Messages of one batch, and bytes after which no more are added to it.
-const BATCH_MESSAGES: usize = 64;
-const BATCH_BYTES: usize = 1 << 20;
-/// The largest batch, which one snapshot can fill. The receiving side must allow as much.
+const PEER_QUEUE_CAPACITY: usize = 512;
+/// Maximum number of batches waiting for the connection.
+const MAX_PENDING_BATCHES: usize = 4;
+const MAX_BATCH_MESSAGES: usize = 64;
+/// Size at which no more messages are added to a batch.
+const TARGET_BATCH_BYTES: usize = 1 << 20;
+/// Maximum size of a batch, which one snapshot can fill. The receiver must accept this size.
 pub const MAX_BATCH_BYTES: usize = 64 << 20;
-/// Waits between attempts to open a stream: doubled from the first to the last.
-const FIRST_RETRY: Duration = Duration::from_millis(20);
-const LAST_RETRY: Duration = Duration::from_millis(500);
-/// After a stream that lasted this long the next attempt comes at once.
-const STABLE: Duration = Duration::from_secs(5);
+/// Delay before reopening a stream. Doubles up to [`MAX_RECONNECT_BACKOFF`].
+const MIN_RECONNECT_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_RECONNECT_BACKOFF: Duration = Duration::from_millis(500);
+/// A stream that lasted this long resets the reconnect backoff.
+const BACKOFF_RESET_AGE: Duration = Duration::from_secs(5);
 
-/// What both ends share.
+/// State shared between [`Outbox`] and [`Transport`].
 #[derive(Debug, Default)]
 struct Shared {
     queues: Mutex<Queues>,
-    /// Rung when somebody new is wanted.
-    wanted: Notify,
+    /// Notified when a peer is added to `Queues::on_demand`.
+    stream_requested: Notify,
 }
 
 #[derive(Debug, Default)]
 struct Queues {
     open: BTreeMap<NodeId, mpsc::Sender<Vec<u8>>>,
-    /// Peers that the raft thread has written to without a stream, each with the last such message until its stream is opened.
-    wanted: BTreeMap<NodeId, Option<Vec<u8>>>,
+    /// Peers that were sent a message while they had no stream. The last such message is kept until the stream opens.
+    on_demand: BTreeMap<NodeId, Option<Vec<u8>>>,
 }
 
 impl Shared {
-    fn queues(&self) -> MutexGuard<'_, Queues> {
-        // Nothing panics between two changes.
+    fn lock_queues(&self) -> MutexGuard<'_, Queues> {
+        // Poisoning is harmless, because no update can panic halfway.
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The raft thread's end: finds the peer's queue, never blocks.
+/// The Raft thread's side of the transport. Queues messages by peer without blocking.
 #[derive(Clone, Debug)]
 pub struct Outbox {
     shared: Arc<Shared>,
 }
 
-/// The sender, as every batch names it.
+/// The sender's identity, which is included in the batches.
 #[derive(Clone, Debug)]
 pub struct Origin {
-    /// This node.
+    /// This node's ID.
     pub own: NodeId,
-    /// Its fleet's name.
     pub fleet: String,
-    /// Which run of its agent this is.
+    /// Identifies this run of the agent.
     pub incarnation: u64,
-    /// The fleet's epoch, as this node knows it.
+    /// The fleet's epoch according to this node.
     pub epoch: u64,
-    /// Where this node takes calls.
+    /// This node's gRPC address.
     pub address: SocketAddr,
 }
 
-/// Keeps streams to the members that this node has to reach: the leader to all, a voter to the other voters, and a learner to the leader, or to all
-/// voters while it knows no leader. So the number of connections grows with the fleet and not with its square. A stream to any other member is opened
-/// when there is a message for it.
+/// Maintains this node's outgoing Raft streams. The leader connects to all members, and a voter to the other voters. A
+/// learner connects to the leader, or to all voters while it has no leader. The number of connections is therefore
+/// linear in the fleet's size. Other streams are opened on demand.
 #[derive(Debug)]
 pub struct Transport {
     origin: Origin,
@@ -101,14 +99,14 @@ pub struct Transport {
     shared: Arc<Shared>,
 }
 
-/// One peer's stream.
+/// The task that runs the stream to one peer.
 #[derive(Debug)]
-struct Link {
+struct PeerLink {
     address: SocketAddr,
     task: JoinHandle<()>,
 }
 
-/// Makes both ends. Nothing is sent before [`Transport::run`].
+/// Creates the outbox and its transport. Nothing is sent before [`Transport::run`].
 #[must_use]
 pub fn transport(origin: Origin, connector: Connector) -> (Outbox, Transport) {
     let shared = Arc::<Shared>::default();
@@ -118,12 +116,12 @@ pub fn transport(origin: Origin, connector: Connector) -> (Outbox, Transport) {
 
 impl Outbound for Outbox {
     fn send(&mut self, messages: Vec<Message>) {
-        let mut queues = self.shared.queues();
+        let mut queues = self.shared.lock_queues();
         for message in messages {
             let to = message.to;
             let Some(queue) = queues.open.get(&NodeId(to)) else {
-                if queues.wanted.insert(NodeId(to), Some(message.encode_to_vec())).is_none() {
-                    self.shared.wanted.notify_one();
+                if queues.on_demand.insert(NodeId(to), Some(message.encode_to_vec())).is_none() {
+                    self.shared.stream_requested.notify_one();
                 }
                 continue;
             };
@@ -135,88 +133,92 @@ impl Outbound for Outbox {
 }
 
 impl Transport {
-    /// Follows the members of the applied state until `shutdown` is cancelled.
+    /// Keeps the streams in line with the applied membership until `shutdown` is cancelled.
     pub async fn run(mut self, raft: RaftHandle, shutdown: CancellationToken) {
         self.connector = self.connector.with_authenticator(raft.authenticator(self.origin.epoch));
-        let mut links: BTreeMap<NodeId, Link> = BTreeMap::new();
+        let mut links: BTreeMap<NodeId, PeerLink> = BTreeMap::new();
         let (mut state, mut status) = (raft.state.clone(), raft.status.clone());
-        let mut introduced = raft.introduced();
+        let mut advertised_addresses = raft.watch_peer_addresses();
         loop {
-            let members = self.reached(
+            let peers = self.desired_peers(
                 &state.borrow_and_update().state,
                 &status.borrow_and_update(),
-                &introduced.borrow_and_update(),
+                &advertised_addresses.borrow_and_update(),
             );
-            self.follow(&members, &mut links, &raft);
+            self.reconcile_streams(&peers, &mut links, &raft);
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => break,
                 changed = state.changed() => if changed.is_err() { break },
                 changed = status.changed() => if changed.is_err() { break },
-                changed = introduced.changed() => if changed.is_err() { break },
-                () = self.shared.wanted.notified() => {}
+                changed = advertised_addresses.changed() => if changed.is_err() { break },
+                () = self.shared.stream_requested.notified() => {}
             }
         }
-        self.follow(&BTreeMap::new(), &mut links, &raft);
+        self.reconcile_streams(&BTreeMap::new(), &mut links, &raft);
     }
 
-    /// Whom this node has to reach. That can be removed nodes that are still voters: with two voters, one cannot be removed without its own vote. And nodes that
-    /// this one has yet to hear of, if it has to answer them: one of them may lead by now, and sends what is missing here only to those who answer.
-    fn reached(
+    /// Returns the peers that need a stream. This includes removed nodes that still vote, because one of two voters
+    /// cannot be removed without its own vote. It also includes unknown nodes that this node must reply to, because one
+    /// of them may now be the leader, which replicates only to nodes that respond.
+    fn desired_peers(
         &self,
         state: &State,
         status: &RaftStatus,
-        introduced: &BTreeMap<NodeId, SocketAddr>,
+        advertised_addresses: &BTreeMap<NodeId, SocketAddr>,
     ) -> BTreeMap<NodeId, SocketAddr> {
-        let counts = |id: &NodeId| status.voters.contains(id) || status.learners.contains(id);
-        let wanted: BTreeSet<NodeId> = self.shared.queues().wanted.keys().copied().collect();
+        let in_configuration =
+            |id: &NodeId| status.voters.contains(id) || status.learners.contains(id);
+        let on_demand: BTreeSet<NodeId> =
+            self.shared.lock_queues().on_demand.keys().copied().collect();
         let voters = status.voters_of(state);
-        let all_voters = status.votes() || status.leader.is_none();
-        let needed = |id: &NodeId| {
+        let needs_all_voters = status.is_voter() || status.leader.is_none();
+        let is_needed = |id: &NodeId| {
             status.leading
                 || status.leader == Some(*id)
-                || (all_voters && voters.contains(id))
-                || wanted.contains(id)
+                || (needs_all_voters && voters.contains(id))
+                || on_demand.contains(id)
         };
-        let known = |id: &NodeId| {
+        let is_known = |id: &NodeId| {
             state.member(*id).is_some() || state.departed().any(|member| member.id == *id)
         };
-        let strangers = introduced.iter().filter(|(id, _)| wanted.contains(id) && !known(id));
+        let unknown_peers =
+            advertised_addresses.iter().filter(|(id, _)| on_demand.contains(id) && !is_known(id));
         state
             .departed()
-            .filter(|member| counts(&member.id))
+            .filter(|member| in_configuration(&member.id))
             .chain(state.members())
-            .filter(|member| member.id != self.origin.own && needed(&member.id))
+            .filter(|member| member.id != self.origin.own && is_needed(&member.id))
             .map(|member| (member.id, member.grpc))
-            .chain(strangers.map(|(id, address)| (*id, *address)))
+            .chain(unknown_peers.map(|(id, address)| (*id, *address)))
             .collect()
     }
 
-    /// Opens streams to new members and ends those to members that are gone or have moved.
-    fn follow(
+    /// Opens streams to new peers, and closes streams to peers that are gone or have changed address.
+    fn reconcile_streams(
         &self,
-        members: &BTreeMap<NodeId, SocketAddr>,
-        links: &mut BTreeMap<NodeId, Link>,
+        peers: &BTreeMap<NodeId, SocketAddr>,
+        links: &mut BTreeMap<NodeId, PeerLink>,
         raft: &RaftHandle,
     ) {
-        let mut queues = self.shared.queues();
+        let mut queues = self.shared.lock_queues();
         links.retain(|peer, link| {
-            let stays = members.get(peer) == Some(&link.address);
-            if !stays {
+            let keep = peers.get(peer) == Some(&link.address);
+            if !keep {
                 queues.open.remove(peer);
                 link.task.abort();
             }
-            stays
+            keep
         });
-        for (peer, address) in members {
+        for (peer, address) in peers {
             links.entry(*peer).or_insert_with(|| {
-                let (sender, queue) = mpsc::channel(QUEUE);
-                if let Some(first) = queues.wanted.get_mut(peer).and_then(Option::take) {
+                let (sender, queue) = mpsc::channel(PEER_QUEUE_CAPACITY);
+                if let Some(first) = queues.on_demand.get_mut(peer).and_then(Option::take) {
                     // A new queue has room.
                     drop(sender.try_send(first));
                 }
                 queues.open.insert(*peer, sender);
-                let stream = Stream {
+                let stream = PeerStream {
                     origin: self.origin.clone(),
                     peer: *peer,
                     channel: self
@@ -225,13 +227,13 @@ impl Transport {
                     queue,
                     raft: raft.clone(),
                 };
-                Link { address: *address, task: tokio::spawn(stream.run()) }
+                PeerLink { address: *address, task: tokio::spawn(stream.run()) }
             });
         }
     }
 }
 
-struct Stream {
+struct PeerStream {
     origin: Origin,
     peer: NodeId,
     channel: PeerChannel,
@@ -239,29 +241,29 @@ struct Stream {
     raft: RaftHandle,
 }
 
-impl Stream {
-    /// Opens the stream again whenever it ends; is aborted when the peer is gone.
+impl PeerStream {
+    /// Reopens the stream whenever it ends. The task is aborted when the peer is no longer needed.
     async fn run(mut self) {
-        let mut retry = FIRST_RETRY;
+        let mut backoff = MIN_RECONNECT_BACKOFF;
         loop {
-            let started = tokio::time::Instant::now();
-            let Some(reason) = self.once().await else { return };
+            let started_at = tokio::time::Instant::now();
+            let Some(reason) = self.run_connection().await else { return };
             tracing::debug!(peer = %self.peer, reason, "raft stream ended");
             self.raft.unreachable(self.peer);
-            if started.elapsed() >= STABLE {
-                retry = FIRST_RETRY;
+            if started_at.elapsed() >= BACKOFF_RESET_AGE {
+                backoff = MIN_RECONNECT_BACKOFF;
             }
-            tokio::time::sleep(retry).await;
-            retry = (retry * 2).min(LAST_RETRY);
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(MAX_RECONNECT_BACKOFF);
         }
     }
 
-    /// Sends until the stream ends, and says why; `None` if nothing will ever be sent again.
-    async fn once(&mut self) -> Option<String> {
-        let (batches, outgoing) = mpsc::channel::<RaftBatch>(BATCHES);
-        // An empty batch makes the peer check who this is before there is an urgent message.
+    /// Sends batches until the stream ends, and returns the reason. Returns `None` if the message queue is closed.
+    async fn run_connection(&mut self) -> Option<String> {
+        let (batches, outgoing) = mpsc::channel::<RaftBatch>(MAX_PENDING_BATCHES);
+        // An initial empty batch lets the peer authenticate this node before any urgent message.
         let address = self.origin.address.to_string();
-        drop(batches.try_send(RaftBatch { address, ..self.batch(Vec::new()) }));
+        drop(batches.try_send(RaftBatch { address, ..self.build_batch(Vec::new()) }));
         let mut client = PeerClient::new(self.channel.clone())
             .max_encoding_message_size(MAX_BATCH_BYTES + (1 << 20));
         let call = client.raft(ReceiverStream::new(outgoing));
@@ -272,10 +274,10 @@ impl Stream {
                 ended = &mut call => {
                     return Some(match ended {
                         Ok(_) => "closed by the peer".to_owned(),
-                        Err(status) => self.refused(&status),
+                        Err(status) => self.handle_stream_error(&status),
                     });
                 }
-                // Cancel safe: a permit that is not used is given back, and `batch` is awaited alone.
+                // Cancel safe: an unused permit is released, and `batch` is awaited separately.
                 permit = batches.reserve() => {
                     let Ok(permit) = permit else { return Some("connection lost".to_owned()) };
                     let batch = tokio::select! {
@@ -283,27 +285,27 @@ impl Stream {
                         ended = &mut call => {
                             return Some(match ended {
                                 Ok(_) => "closed by the peer".to_owned(),
-                                Err(status) => self.refused(&status),
+                                Err(status) => self.handle_stream_error(&status),
                             });
                         }
                         // Cancel safe: only the first message is awaited.
                         batch = next_batch(&mut self.queue) => batch?,
                     };
-                    permit.send(self.batch(batch));
+                    permit.send(self.build_batch(batch));
                 }
             }
         }
     }
 
-    /// The peer's reason for ending the stream.
-    fn refused(&self, status: &Status) -> String {
+    /// Returns the peer's reason for ending the stream, and reports a membership rejection to the Raft handle.
+    fn handle_stream_error(&self, status: &Status) -> String {
         if reason(status) == Some(NO_MEMBER) {
-            self.raft.doubt();
+            self.raft.report_membership_rejected();
         }
         status.message().to_owned()
     }
 
-    fn batch(&self, messages: Vec<Vec<u8>>) -> RaftBatch {
+    fn build_batch(&self, messages: Vec<Vec<u8>>) -> RaftBatch {
         RaftBatch {
             fleet: self.origin.fleet.clone(),
             from: self.origin.own.0,
@@ -316,12 +318,12 @@ impl Stream {
     }
 }
 
-/// Waits for a message, and takes further ones that are already there.
+/// Waits for a message, and adds those already queued up to the batch limits.
 async fn next_batch(queue: &mut mpsc::Receiver<Vec<u8>>) -> Option<Vec<Vec<u8>>> {
     let first = queue.recv().await?;
     let mut bytes = first.len();
     let mut batch = vec![first];
-    while batch.len() < BATCH_MESSAGES && bytes < BATCH_BYTES {
+    while batch.len() < MAX_BATCH_MESSAGES && bytes < TARGET_BATCH_BYTES {
         let Ok(message) = queue.try_recv() else { break };
         bytes += message.len();
         batch.push(message);

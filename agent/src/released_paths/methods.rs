@@ -1,13 +1,19 @@
 //! Released names of methods that have been renamed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
+use lvsmesh_core::model::NodeId;
 use lvsmesh_core::plan::ServiceKey;
+use tokio::sync::watch;
 
 use crate::crash_guard::{Credentials, Goodbye, Guard, SharedMemory, Vip};
 use crate::lease::{LeaseCommand, LeaseInputs};
+use crate::raft::node::Node;
+use crate::raft::storage::{LogMetadata, LogStore};
+use crate::raft::{Directive, RaftHandle, RaftStatus};
 
 #[doc(hidden)]
 impl Guard {
@@ -75,5 +81,57 @@ impl SharedMemory {
 impl LeaseInputs {
     pub fn order(&self, order: LeaseCommand) {
         self.send_command(order)
+    }
+}
+
+#[doc(hidden)]
+impl RaftHandle {
+    pub fn introduce(&self, peer: NodeId, address: &str) {
+        self.record_peer_address(peer, address)
+    }
+
+    pub fn introduced(&self) -> watch::Receiver<BTreeMap<NodeId, SocketAddr>> {
+        self.watch_peer_addresses()
+    }
+
+    pub fn direct(&self, directive: Directive) {
+        self.send_directive(directive)
+    }
+
+    pub fn leader_heard(&self) -> u64 {
+        self.leader_seen_at()
+    }
+
+    pub fn doubt(&self) {
+        self.report_membership_rejected()
+    }
+
+    pub async fn doubted(&self) {
+        self.wait_for_membership_rejection().await
+    }
+}
+
+#[doc(hidden)]
+impl<S: LogStore> Node<S> {
+    pub fn flushed(&mut self, latency: Duration) {
+        self.record_flush_latency(latency)
+    }
+}
+
+#[doc(hidden)]
+impl RaftStatus {
+    pub fn is_led(&self) -> bool {
+        self.has_working_leader()
+    }
+
+    pub fn votes(&self) -> bool {
+        self.is_voter()
+    }
+}
+
+#[doc(hidden)]
+impl LogMetadata {
+    pub fn clone_singles(&self) -> Self {
+        self.clone_without_lists()
     }
 }

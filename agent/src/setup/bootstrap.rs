@@ -113,7 +113,7 @@ pub fn init(machine: &Machine, fleet: &str, insecure: bool) -> Result<Started, B
         more_lease_keys: Vec::new(),
         epoch: 0,
     };
-    initial_log::found(&log, fleet, candidate(config), doors)?;
+    initial_log::bootstrap(&log, fleet, candidate(config), doors)?;
     machine.save()?;
     identity.store(&config.data_dir)?;
     Ok(Started { identity, invitations })

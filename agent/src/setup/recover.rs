@@ -239,7 +239,7 @@ impl Disk {
 }
 
 fn unreadable(error: raft::Error) -> RecoverError {
-    crate::raft::node::unreadable(error).into()
+    crate::raft::node::into_store_error(error).into()
 }
 
 /// Reads what is on this machine's disk. Changes nothing.

@@ -104,7 +104,7 @@ impl World {
         // As `status` finds it.
         let stranded =
             self.status(victim).zip(self.status(1 - victim)).is_some_and(|(restored, other)| {
-                !restored.ahead.is_empty() || (!other.votes() && other.commit > restored.commit)
+                !restored.ahead.is_empty() || (!other.is_voter() && other.commit > restored.commit)
             });
         let pair = self.pair();
         if pair.restored && (pair.regressed || pair.behind || stranded) {

@@ -200,7 +200,7 @@ impl World {
             None => {}
         }
         let agent = self.machines[node].agent.as_mut().expect("checked above");
-        agent.raft.flushed(Duration::from_nanos(disk));
+        agent.raft.record_flush_latency(Duration::from_nanos(disk));
         if !effects.is_empty() || fault.is_some() {
             agent.busy_until = now + disk;
             self.schedule(now + disk, Event::Written { node, run, effects });

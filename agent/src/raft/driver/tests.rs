@@ -1,4 +1,4 @@
-//! Raft threads with real logs and a transport within the process. The lease lets everything pass, unless a test is about that.
+//! Tests of Raft threads with real logs and an in-process transport. The vote gate is open unless a test covers it.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, mpsc};
@@ -16,96 +16,99 @@ use super::super::storage::{Disk, Fault, MemoryStore, RedbStore, StoreError};
 use super::*;
 use crate::raft::initial_log;
 
-/// Nothing here takes this long.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Handles by node id: the wire.
-type Wire = Arc<Mutex<BTreeMap<NodeId, RaftHandle>>>;
+/// The in-process network: each node's handle by ID.
+type Network = Arc<Mutex<BTreeMap<NodeId, RaftHandle>>>;
 
-struct Wired {
-    own: NodeId,
-    wire: Wire,
+struct InProcessTransport {
+    local_id: NodeId,
+    network: Network,
 }
 
-impl Outbound for Wired {
+impl Outbound for InProcessTransport {
     fn send(&mut self, messages: Vec<Message>) {
-        let wire = self.wire.lock().unwrap();
+        let network = self.network.lock().unwrap();
         for message in messages {
-            if let Some(peer) = wire.get(&NodeId(message.to)) {
-                peer.deliver(self.own, &[message.encode_to_vec()]).unwrap();
+            if let Some(peer) = network.get(&NodeId(message.to)) {
+                peer.deliver(self.local_id, &[message.encode_to_vec()]).unwrap();
             }
         }
     }
 }
 
-fn into(queue: mpsc::Sender<Input>) -> TellLease {
-    // Nobody listens any more once a test is over.
+fn channel_notifier(queue: mpsc::Sender<Input>) -> NotifyLease {
+    // The receiver is gone once the test is over.
     Box::new(move |input| drop(queue.send(input)))
 }
 
-/// A raft thread and what it told the lease.
-struct Running {
+/// A running Raft thread and a stub lease thread that records its inputs.
+struct TestNode {
     handle: RaftHandle,
     thread: JoinHandle<Result<(), RaftError>>,
-    lease: JoinHandle<()>,
-    told: Arc<Mutex<Vec<Input>>>,
-    gated: mpsc::Receiver<GateRequest>,
+    lease_thread: JoinHandle<()>,
+    lease_inputs: Arc<Mutex<Vec<Input>>>,
+    gate_requests: mpsc::Receiver<GateRequest>,
 }
 
-impl Running {
+impl TestNode {
     fn start<S: LogStore + Send + 'static>(
         store: S,
-        own: NodeId,
-        wire: &Wire,
+        local_id: NodeId,
+        network: &Network,
         compaction: Compaction,
-        pass: bool,
+        auto_pass: bool,
     ) -> Self {
-        let (tell, inputs) = mpsc::channel();
-        let wired = Wired { own, wire: Arc::clone(wire) };
-        let (handle, thread) = spawn(store, None, 0, compaction, into(tell), wired).unwrap();
-        wire.lock().unwrap().insert(own, handle.clone());
-        let told = Arc::new(Mutex::new(Vec::new()));
-        let (gate, gated) = mpsc::channel();
-        let (lease_handle, lease_told) = (handle.clone(), Arc::clone(&told));
-        // Ends when the raft thread drops its end of the queue.
-        let lease = std::thread::spawn(move || {
+        let (input_tx, inputs) = mpsc::channel();
+        let transport = InProcessTransport { local_id, network: Arc::clone(network) };
+        let (handle, thread) =
+            spawn(store, None, 0, compaction, channel_notifier(input_tx), transport).unwrap();
+        network.lock().unwrap().insert(local_id, handle.clone());
+        let lease_inputs = Arc::new(Mutex::new(Vec::new()));
+        let (gate_tx, gate_requests) = mpsc::channel();
+        let (lease_handle, recorded_inputs) = (handle.clone(), Arc::clone(&lease_inputs));
+        // Exits when the Raft thread drops its sender.
+        let lease_thread = std::thread::spawn(move || {
             while let Ok(input) = inputs.recv() {
                 if let Input::Gate(request) = input {
-                    if pass {
-                        lease_handle.direct(Directive::Pass(request.ticket));
+                    if auto_pass {
+                        lease_handle.send_directive(Directive::Pass(request.ticket));
                     }
-                    // A test that does not look at it may have dropped the other end.
-                    let _ = gate.send(request);
+                    // A test that ignores gate requests may have dropped the receiver.
+                    let _ = gate_tx.send(request);
                 } else {
-                    lease_told.lock().unwrap().push(input);
+                    recorded_inputs.lock().unwrap().push(input);
                 }
             }
         });
-        Self { handle, thread, lease, told, gated }
+        Self { handle, thread, lease_thread, lease_inputs, gate_requests }
     }
 
-    /// Makes a leader hand over.
     fn hand_over(&self, to: &Self) {
         let term = self.handle.status.borrow().term;
         let to = to.handle.status.borrow().id;
-        self.handle.direct(Directive::HandOver { term, to });
+        self.handle.send_directive(Directive::HandOver { term, to });
     }
 
-    async fn until(&self, what: &str, holds: impl FnMut(&RaftStatus) -> bool) -> RaftStatus {
+    async fn wait_for_status(
+        &self,
+        description: &str,
+        predicate: impl FnMut(&RaftStatus) -> bool,
+    ) -> RaftStatus {
         let mut status = self.handle.status.clone();
-        let found = tokio::time::timeout(PATIENCE, status.wait_for(holds)).await;
-        match found {
+        let result = tokio::time::timeout(TEST_TIMEOUT, status.wait_for(predicate)).await;
+        match result {
             Ok(Ok(status)) => status.clone(),
-            other => panic!("{what}: {other:?}, status {:?}", self.handle.status.borrow()),
+            other => panic!("{description}: {other:?}, status {:?}", self.handle.status.borrow()),
         }
     }
 
     async fn elect(&self) {
-        self.handle.direct(Directive::Campaign);
-        self.until("elected", |status| status.settled).await;
+        self.handle.send_directive(Directive::Campaign);
+        self.wait_for_status("elected", |status| status.settled).await;
     }
 
-    fn names(&self) -> Vec<String> {
+    fn member_names(&self) -> Vec<String> {
         let applied = self.handle.state.borrow();
         applied.state.members().map(|member| member.name.clone()).collect()
     }
@@ -113,53 +116,59 @@ impl Running {
     fn stop(self) {
         self.handle.shutdown();
         self.thread.join().unwrap().unwrap();
-        // Only then is `told` complete.
-        self.lease.join().unwrap();
+        // `lease_inputs` is complete only after this join.
+        self.lease_thread.join().unwrap();
     }
 }
 
 struct Fleet {
     dir: TempDir,
-    wire: Wire,
+    network: Network,
     compaction: Compaction,
 }
 
 impl Fleet {
-    fn found() -> Self {
+    fn bootstrap() -> Self {
         let fleet = Self {
             dir: tempfile::tempdir().unwrap(),
-            wire: Wire::default(),
+            network: Network::default(),
             compaction: Compaction::default(),
         };
-        initial_log::found(&fleet.log(NodeId(1)), "test", candidate("n1"), JoinTokens::default())
-            .unwrap();
+        initial_log::bootstrap(
+            &fleet.log_path(NodeId(1)),
+            "test",
+            candidate("n1"),
+            JoinTokens::default(),
+        )
+        .unwrap();
         fleet
     }
 
-    fn log(&self, id: NodeId) -> PathBuf {
+    fn log_path(&self, id: NodeId) -> PathBuf {
         self.dir.path().join(format!("{id}.redb"))
     }
 
-    fn run(&self, id: NodeId) -> Running {
-        let store = RedbStore::open(&self.log(id)).unwrap();
-        Running::start(store, id, &self.wire, self.compaction, true)
+    fn start_node(&self, id: NodeId) -> TestNode {
+        let store = RedbStore::open(&self.log_path(id)).unwrap();
+        TestNode::start(store, id, &self.network, self.compaction, true)
     }
 
-    /// Admits a machine, starts it, and makes it a voter.
-    async fn grow(&self, leader: &Running, name: &str) -> Running {
-        let outcome = leader.handle.propose(admit(name)).await.unwrap();
+    /// Admits a node, starts it, and promotes it to voter.
+    async fn add_voter(&self, leader: &TestNode, name: &str) -> TestNode {
+        let outcome = leader.handle.propose(admit_command(name)).await.unwrap();
         let Outcome::Admitted { id } = outcome else { panic!("{outcome:?}") };
         let members = leader.handle.state.borrow().state.members().cloned().collect();
-        initial_log::join(&self.log(id), id, &initial_log::seed("test", members).unwrap()).unwrap();
-        let running = self.run(id);
+        initial_log::join(&self.log_path(id), id, &initial_log::seed("test", members).unwrap())
+            .unwrap();
+        let node = self.start_node(id);
         leader.handle.change(Change::AddLearner(id)).await.unwrap();
         leader
-            .until("caught up", |status| {
+            .wait_for_status("caught up", |status| {
                 status.matched.get(&id).is_some_and(|matched| *matched >= status.commit)
             })
             .await;
         leader.handle.change(Change::Promote(id)).await.unwrap();
-        running
+        node
     }
 }
 
@@ -173,132 +182,132 @@ fn candidate(name: &str) -> Candidate {
     }
 }
 
-fn admit(name: &str) -> Command {
+fn admit_command(name: &str) -> Command {
     Command::Admit(candidate(name))
 }
 
 #[tokio::test]
-async fn whoever_has_an_answer_reads_its_own_write() {
-    let fleet = Fleet::found();
-    let one = fleet.run(NodeId(1));
-    assert_eq!(one.names(), ["n1"]);
-    assert!(!one.handle.voted_before);
-    one.elect().await;
+async fn proposer_reads_its_own_write() {
+    let fleet = Fleet::bootstrap();
+    let node1 = fleet.start_node(NodeId(1));
+    assert_eq!(node1.member_names(), ["n1"]);
+    assert!(!node1.handle.voted_before);
+    node1.elect().await;
     for (name, id) in [("n2", 2), ("n3", 3)] {
-        let outcome = one.handle.propose(admit(name)).await.unwrap();
+        let outcome = node1.handle.propose(admit_command(name)).await.unwrap();
         assert_eq!(outcome, Outcome::Admitted { id: NodeId(id) });
-        assert_eq!(one.names().last().unwrap(), name);
+        assert_eq!(node1.member_names().last().unwrap(), name);
     }
     let refused =
-        one.handle.propose(Command::Remove { name: "n9".into(), vacates: true }).await.unwrap();
+        node1.handle.propose(Command::Remove { name: "n9".into(), vacates: true }).await.unwrap();
     assert_eq!(refused, Outcome::Rejected(Rejection::UnknownNode { name: "n9".into() }));
-    one.stop();
+    node1.stop();
 }
 
 #[tokio::test]
-async fn a_node_joins_votes_leads_and_the_old_leader_says_who_does() {
-    let fleet = Fleet::found();
-    let one = fleet.run(NodeId(1));
-    one.elect().await;
-    let two = fleet.grow(&one, "n2").await;
-    one.hand_over(&two);
-    two.until("leads", |status| status.settled).await;
-    one.until("follows", |status| status.leader == Some(NodeId(2))).await;
+async fn joined_node_can_lead_and_old_leader_redirects_proposals() {
+    let fleet = Fleet::bootstrap();
+    let node1 = fleet.start_node(NodeId(1));
+    node1.elect().await;
+    let node2 = fleet.add_voter(&node1, "n2").await;
+    node1.hand_over(&node2);
+    node2.wait_for_status("leads", |status| status.settled).await;
+    node1.wait_for_status("follows", |status| status.leader == Some(NodeId(2))).await;
     assert_eq!(
-        one.handle.propose(admit("n3")).await,
+        node1.handle.propose(admit_command("n3")).await,
         Err(ProposeError::NotLeader { leader: Some(NodeId(2)) })
     );
-    let outcome = two.handle.propose(admit("n3")).await.unwrap();
+    let outcome = node2.handle.propose(admit_command("n3")).await.unwrap();
     assert_eq!(outcome, Outcome::Admitted { id: NodeId(3) });
-    let mut state = one.handle.state.clone();
+    let mut state = node1.handle.state.clone();
     let arrived = state.wait_for(|applied| applied.state.member_by_name("n3").is_some());
-    tokio::time::timeout(PATIENCE, arrived).await.unwrap().unwrap();
-    one.stop();
-    two.stop();
+    tokio::time::timeout(TEST_TIMEOUT, arrived).await.unwrap().unwrap();
+    node1.stop();
+    node2.stop();
 }
 
 #[tokio::test]
-async fn a_node_that_boots_alone_has_everything_that_it_had_applied() {
-    let fleet = Fleet::found();
-    let one = fleet.run(NodeId(1));
-    one.elect().await;
-    let two = fleet.grow(&one, "n2").await;
-    one.handle.propose(admit("n3")).await.unwrap();
-    let commit = one.handle.status.borrow().commit;
-    two.until("applied", |status| status.applied >= commit).await;
-    let before = two.handle.state.borrow().state.clone();
-    one.stop();
-    two.stop();
-    fleet.wire.lock().unwrap().clear();
+async fn node_restarted_without_quorum_restores_its_applied_state() {
+    let fleet = Fleet::bootstrap();
+    let node1 = fleet.start_node(NodeId(1));
+    node1.elect().await;
+    let node2 = fleet.add_voter(&node1, "n2").await;
+    node1.handle.propose(admit_command("n3")).await.unwrap();
+    let commit = node1.handle.status.borrow().commit;
+    node2.wait_for_status("applied", |status| status.applied >= commit).await;
+    let before = node2.handle.state.borrow().state.clone();
+    node1.stop();
+    node2.stop();
+    fleet.network.lock().unwrap().clear();
 
-    let two = fleet.run(NodeId(2));
-    assert_eq!(*two.handle.state.borrow().state, *before);
-    assert_eq!(two.names(), ["n1", "n2", "n3"]);
-    let status = two.handle.status.borrow().clone();
+    let node2 = fleet.start_node(NodeId(2));
+    assert_eq!(*node2.handle.state.borrow().state, *before);
+    assert_eq!(node2.member_names(), ["n1", "n2", "n3"]);
+    let status = node2.handle.status.borrow().clone();
     assert_eq!((status.leader, status.voters.len()), (None, 2));
-    assert!(two.handle.voted_before);
-    two.stop();
+    assert!(node2.handle.voted_before);
+    node2.stop();
 }
 
 #[tokio::test]
-async fn a_log_that_grew_is_compacted_and_a_joiner_gets_the_snapshot() {
-    let mut fleet = Fleet::found();
-    fleet.compaction = Compaction { entries: 20, bytes: u64::MAX, keep: 3 };
-    let one = fleet.run(NodeId(1));
-    one.elect().await;
+async fn long_log_is_compacted_and_joining_node_gets_the_snapshot() {
+    let mut fleet = Fleet::bootstrap();
+    fleet.compaction = Compaction { max_entries: 20, max_bytes: u64::MAX, trailing_entries: 3 };
+    let node1 = fleet.start_node(NodeId(1));
+    node1.elect().await;
     for round in 0..50 {
-        one.handle.propose(admit(&format!("m{round}"))).await.unwrap();
+        node1.handle.propose(admit_command(&format!("m{round}"))).await.unwrap();
     }
-    let two = fleet.grow(&one, "n2").await;
-    let commit = one.handle.status.borrow().commit;
-    two.until("applied", |status| status.applied >= commit).await;
-    assert_eq!(*two.handle.state.borrow().state, *one.handle.state.borrow().state);
-    assert_eq!(two.names().len(), 52);
-    let names = one.names();
-    one.stop();
-    two.stop();
+    let node2 = fleet.add_voter(&node1, "n2").await;
+    let commit = node1.handle.status.borrow().commit;
+    node2.wait_for_status("applied", |status| status.applied >= commit).await;
+    assert_eq!(*node2.handle.state.borrow().state, *node1.handle.state.borrow().state);
+    assert_eq!(node2.member_names().len(), 52);
+    let names = node1.member_names();
+    node1.stop();
+    node2.stop();
 
     for id in [1, 52] {
-        let store = RedbStore::open(&fleet.log(NodeId(id))).unwrap();
+        let store = RedbStore::open(&fleet.log_path(NodeId(id))).unwrap();
         let first = raft::Storage::first_index(&store).unwrap();
         assert!(first > 20, "node {id} keeps its log from entry {first}");
         drop(store);
-        let again = fleet.run(NodeId(id));
-        assert_eq!(again.names(), names);
-        again.stop();
+        let restarted = fleet.start_node(NodeId(id));
+        assert_eq!(restarted.member_names(), names);
+        restarted.stop();
     }
 }
 
 #[tokio::test]
-async fn the_lease_is_told_and_nobody_is_elected_before_it_allows_it() {
-    let fleet = Fleet::found();
-    let store = RedbStore::open(&fleet.log(NodeId(1))).unwrap();
-    let one = Running::start(store, NodeId(1), &fleet.wire, Compaction::default(), false);
-    one.handle.direct(Directive::Campaign);
-    let request = one.gated.recv_timeout(PATIENCE).unwrap();
+async fn election_waits_for_vote_gate_and_lease_thread_gets_updates() {
+    let fleet = Fleet::bootstrap();
+    let store = RedbStore::open(&fleet.log_path(NodeId(1))).unwrap();
+    let node1 = TestNode::start(store, NodeId(1), &fleet.network, Compaction::default(), false);
+    node1.handle.send_directive(Directive::Campaign);
+    let request = node1.gate_requests.recv_timeout(TEST_TIMEOUT).unwrap();
     assert_eq!((request.candidate, request.term, request.binding), (NodeId(1), 2, true));
-    // The priority is taken after everything that was queued before it; it has nothing to do with this.
+    // The proposal is handled after all earlier jobs, so its rejection shows that the campaign is still gated.
     assert_eq!(
-        one.handle.propose(admit("n2")).await,
+        node1.handle.propose(admit_command("n2")).await,
         Err(ProposeError::NotLeader { leader: None })
     );
-    one.handle.direct(Directive::Pass(request.ticket));
-    let status = one.until("elected", |status| status.settled).await;
-    one.handle.direct(Directive::StepDown { term: status.term });
-    one.until("stepped down", |status| !status.leading).await;
+    node1.handle.send_directive(Directive::Pass(request.ticket));
+    let status = node1.wait_for_status("elected", |status| status.settled).await;
+    node1.handle.send_directive(Directive::StepDown { term: status.term });
+    node1.wait_for_status("stepped down", |status| !status.leading).await;
 
-    let told = Arc::clone(&one.told);
-    one.stop();
-    let told = told.lock().unwrap().clone();
-    assert_eq!(told[0], Input::Voters(BTreeSet::from([NodeId(1)])));
-    let views: Vec<RaftView> = told
+    let lease_inputs = Arc::clone(&node1.lease_inputs);
+    node1.stop();
+    let lease_inputs = lease_inputs.lock().unwrap().clone();
+    assert_eq!(lease_inputs[0], Input::Voters(BTreeSet::from([NodeId(1)])));
+    let views: Vec<RaftView> = lease_inputs
         .iter()
         .filter_map(|input| if let Input::Raft(view) = input { Some(*view) } else { None })
         .collect();
     let view = |term, leader, settled| RaftView { term, leader, settled };
-    let leads = Some(NodeId(1));
-    assert_eq!(views, [view(1, None, false), view(2, leads, true), view(2, None, false)]);
-    assert!(told.contains(&Input::Applied(status.applied)));
+    let self_as_leader = Some(NodeId(1));
+    assert_eq!(views, [view(1, None, false), view(2, self_as_leader, true), view(2, None, false)]);
+    assert!(lease_inputs.contains(&Input::Applied(status.applied)));
 }
 
 #[tokio::test]
@@ -306,42 +315,43 @@ async fn a_failed_write_is_retried_and_the_leader_keeps_its_lease() {
     for fault in [Fault::BeforeWrite, Fault::AtSync] {
         let disk = Disk::default();
         let mut store = MemoryStore::open(&disk);
-        initial_log::found_in(&mut store, "test", candidate("n1")).unwrap();
-        let wire = Wire::default();
-        let one = Running::start(store, NodeId(1), &wire, Compaction::default(), true);
-        one.elect().await;
-        let term = one.handle.status.borrow().term;
+        initial_log::bootstrap_in(&mut store, "test", candidate("n1")).unwrap();
+        let network = Network::default();
+        let node1 = TestNode::start(store, NodeId(1), &network, Compaction::default(), true);
+        node1.elect().await;
+        let term = node1.handle.status.borrow().term;
 
         disk.fail(fault);
         let meanwhile = async {
-            let status = one.until("it says so", |status| status.fault.is_some()).await;
+            let status = node1.wait_for_status("it says so", |status| status.fault.is_some()).await;
             assert!(status.fault.unwrap().contains("the test broke this disk"));
-            assert_eq!(one.names(), ["n1"], "nothing is applied that is not durable");
-            assert_eq!(one.handle.propose(admit("n3")).await, Err(ProposeError::Disk));
+            assert_eq!(node1.member_names(), ["n1"], "nothing is applied that is not durable");
+            assert_eq!(node1.handle.propose(admit_command("n3")).await, Err(ProposeError::Disk));
         };
-        let (outcome, ()) = tokio::join!(one.handle.propose(admit("n2")), meanwhile);
+        let (outcome, ()) = tokio::join!(node1.handle.propose(admit_command("n2")), meanwhile);
         assert_eq!(outcome, Ok(Outcome::Admitted { id: NodeId(2) }));
-        let status = one.until("it has recovered", |status| status.fault.is_none()).await;
+        let status =
+            node1.wait_for_status("it has recovered", |status| status.fault.is_none()).await;
         assert!(status.settled && status.term == term, "{status:?}");
-        let told = Arc::clone(&one.told);
-        one.stop();
-        assert!(!told.lock().unwrap().contains(&Input::Abdicate { successor: None }));
+        let lease_inputs = Arc::clone(&node1.lease_inputs);
+        node1.stop();
+        assert!(!lease_inputs.lock().unwrap().contains(&Input::Abdicate { successor: None }));
     }
 }
 
 #[tokio::test]
-async fn a_log_of_nobody_and_an_entry_of_a_newer_version_are_refused() {
-    let fleet = Fleet::found();
-    let refusal = |id| {
-        let store = RedbStore::open(&fleet.log(NodeId(id))).unwrap();
-        let wired = Wired { own: NodeId(id), wire: Wire::default() };
-        spawn(store, None, 0, Compaction::default(), Box::new(|_| ()), wired).unwrap_err()
+async fn startup_fails_on_uninitialized_log_or_entry_from_newer_version() {
+    let fleet = Fleet::bootstrap();
+    let startup_error = |id| {
+        let store = RedbStore::open(&fleet.log_path(NodeId(id))).unwrap();
+        let transport = InProcessTransport { local_id: NodeId(id), network: Network::default() };
+        spawn(store, None, 0, Compaction::default(), Box::new(|_| ()), transport).unwrap_err()
     };
-    let error = refusal(5);
+    let error = startup_error(5);
     assert!(matches!(error, RaftError::Store(StoreError::Vacant { .. })), "{error:?}");
     assert!(error.hint().unwrap().contains("lvs-agent init"));
 
-    let mut store = RedbStore::open(&fleet.log(NodeId(1))).unwrap();
+    let mut store = RedbStore::open(&fleet.log_path(NodeId(1))).unwrap();
     let entry = raft::eraftpb::Entry {
         index: storage::FIRST_INDEX + 1,
         term: 2,
@@ -358,28 +368,28 @@ async fn a_log_of_nobody_and_an_entry_of_a_newer_version_are_refused() {
     };
     store.write(&batch).unwrap();
     drop(store);
-    let error = refusal(1);
+    let error = startup_error(1);
     assert!(matches!(error, RaftError::Entry { index: 2, .. }), "{error:?}");
     assert!(error.hint().unwrap().contains("upgrade"));
 }
 
 #[tokio::test]
-async fn leadership_goes_where_the_leader_hands_it_whatever_the_priorities() {
-    let fleet = Fleet::found();
-    let one = fleet.run(NodeId(1));
-    one.elect().await;
-    let two = fleet.grow(&one, "n2").await;
-    let three = fleet.grow(&one, "n3").await;
-    for (running, priority) in [(&one, 200), (&two, 100), (&three, -1000)] {
-        running.handle.set_priority(priority);
+async fn leadership_transfer_ignores_election_priorities() {
+    let fleet = Fleet::bootstrap();
+    let node1 = fleet.start_node(NodeId(1));
+    node1.elect().await;
+    let node2 = fleet.add_voter(&node1, "n2").await;
+    let node3 = fleet.add_voter(&node1, "n3").await;
+    for (node, priority) in [(&node1, 200), (&node2, 100), (&node3, -1000)] {
+        node.handle.set_priority(priority);
     }
     // With the third voter gone, the leader's own vote decides.
-    fleet.wire.lock().unwrap().remove(&NodeId(3));
-    for (from, to) in [(&one, &two), (&two, &one)] {
+    fleet.network.lock().unwrap().remove(&NodeId(3));
+    for (from, to) in [(&node1, &node2), (&node2, &node1)] {
         from.hand_over(to);
-        to.until("leads", |status| status.settled).await;
+        to.wait_for_status("leads", |status| status.settled).await;
     }
-    for running in [one, two, three] {
-        running.stop();
+    for node in [node1, node2, node3] {
+        node.stop();
     }
 }

@@ -1,7 +1,7 @@
-//! Keeps a node out of further elections while a slow disk delays the one that is under way. With fast disks it does nothing.
+//! Delays further elections while a slow disk is delaying the current one. Has no effect with fast disks.
 //!
-//! Campaigns repeat within tens of milliseconds. If a write takes longer, rivals would depose each winner before it has a lease, and a leader that hands
-//! over to a slow successor would be elected again.
+//! Campaigns repeat within tens of milliseconds. If a write takes longer, rivals would depose each winner before it has
+//! a lease, and a leader that transfers to a slow successor would be re-elected.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -10,69 +10,83 @@ use raft::{Raft, Storage};
 
 use super::inputs_and_effects::TICK_MS;
 
-/// Writes between a campaign and the winner's lease: its own vote, the others' votes, its first entry, and the replication of that.
-const WRITES_TO_WIN: u64 = 4;
+/// Sequential writes from a campaign to the winner's lease: its own vote, the other votes, its first entry, and that
+/// entry's replication.
+const WRITES_PER_ELECTION: u64 = 4;
 
-/// The longest wait for a successor, in ticks. A late acknowledgement may have had another cause than its disk.
-const LONGEST_HANDOVER: u64 = 8000 / TICK_MS;
+/// Maximum wait for a successor. Bounded because a late acknowledgement is not always caused by a slow disk.
+const MAX_HANDOVER_BACKOFF_TICKS: u64 = 8000 / TICK_MS;
 
-/// Of so many entries the leader remembers when it appended them.
-const REMEMBERED: usize = 64;
+/// Number of recent entries whose append time the leader tracks.
+const MAX_TRACKED_APPENDS: usize = 64;
 
-/// All times are in ticks.
+/// Election backoff derived from disk write latency. All times are in ticks.
 #[derive(Debug, Default)]
 pub(super) struct ElectionBackoff {
-    /// How long this node's last write took, and the term after it.
+    /// Latency of this node's last write, and the term after that write.
     last_write: (u64, u64),
-    /// Index and time of the newest entries.
-    appended: VecDeque<(u64, u64)>,
-    /// By peer, the last of those that it has acknowledged, and how long that took.
-    lags: BTreeMap<u64, (u64, u64)>,
-    until: u64,
-    /// The term that is being decided.
-    term: u64,
+    /// Index and append time of the newest entries.
+    append_times: VecDeque<(u64, u64)>,
+    /// For each peer: the index and latency of its last acknowledgement of a tracked entry.
+    ack_latencies: BTreeMap<u64, (u64, u64)>,
+    backoff_until: u64,
+    /// The term whose election is in progress.
+    election_term: u64,
     successor: Option<u64>,
 }
 
 impl ElectionBackoff {
-    /// A write took so long. One slow write alone says nothing: the disk may have been frozen.
-    pub(super) fn wrote(&mut self, now: u64, took: Duration, term: u64) {
-        let took = u64::try_from(took.as_millis()).unwrap_or(u64::MAX) / TICK_MS;
-        let (before, known) = std::mem::replace(&mut self.last_write, (took, term));
-        if term > known {
-            let until = now.saturating_add(took.min(before) * WRITES_TO_WIN);
-            self.until = if term == self.term { self.until.max(until) } else { until };
-            (self.term, self.successor) = (term, None);
+    /// Records a write, and starts a backoff if it persisted a new term. Uses the faster of the last two writes,
+    /// because one slow write may only be a frozen disk.
+    pub(super) fn record_write(&mut self, now: u64, latency: Duration, term: u64) {
+        let latency = u64::try_from(latency.as_millis()).unwrap_or(u64::MAX) / TICK_MS;
+        let (previous_latency, previous_term) =
+            std::mem::replace(&mut self.last_write, (latency, term));
+        if term > previous_term {
+            let until = now.saturating_add(latency.min(previous_latency) * WRITES_PER_ELECTION);
+            self.backoff_until =
+                if term == self.election_term { self.backoff_until.max(until) } else { until };
+            (self.election_term, self.successor) = (term, None);
         }
     }
 
-    pub(super) fn appended(&mut self, now: u64, index: u64) {
-        if self.appended.len() == REMEMBERED {
-            self.appended.pop_front();
+    pub(super) fn record_append(&mut self, now: u64, index: u64) {
+        if self.append_times.len() == MAX_TRACKED_APPENDS {
+            self.append_times.pop_front();
         }
-        self.appended.push_back((index, now));
+        self.append_times.push_back((index, now));
     }
 
-    pub(super) fn acknowledged(&mut self, now: u64, peer: u64, index: u64) {
-        let entry = self.appended.iter().rfind(|(appended, _)| *appended == index);
-        if let Some((_, at)) = entry.filter(|_| self.lags.get(&peer).is_none_or(|it| it.0 != index))
+    pub(super) fn record_ack(&mut self, now: u64, peer: u64, index: u64) {
+        let entry = self.append_times.iter().rfind(|(appended_index, _)| *appended_index == index);
+        if let Some((_, appended_at)) =
+            entry.filter(|_| self.ack_latencies.get(&peer).is_none_or(|it| it.0 != index))
         {
-            self.lags.insert(peer, (index, now - at));
+            self.ack_latencies.insert(peer, (index, now - appended_at));
         }
     }
 
-    /// The leader of that term hands over.
-    pub(super) fn hand_over(&mut self, now: u64, term: u64, to: u64) {
-        let lag = self.lags.get(&to).map_or(0, |(_, lag)| *lag);
-        self.until = now + (lag * WRITES_TO_WIN).min(LONGEST_HANDOVER);
-        (self.term, self.successor) = (term + 1, Some(to));
+    /// Starts a backoff for the transfer of `term` to node `to`.
+    pub(super) fn record_handover(&mut self, now: u64, term: u64, to: u64) {
+        let ack_latency = self.ack_latencies.get(&to).map_or(0, |(_, ack_latency)| *ack_latency);
+        self.backoff_until =
+            now + (ack_latency * WRITES_PER_ELECTION).min(MAX_HANDOVER_BACKOFF_TICKS);
+        (self.election_term, self.successor) = (term + 1, Some(to));
     }
 
-    /// Whether a campaign of that node, which may be this one, has to wait. The truce ends early when the new leader commits.
-    pub(super) fn delays<S: Storage>(&self, now: u64, candidate: u64, raft: &Raft<S>) -> bool {
-        let decided = raft.term >= self.term && raft.commit_to_current_term();
-        let (took, written) = self.last_write;
-        let about_to_begin = took > 0 && raft.term > written;
-        (now < self.until || about_to_begin) && !decided && self.successor != Some(candidate)
+    /// Returns whether a campaign by `candidate`, which may be this node, must wait. The backoff ends early when the
+    /// new leader commits.
+    pub(super) fn should_delay<S: Storage>(
+        &self,
+        now: u64,
+        candidate: u64,
+        raft: &Raft<S>,
+    ) -> bool {
+        let election_decided = raft.term >= self.election_term && raft.commit_to_current_term();
+        let (latency, persisted_term) = self.last_write;
+        let term_write_pending = latency > 0 && raft.term > persisted_term;
+        (now < self.backoff_until || term_write_pending)
+            && !election_decided
+            && self.successor != Some(candidate)
     }
 }

@@ -1,6 +1,7 @@
-//! Takes the vote from the other of two voters without its consent.
+//! Forced demotion of the other of two voters, without its consent.
 //!
-//! Every majority of two voters includes this node. So it has every committed entry, and the other can neither be elected nor renew a lease alone.
+//! This is safe because every majority of two voters includes this node. So this node has every committed entry, and
+//! the other node can neither be elected nor renew a lease alone.
 
 use std::collections::BTreeSet;
 
@@ -9,14 +10,16 @@ use prost::Message as _;
 use raft::GetEntriesContext;
 use raft::eraftpb::{ConfChange, ConfChangeType, Entry, EntryType};
 
-use super::{Node, NodeEffect, unreadable};
+use super::{Node, NodeEffect, into_store_error};
 use crate::raft::storage::{Batch, LogStore, StoreError};
 
-/// More elections than the other node can have held alone, so that no term has two leaders.
-const TERM_STEP: u64 = 1000;
+/// Term increase that exceeds the number of elections that the other node can have held alone, so that no term has two
+/// leaders.
+const FORCED_TERM_INCREMENT: u64 = 1000;
 
 impl<S: LogStore> Node<S> {
-    /// Makes `peer` a learner, if it and this node are the only voters. Returns the effects if it did. To be called after [`Node::flush`].
+    /// Demotes `peer` to learner if it and this node are the only voters, and returns the effects. Returns `None` if
+    /// `peer` was not demoted. Must be called after [`Node::flush`].
     ///
     /// # Errors
     ///
@@ -24,15 +27,20 @@ impl<S: LogStore> Node<S> {
     pub fn exclude(&mut self, peer: NodeId) -> Result<Option<Vec<NodeEffect>>, StoreError> {
         let log = &self.raw.raft.raft_log;
         let unapplied = log.entries(log.applied() + 1, None, GetEntriesContext::empty(false));
-        let pair = peer != self.id && self.view.voters == BTreeSet::from([self.id, peer]);
-        if !pair || unapplied.map_err(unreadable)?.iter().any(|it| may_outvote(it, self.id)) {
+        let is_pair = peer != self.id && self.status.voters == BTreeSet::from([self.id, peer]);
+        if !is_pair
+            || unapplied
+                .map_err(into_store_error)?
+                .iter()
+                .any(|it| may_allow_quorum_without(it, self.id))
+        {
             return Ok(None);
         }
-        self.demote(peer)
+        self.force_demote(peer)
     }
 
-    /// As [`Node::exclude`], also if one of the pair has given up its vote: an admin asserts that `peer` is dead.
-    /// Entries that `peer` committed alone are lost.
+    /// Like [`Node::exclude`], but also works if one of the pair has given up its vote. An admin must assert that
+    /// `peer` is dead. Entries that `peer` committed alone are lost.
     ///
     /// # Errors
     ///
@@ -45,14 +53,14 @@ impl<S: LogStore> Node<S> {
             return Ok(Some(effects));
         }
         if self.awaited_directors().contains(&peer) {
-            return self.demote(peer);
+            return self.force_demote(peer);
         }
         // A third node could have been promoted, or have entries that this one lacks.
         let nodes: BTreeSet<NodeId> =
-            self.view.voters.union(&self.view.learners).copied().collect();
+            self.status.voters.union(&self.status.learners).copied().collect();
         if peer == self.id
             || nodes != BTreeSet::from([self.id, peer])
-            || !self.view.voters.contains(&peer)
+            || !self.status.voters.contains(&peer)
         {
             return Ok(None);
         }
@@ -68,35 +76,36 @@ impl<S: LogStore> Node<S> {
         {
             return Ok(None);
         }
-        let term = self.raw.raft.term + TERM_STEP;
+        let term = self.raw.raft.term + FORCED_TERM_INCREMENT;
         self.raw.raft.become_follower(term, raft::INVALID_ID);
-        self.demote(peer)
+        self.force_demote(peer)
     }
 
-    fn demote(&mut self, peer: NodeId) -> Result<Option<Vec<NodeEffect>>, StoreError> {
+    fn force_demote(&mut self, peer: NodeId) -> Result<Option<Vec<NodeEffect>>, StoreError> {
         let change_type = ConfChangeType::AddLearnerNode.into();
         let change = ConfChange { change_type, node_id: peer.0, ..ConfChange::default() };
         let Ok(conf_state) = self.raw.apply_conf_change(&change) else { return Ok(None) };
-        self.configurations += 1;
-        self.take_sole_right();
-        // A learner that was heard lately would get its vote back.
-        self.answered.remove(&peer.0);
-        self.save(Batch { conf_state: Some(conf_state), ..Batch::default() })
-            .inspect_err(|_| self.given_up = true)?;
+        self.conf_change_count += 1;
+        self.grant_may_lead_alone();
+        // A recently active learner would be promoted again.
+        self.peer_seen_ticks.remove(&peer.0);
+        self.persist(Batch { conf_state: Some(conf_state), ..Batch::default() })
+            .inspect_err(|_| self.store_failed = true)?;
         let mut effects = Vec::new();
         self.flush(&mut effects)?;
         Ok(Some(effects))
     }
 }
 
-/// Whether a node that has applied this entry may know a majority without `own`.
-fn may_outvote(entry: &Entry, own: NodeId) -> bool {
+/// Returns whether applying `entry` could create a majority that does not include `local_id`.
+fn may_allow_quorum_without(entry: &Entry, local_id: NodeId) -> bool {
     match entry.get_entry_type() {
         EntryType::EntryNormal => false,
-        EntryType::EntryConfChange => ConfChange::decode(entry.data.as_slice())
-            .map_or(true, |change| {
-                change.node_id == own.0 || change.change_type() == ConfChangeType::AddNode
-            }),
+        EntryType::EntryConfChange => {
+            ConfChange::decode(entry.data.as_slice()).map_or(true, |change| {
+                change.node_id == local_id.0 || change.change_type() == ConfChangeType::AddNode
+            })
+        }
         EntryType::EntryConfChangeV2 => true,
     }
 }

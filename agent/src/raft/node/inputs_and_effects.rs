@@ -1,4 +1,4 @@
-//! What goes into a [`Node`](super::Node), and what it wants done.
+//! Inputs and effects of a [`Node`](super::Node).
 
 use lvsmesh_core::lease::GateRequest;
 use lvsmesh_core::membership::Change;
@@ -7,132 +7,122 @@ use raft::eraftpb::Message;
 
 use crate::raft::status::RaftStatus;
 
-/// One tick of [`NodeInput::Tick`], in milliseconds.
+/// Duration of one [`NodeInput::Tick`] in milliseconds.
 pub const TICK_MS: u64 = 10;
 
-/// Something that happened outside the node.
+/// An event or command for a Raft node.
 #[derive(Clone, Debug, PartialEq)]
 pub enum NodeInput {
     /// [`TICK_MS`] have passed.
     Tick,
     /// A peer's message arrived.
     Message(Box<Message>),
-    /// Append this to the log, if this node leads.
+    /// Append an entry to the log. Refused unless this node is the leader.
     Propose {
-        /// Comes back in [`NodeEffect::Apply`], [`NodeEffect::Lost`] or [`NodeEffect::Refused`].
+        /// Request ID, echoed in [`NodeEffect::Apply`], [`NodeEffect::Lost`] or [`NodeEffect::Refused`].
         request: u64,
-        /// Never empty: an empty entry is a new leader's first.
+        /// Must not be empty, because an empty entry is a new leader's no-op.
         data: Vec<u8>,
     },
-    /// Change the configuration, if this node leads.
+    /// Propose a membership change. Refused unless this node is the leader.
     Change {
-        /// Comes back in [`NodeEffect::Configured`], [`NodeEffect::Lost`] or [`NodeEffect::Refused`].
+        /// Request ID, echoed in [`NodeEffect::Configured`], [`NodeEffect::Lost`] or [`NodeEffect::Refused`].
         request: u64,
-        /// One step.
         change: Change,
     },
-    /// Ask the other voters whether they would elect this node. A fleet of one voter elects itself, and that goes through the gate.
+    /// Start a pre-vote. A sole voter would elect itself at once, so its campaign goes through the vote gate.
     Campaign,
-    /// Take the step that waits under this ticket.
+    /// Perform the step that is parked at the vote gate under this ticket.
     Pass(u64),
-    /// Forget the step that waits under this ticket.
+    /// Discard the step that is parked at the vote gate under this ticket.
     Drop(u64),
-    /// Lead or campaign no more in this term.
-    StepDown {
-        /// Nothing happens if the node is in another one.
-        term: u64,
-    },
-    /// Hand the leadership of this term to this voter, and lead it no more: at once if that is no voter, else when it has taken over or, unless
-    /// it does within 300 ms, then. No proposals are taken meanwhile.
+    /// Stop leading or campaigning in `term`. Ignored in any other term.
+    StepDown { term: u64 },
+    /// Transfer leadership of `term`, and refuse proposals meanwhile. The node steps down in any case: at once if `to`
+    /// is not a voter, and otherwise when `to` takes over or after 300 ms.
     HandOver {
-        /// Nothing happens if the node does not lead in it; if it campaigns in it, it steps down.
+        /// A candidate in this term steps down. In any other term the input is ignored.
         term: u64,
         /// The successor.
         to: NodeId,
     },
-    /// Voters with a higher priority and a log as new as the candidate's refuse their votes, unless it was told to campaign by the leader.
+    /// Set the election priority. A voter with a higher priority and an equally up-to-date log rejects the candidate,
+    /// except in a leadership transfer.
     SetPriority(i64),
-    /// The state machine as of the newest applied entry: stored, and the log before it dropped. Ignored if more was applied meanwhile, so it has
-    /// to be the first input after the effects that led to it.
+    /// Store a snapshot at the last applied entry and compact the log. Ignored if more entries were applied meanwhile,
+    /// so it must be the first input after the effects that led to it.
     Snapshot {
-        /// The newest entry that it contains.
+        /// Index of the last entry included in the snapshot.
         index: u64,
-        /// Its encoding.
+        /// The encoded state machine.
         data: Vec<u8>,
-        /// How many entries before it stay, for followers that lag a little.
+        /// Number of entries to keep before `index`, for slightly lagging followers.
         keep: u64,
     },
-    /// This entry is committed, as an earlier run knew. Ignored unless the log has it.
-    Committed {
-        /// Its index.
-        index: u64,
-        /// Its term.
-        term: u64,
-    },
-    /// Messages to this node are lost: what is in flight to it must be sent again.
+    /// A previous run recorded this entry as committed. Ignored unless the log contains the entry.
+    Committed { index: u64, term: u64 },
+    /// Messages to this peer are being lost, so those in flight must be retransmitted.
     Unreachable(NodeId),
 }
 
-/// Something that the caller must now do, in the order given.
+/// An action that the caller must perform, in the order returned.
 #[derive(Clone, Debug, PartialEq)]
 pub enum NodeEffect {
-    /// Send a message; losing it is legal.
+    /// Send a message, which may be lost.
     Send(Message),
-    /// Ask the lease whether this step may be taken; answer [`NodeInput::Pass`] or [`NodeInput::Drop`].
+    /// Submit a step to the lease thread's vote gate. Reply with [`NodeInput::Pass`] or [`NodeInput::Drop`].
     Gate(GateRequest),
-    /// Replace the state machine.
+    /// Replace the state machine with a snapshot.
     Restore {
-        /// The newest entry that it contains.
+        /// Index of the last entry included in the snapshot.
         index: u64,
-        /// Its encoding.
+        /// The encoded state machine.
         data: Vec<u8>,
     },
     /// Apply a committed entry.
     Apply(Committed),
-    /// A configuration change was applied, by this node's own request. What it led to is in the next [`NodeEffect::View`].
+    /// A configuration change that this node proposed was applied. The next [`NodeEffect::View`] has the result.
     Configured {
-        /// Of the [`NodeInput::Change`].
+        /// Request ID of the [`NodeInput::Change`].
         request: u64,
     },
-    /// This node's log no longer has what was asked for: another leader's entry is in its place. It was almost certainly never committed; whoever
-    /// repeats it must look first.
+    /// Another leader's entry has replaced the proposed entry, which was almost certainly never committed. The caller
+    /// must check that before it retries.
     Lost {
-        /// Of the proposal or change.
+        /// Request ID of the proposal or change.
         request: u64,
     },
-    /// The proposal or change was refused before it was tried.
+    /// The proposal or change was refused without being appended.
     Refused {
-        /// Of the proposal or change.
+        /// Request ID of the proposal or change.
         request: u64,
         why: Refusal,
     },
-    /// The leader of the current term was heard from.
+    /// A message arrived from the leader of the current term.
     LeaderHeard,
-    /// The view changed.
+    /// The node's status has changed.
     View(RaftStatus),
-    /// A follower needs a snapshot newer than the stored one: answer [`NodeInput::Snapshot`].
+    /// A follower needs a snapshot newer than the stored one. Reply with [`NodeInput::Snapshot`].
     SnapshotWanted,
 }
 
-/// A committed entry with content.
+/// A committed, non-empty log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
     pub index: u64,
-    /// Its term.
     pub term: u64,
-    /// What was proposed.
     pub data: Vec<u8>,
-    /// Of the [`NodeInput::Propose`], if this node proposed it since it started.
+    /// Request ID of the [`NodeInput::Propose`], if this node proposed the entry since it started.
     pub request: Option<u64>,
 }
 
-/// Why a proposal was not tried.
+/// The reason why a proposal was not appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// Another node leads, or none does.
+    /// This node is not the leader. Contains the leader, if known.
     NotLeader(Option<NodeId>),
-    /// Leadership is being handed over, or too much waits to be committed.
+    /// A leadership transfer is in progress, or too much data is uncommitted.
     Busy,
-    /// Another configuration change is not applied yet, or this one makes no sense in the present configuration.
+    /// Another configuration change is pending, or this change is invalid in the current configuration.
     Configuration,
 }

@@ -1,15 +1,15 @@
-//! What raft-rs says, as tracing events.
+//! Forwards raft-rs's `slog` records to `tracing`.
 
 use slog::{Drain, Level, Never, OwnedKVList, Record};
 
-/// A logger for raft-rs. Its `info` is about protocol steps, which are `debug` here.
+/// Returns a logger for raft-rs. Its `info` level reports protocol steps, so it is mapped to `debug`.
 pub(super) fn logger() -> slog::Logger {
-    slog::Logger::root(Events, slog::o!())
+    slog::Logger::root(TracingDrain, slog::o!())
 }
 
-struct Events;
+struct TracingDrain;
 
-impl Drain for Events {
+impl Drain for TracingDrain {
     type Ok = ();
     type Err = Never;
 

@@ -1,10 +1,11 @@
-//! Kinds of Raft's messages.
+//! Classification of Raft message types.
 
 use prost::Message as _;
 use raft::eraftpb::{Message, MessageType};
 
-/// The messages that peers may send. The others are for a node's own use, and a forged one could start an election or a proposal.
-pub(super) fn is_for_peers(kind: MessageType) -> bool {
+/// Returns whether peers may send this message type. The other types are local, and a forged one could start an
+/// election or a proposal.
+pub(super) fn is_peer_message(kind: MessageType) -> bool {
     match kind {
         MessageType::MsgAppend
         | MessageType::MsgAppendResponse
@@ -36,7 +37,7 @@ pub(super) fn is_from_leader(kind: MessageType) -> bool {
     matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot)
 }
 
-/// Whether any of these encoded messages is one that only a leader sends.
+/// Returns whether `batch` contains a message that only a leader sends.
 pub(crate) fn has_leader_message(batch: &[Vec<u8>]) -> bool {
     let mut kinds = batch
         .iter()

@@ -1,12 +1,11 @@
-//! What this node proposed and has not seen committed. An entry is known by its index and term: no two entries share both.
+//! Tracks this node's uncommitted proposals by index and term, which identify an entry uniquely.
 
 use std::collections::VecDeque;
 
-/// What was proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    Proposal,
-    Change,
+pub(super) enum ProposalKind {
+    Command,
+    ConfChange,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -14,50 +13,56 @@ struct PendingProposal {
     index: u64,
     term: u64,
     request: u64,
-    kind: Kind,
+    kind: ProposalKind,
 }
 
-/// By rising index.
+/// Uncommitted proposals in ascending index order.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Pending(VecDeque<PendingProposal>);
+pub(super) struct PendingProposals(VecDeque<PendingProposal>);
 
-impl Pending {
-    pub(super) fn push(&mut self, index: u64, term: u64, request: u64, kind: Kind) {
+impl PendingProposals {
+    pub(super) fn push(&mut self, index: u64, term: u64, request: u64, kind: ProposalKind) {
         self.0.push_back(PendingProposal { index, term, request, kind });
     }
 
-    /// An entry was committed. Returns the request that it answers, if any, and those that it proves lost. A change that raft-rs replaced by an
-    /// empty entry is lost.
-    pub(super) fn settle(&mut self, index: u64, term: u64, kind: Kind) -> (Option<u64>, Vec<u64>) {
+    /// Resolves proposals against a committed entry. Returns the matching request, if any, and the requests that the
+    /// entry proves lost. A change that raft-rs replaced with an empty entry counts as lost.
+    pub(super) fn resolve_committed(
+        &mut self,
+        index: u64,
+        term: u64,
+        kind: ProposalKind,
+    ) -> (Option<u64>, Vec<u64>) {
         let mut lost = Vec::new();
-        while let Some(wish) = self.0.front().copied() {
-            if wish.index > index {
+        while let Some(proposal) = self.0.front().copied() {
+            if proposal.index > index {
                 break;
             }
             self.0.pop_front();
-            if wish.index == index && wish.term == term && wish.kind == kind {
-                return (Some(wish.request), lost);
+            if proposal.index == index && proposal.term == term && proposal.kind == kind {
+                return (Some(proposal.request), lost);
             }
-            lost.push(wish.request);
+            lost.push(proposal.request);
         }
         (None, lost)
     }
 
-    /// A snapshot replaced the log up to `index`: what became of these cannot be known any more.
-    pub(super) fn covered(&mut self, index: u64) -> Vec<u64> {
-        let covered = self.0.iter().take_while(|wish| wish.index <= index).count();
-        self.0.drain(..covered).map(|wish| wish.request).collect()
+    /// Removes and returns the requests up to a snapshot's `index`, because their outcome can no longer be determined.
+    pub(super) fn take_covered_by_snapshot(&mut self, index: u64) -> Vec<u64> {
+        let covered = self.0.iter().take_while(|proposal| proposal.index <= index).count();
+        self.0.drain(..covered).map(|proposal| proposal.request).collect()
     }
 
-    /// Those whose entries another leader's have replaced. `holds` says whether the log has an entry of this index and term.
-    pub(super) fn overwritten(&mut self, holds: impl Fn(u64, u64) -> bool) -> Vec<u64> {
+    /// Removes and returns the requests whose entries another leader has overwritten. `log_contains` takes an index and
+    /// a term.
+    pub(super) fn take_overwritten(&mut self, log_contains: impl Fn(u64, u64) -> bool) -> Vec<u64> {
         let mut lost = Vec::new();
-        while let Some(wish) = self.0.back().copied() {
-            if holds(wish.index, wish.term) {
+        while let Some(proposal) = self.0.back().copied() {
+            if log_contains(proposal.index, proposal.term) {
                 break;
             }
             self.0.pop_back();
-            lost.push(wish.request);
+            lost.push(proposal.request);
         }
         lost.reverse();
         lost

@@ -1,4 +1,4 @@
-//! Brings the state machine back to where it was when the process ended.
+//! Restores the state machine from the store at startup.
 
 use lvsmesh_core::model::NodeId;
 use raft::eraftpb::EntryType;
@@ -7,11 +7,11 @@ use raft::{GetEntriesContext, StorageError};
 use super::inputs_and_effects::{Committed, NodeEffect};
 use crate::raft::storage::{LogStore, StoreError};
 
-/// Bytes of entries read at once.
+/// Maximum size of the entries read at once.
 const CHUNK_BYTES: u64 = 1 << 20;
 
-/// Whose store it is, and the effects that restore the state machine up to the store's applied index. Configuration changes are not among them: the
-/// store has the configuration itself.
+/// Returns the store's node ID and the effects that restore the state machine up to the stored applied index.
+/// Configuration changes are skipped, because the store has the resulting configuration.
 pub(super) fn replay<S: LogStore>(store: &S) -> Result<(NodeId, Vec<NodeEffect>), StoreError> {
     let id = store.id().ok_or_else(|| StoreError::Vacant { path: store.path().to_owned() })?;
     let mut effects = Vec::new();
@@ -25,7 +25,7 @@ pub(super) fn replay<S: LogStore>(store: &S) -> Result<(NodeId, Vec<NodeEffect>)
     while next < end {
         let entries = store
             .entries(next, end, CHUNK_BYTES, GetEntriesContext::empty(false))
-            .map_err(unreadable)?;
+            .map_err(into_store_error)?;
         for entry in entries {
             next = entry.index + 1;
             if entry.get_entry_type() == EntryType::EntryNormal && !entry.data.is_empty() {
@@ -41,8 +41,8 @@ pub(super) fn replay<S: LogStore>(store: &S) -> Result<(NodeId, Vec<NodeEffect>)
     Ok((id, effects))
 }
 
-/// A store's error that came back through raft-rs.
-pub(crate) fn unreadable(error: raft::Error) -> StoreError {
+/// Recovers the [`StoreError`] inside a raft-rs error, or wraps the error as a read failure.
+pub(crate) fn into_store_error(error: raft::Error) -> StoreError {
     if let raft::Error::Store(StorageError::Other(source)) = error {
         return match source.downcast::<StoreError>() {
             Ok(error) => *error,

@@ -1,17 +1,18 @@
-//! Keeps a candidacy alive while voters write their votes, however slow their disks are.
+//! Keeps a candidacy alive while voters with slow disks persist their votes.
 //!
-//! A new campaign discards the votes that are still on their way. So a candidate that is told to campaign again only sends pre-vote requests for the
-//! next term. A voter answers in order: if it grants that pre-vote and its vote has not arrived, the vote never will, and the candidate starts over.
+//! A new campaign discards the votes in flight. So a candidate that is ordered to campaign again only sends pre-vote
+//! requests for the next term. A voter responds in order: if it grants that pre-vote before its vote has arrived, the
+//! vote is lost, and the candidate starts a new election.
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{Raft, StateRole, Storage};
 
-/// Asks the voters that have not voted for this candidate whether they would in the next term.
-pub(super) fn probe<S: Storage>(raft: &mut Raft<S>) {
+/// Sends a pre-vote request for the next term to each voter that has not voted for this candidate.
+pub(super) fn probe_missing_votes<S: Storage>(raft: &mut Raft<S>) {
     let (commit, commit_term) = raft.raft_log.commit_info();
     let voters = raft.prs().conf().to_conf_state().voters;
     for to in voters {
-        if has_voted(raft, to) {
+        if has_granted_vote(raft, to) {
             continue;
         }
         let request = Message {
@@ -30,15 +31,15 @@ pub(super) fn probe<S: Storage>(raft: &mut Raft<S>) {
     }
 }
 
-/// Whether the message shows that a voter's vote for this candidate will not arrive.
-pub(super) fn is_unanswered<S: Storage>(raft: &Raft<S>, message: &Message) -> bool {
+/// Returns whether `message` shows that its sender's vote for this candidate will never arrive.
+pub(super) fn is_vote_lost<S: Storage>(raft: &Raft<S>, message: &Message) -> bool {
     raft.state == StateRole::Candidate
         && message.get_msg_type() == MessageType::MsgRequestPreVoteResponse
         && !message.reject
         && message.term == raft.term + 1
-        && !has_voted(raft, message.from)
+        && !has_granted_vote(raft, message.from)
 }
 
-fn has_voted<S: Storage>(raft: &Raft<S>, voter: u64) -> bool {
+fn has_granted_vote<S: Storage>(raft: &Raft<S>, voter: u64) -> bool {
     raft.prs().votes().get(&voter) == Some(&true)
 }

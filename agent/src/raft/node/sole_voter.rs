@@ -1,4 +1,5 @@
-//! Keeps a sole voter from electing itself because of its disk alone: see [`lvsmesh_core::sole_voter`].
+//! Prevents a sole voter from electing itself based only on its disk, which may have been restored. See
+//! [`lvsmesh_core::sole_voter`].
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,8 @@ use super::message_kind::is_vote_request;
 use crate::raft::storage::LogStore;
 
 impl<S: LogStore> Node<S> {
-    /// Takes the directors from the applied state. To be called whenever that changes, before the next input.
+    /// Updates the set of other directors. Must be called after each change of the applied state, before the next
+    /// input.
     pub fn set_directors(&mut self, state: &State) {
         // A real server holds no VIP, and votes alone only until the fleet has a director.
         let is_director = state.member(self.id).is_some_and(Member::is_director);
@@ -20,55 +22,59 @@ impl<S: LogStore> Node<S> {
             state.members().filter(|it| is_director && it.is_director() && it.id != self.id);
         let others: BTreeSet<NodeId> = others.map(|member| member.id).collect();
         if others != self.other_directors {
-            (self.other_directors, self.seen) = (others, None);
+            (self.other_directors, self.status_key) = (others, None);
         }
     }
 
-    /// The end of the log.
+    /// Returns the term and index of the last log entry.
     #[must_use]
     pub fn position(&self) -> LogPosition {
         let (term, index) = self.last_log();
         LogPosition { term, index }
     }
 
-    /// What to record for the rest of this boot; `None`: the record is to be deleted.
+    /// Returns the log position to record for the rest of this boot, or `None` if the record must be deleted.
     #[must_use]
     pub fn sole_voter_record(&self) -> Option<LogPosition> {
         (self.may_lead_alone && !self.other_directors.is_empty()).then(|| self.position())
     }
 
-    /// Lets a sole voter campaign: it has a record of this boot, or every other director's consent, for a log that
-    /// ended at `position`. An older log was restored since.
+    /// Allows a sole voter to campaign, given a record from this boot or every other director's consent for a log that
+    /// ended at `position`. Ignored if the log is now older, because it must have been restored since.
     pub fn allow_leading_alone(&mut self, position: LogPosition) {
         if self.is_sole_voter() && self.position() >= position {
-            self.take_sole_right();
+            self.grant_may_lead_alone();
         }
     }
 
-    /// Following a leader ends the right, so this node forgets the one that it knew last.
-    pub(super) fn take_sole_right(&mut self) {
-        (self.may_lead_alone, self.seen) = (true, None);
-        if !self.leads() {
+    /// Sets `may_lead_alone`. Also clears the last known leader, because following a leader resets that flag.
+    pub(super) fn grant_may_lead_alone(&mut self) {
+        (self.may_lead_alone, self.status_key) = (true, None);
+        if !self.is_leader() {
             self.raw.raft.become_follower(self.raw.raft.term, raft::INVALID_ID);
         }
     }
 
-    /// Gives up this node's right to lead alone in favour of `requester`, whose log ends at `last`.
+    /// Gives up this node's right to lead alone in favour of `requester`, whose log ends at `requester_last_log`.
     ///
     /// # Errors
     ///
-    /// Why it does not.
-    pub fn consent(&mut self, requester: NodeId, last: LogPosition) -> Result<(), Objection> {
-        let own = Responder {
+    /// The objection, if this node refuses.
+    pub fn consent(
+        &mut self,
+        requester: NodeId,
+        requester_last_log: LogPosition,
+    ) -> Result<(), Objection> {
+        let responder = Responder {
             id: self.id,
             last: self.position(),
-            leading: self.leads(),
+            leading: self.is_leader(),
             sole_voter: self.is_sole_voter(),
         };
-        if let Some(objection) = own.objection(requester, last) {
+        if let Some(objection) = responder.objection(requester, requester_last_log) {
             return Err(objection);
         }
-        (self.may_lead_alone, self.seen) = (false, None);
+        (self.may_lead_alone, self.status_key) = (false, None);
         Ok(())
     }
 
@@ -76,14 +82,15 @@ impl<S: LogStore> Node<S> {
         self.raw.raft.promotable() && self.raw.raft.prs().is_singleton()
     }
 
-    /// A leader becomes the sole voter only by an entry that the other voter has acknowledged. A follower can pass
-    /// through such a configuration while it replays old entries, and gains nothing by that.
-    pub(super) fn update_sole_voter(&mut self) {
-        let keeps = self.may_lead_alone && self.leader().is_none();
-        self.may_lead_alone = self.is_sole_voter() && (self.leads() || keeps);
+    /// Recomputes `may_lead_alone`. A leader gains it, because it becomes the sole voter only through an entry that the
+    /// other voter has acknowledged. A follower does not, because it can pass through such a configuration while it
+    /// replays old entries.
+    pub(super) fn update_may_lead_alone(&mut self) {
+        let still_allowed = self.may_lead_alone && self.leader().is_none();
+        self.may_lead_alone = self.is_sole_voter() && (self.is_leader() || still_allowed);
     }
 
-    /// The directors whose consent this node needs before it campaigns.
+    /// Returns the directors whose consent this node needs before it campaigns.
     pub(super) fn awaited_directors(&self) -> BTreeSet<NodeId> {
         if self.is_sole_voter() && !self.may_lead_alone {
             self.other_directors.clone()
@@ -92,18 +99,18 @@ impl<S: LogStore> Node<S> {
         }
     }
 
-    /// raft-rs checks `promotable` only for campaigns of its own timer.
+    /// Includes `promotable`, which raft-rs checks only for campaigns started by its own timer.
     pub(super) fn may_campaign(&self) -> bool {
         self.raw.raft.promotable() && !self.stopping && self.awaited_directors().is_empty()
     }
 
-    /// Whether the message would start a forbidden campaign, or elect a node that has missed its own demotion.
-    pub(super) fn ignores(&self, message: &Message) -> bool {
+    /// Returns whether `message` would start a forbidden campaign, or elect a node that has missed its own demotion.
+    pub(super) fn should_ignore(&self, message: &Message) -> bool {
         let kind = message.msg_type();
-        let demoted = is_vote_request(kind)
+        let from_demoted_node = is_vote_request(kind)
             && self.is_sole_voter()
             && (message.log_term, message.index) <= self.last_log();
-        demoted
+        from_demoted_node
             || (kind == MessageType::MsgTimeoutNow
                 && (self.stopping || !self.awaited_directors().is_empty()))
     }

@@ -1,4 +1,4 @@
-//! Nodes in one thread, driven by hand: every message, gate and crash is the test's decision.
+//! Single-threaded tests of Raft nodes, in which the test controls every message, vote gate and crash.
 
 mod restored;
 
@@ -10,29 +10,29 @@ use raft::eraftpb::ConfState;
 use super::super::storage::{Disk, FIRST_INDEX, FIRST_TERM, Fault, MemoryStore};
 use super::*;
 
-const NOBODY: [u64; 0] = [];
+const NONE: [u64; 0] = [];
 
-/// One machine: its disk, its node while it runs, and what it applied.
+/// A simulated machine: its disk, its Raft node while running, and its applied entries.
 struct Host {
     disk: Disk,
     node: Option<Node<MemoryStore>>,
-    state: Vec<String>,
-    events: Vec<NodeEffect>,
-    gated: Vec<GateRequest>,
+    applied_entries: Vec<String>,
+    effects: Vec<NodeEffect>,
+    gate_requests: Vec<GateRequest>,
 }
 
-/// Machines 1 to n and the messages between them.
+/// Nodes 1 to n and the messages in flight between them.
 struct Fleet {
     hosts: BTreeMap<u64, Host>,
-    wire: VecDeque<Message>,
-    /// Answers every gate at once.
+    in_flight: VecDeque<Message>,
+    /// Whether the vote gate passes every request immediately.
     auto_pass: bool,
-    /// Messages from or to these are lost.
-    cut: BTreeSet<u64>,
-    keep: u64,
+    /// Messages from or to these nodes are dropped.
+    partitioned: BTreeSet<u64>,
+    trailing_entries: u64,
 }
 
-fn floor(voters: &[u64]) -> Snapshot {
+fn initial_snapshot(voters: &[u64]) -> Snapshot {
     let mut snapshot = Snapshot::default();
     let meta = snapshot.mut_metadata();
     meta.index = FIRST_INDEX;
@@ -42,27 +42,31 @@ fn floor(voters: &[u64]) -> Snapshot {
 }
 
 impl Fleet {
-    /// All of them voters from the start.
-    fn voters(count: u64) -> Self {
+    fn with_voters(count: u64) -> Self {
         let voters: Vec<u64> = (1..=count).collect();
         let mut fleet = Self {
             hosts: BTreeMap::new(),
-            wire: VecDeque::new(),
+            in_flight: VecDeque::new(),
             auto_pass: true,
-            cut: BTreeSet::new(),
-            keep: 0,
+            partitioned: BTreeSet::new(),
+            trailing_entries: 0,
         };
         for id in 1..=count {
-            fleet.add(id, Some(&floor(&voters)));
+            fleet.add_node(id, Some(&initial_snapshot(&voters)));
         }
         fleet
     }
 
-    fn add(&mut self, id: u64, floor: Option<&Snapshot>) {
+    fn add_node(&mut self, id: u64, snapshot: Option<&Snapshot>) {
         let disk = Disk::default();
-        MemoryStore::open(&disk).install(NodeId(id), floor).unwrap();
-        let host =
-            Host { disk, node: None, state: Vec::new(), events: Vec::new(), gated: Vec::new() };
+        MemoryStore::open(&disk).install(NodeId(id), snapshot).unwrap();
+        let host = Host {
+            disk,
+            node: None,
+            applied_entries: Vec::new(),
+            effects: Vec::new(),
+            gate_requests: Vec::new(),
+        };
         self.hosts.insert(id, host);
         self.start(id);
     }
@@ -72,8 +76,8 @@ impl Fleet {
         let (node, effects) = Node::new(store, 0).unwrap();
         let host = self.hosts.get_mut(&id).unwrap();
         host.node = Some(node);
-        host.state.clear();
-        self.carry_out(id, effects);
+        host.applied_entries.clear();
+        self.execute_effects(id, effects);
     }
 
     fn crash(&mut self, id: u64) {
@@ -85,31 +89,31 @@ impl Fleet {
     fn step(&mut self, id: u64, input: NodeInput) {
         let Some(node) = self.hosts.get_mut(&id).unwrap().node.as_mut() else { return };
         let effects = node.step(input).unwrap();
-        self.carry_out(id, effects);
+        self.execute_effects(id, effects);
     }
 
-    fn carry_out(&mut self, id: u64, effects: Vec<NodeEffect>) {
+    fn execute_effects(&mut self, id: u64, effects: Vec<NodeEffect>) {
         for effect in effects {
             let host = self.hosts.get_mut(&id).unwrap();
-            host.events.push(effect.clone());
+            host.effects.push(effect.clone());
             match effect {
                 NodeEffect::Send(message) => {
-                    if !self.cut.contains(&id) && !self.cut.contains(&message.to) {
-                        self.wire.push_back(message);
+                    if !self.partitioned.contains(&id) && !self.partitioned.contains(&message.to) {
+                        self.in_flight.push_back(message);
                     }
                 }
                 NodeEffect::Gate(request) => {
                     if self.auto_pass {
                         self.step(id, NodeInput::Pass(request.ticket));
                     } else {
-                        host.gated.push(request);
+                        host.gate_requests.push(request);
                     }
                 }
-                NodeEffect::Restore { data, .. } => host.state = decode(&data),
+                NodeEffect::Restore { data, .. } => host.applied_entries = decode_state(&data),
                 NodeEffect::Apply(committed) => {
-                    host.state.push(String::from_utf8(committed.data).unwrap());
+                    host.applied_entries.push(String::from_utf8(committed.data).unwrap());
                 }
-                NodeEffect::SnapshotWanted => self.snapshot(id),
+                NodeEffect::SnapshotWanted => self.take_snapshot(id),
                 NodeEffect::Configured { .. }
                 | NodeEffect::Lost { .. }
                 | NodeEffect::Refused { .. }
@@ -119,42 +123,43 @@ impl Fleet {
         }
     }
 
-    fn snapshot(&mut self, id: u64) {
-        let data = encode(&self.hosts[&id].state);
-        let (index, keep) = (self.view(id).applied, self.keep);
+    fn take_snapshot(&mut self, id: u64) {
+        let data = encode_state(&self.hosts[&id].applied_entries);
+        let (index, keep) = (self.status(id).applied, self.trailing_entries);
         self.step(id, NodeInput::Snapshot { index, data, keep });
     }
 
-    /// Delivers until nothing is under way.
-    fn settle(&mut self) {
-        while let Some(message) = self.wire.pop_front() {
+    /// Delivers messages until none are in flight.
+    fn deliver_all(&mut self) {
+        while let Some(message) = self.in_flight.pop_front() {
             let (from, to) = (message.from, message.to);
-            if self.hosts.contains_key(&to) && !self.cut.contains(&from) && !self.cut.contains(&to)
+            if self.hosts.contains_key(&to)
+                && !self.partitioned.contains(&from)
+                && !self.partitioned.contains(&to)
             {
                 self.step(to, NodeInput::Message(Box::new(message)));
             }
         }
     }
 
-    /// Lets time pass for everyone, 10 ms at a time.
-    fn pass_time(&mut self, ticks: u64) {
+    /// Ticks every node `ticks` times, delivering all messages after each tick.
+    fn advance_ticks(&mut self, ticks: u64) {
         for _ in 0..ticks {
             for id in self.hosts.keys().copied().collect::<Vec<_>>() {
                 self.step(id, NodeInput::Tick);
             }
-            self.settle();
+            self.deliver_all();
         }
     }
 
     fn elect(&mut self, id: u64) {
         self.step(id, NodeInput::Campaign);
-        self.settle();
-        assert!(self.view(id).settled, "node {id} was not elected: {:?}", self.view(id));
+        self.deliver_all();
+        assert!(self.status(id).settled, "node {id} was not elected: {:?}", self.status(id));
     }
 
-    /// Makes a leader hand over.
     fn hand_over(&mut self, id: u64, to: u64) {
-        let term = self.view(id).term;
+        let term = self.status(id).term;
         self.step(id, NodeInput::HandOver { term, to: NodeId(to) });
     }
 
@@ -162,22 +167,22 @@ impl Fleet {
         self.step(id, NodeInput::Propose { request, data: text.as_bytes().to_vec() });
     }
 
-    fn change(&mut self, id: u64, request: u64, change: Change) {
+    fn change_membership(&mut self, id: u64, request: u64, change: Change) {
         self.step(id, NodeInput::Change { request, change });
-        self.settle();
+        self.deliver_all();
     }
 
-    fn view(&self, id: u64) -> &RaftStatus {
+    fn status(&self, id: u64) -> &RaftStatus {
         self.hosts[&id].node.as_ref().unwrap().view()
     }
 
-    fn state(&self, id: u64) -> Vec<&str> {
-        self.hosts[&id].state.iter().map(String::as_str).collect()
+    fn applied_entries(&self, id: u64) -> Vec<&str> {
+        self.hosts[&id].applied_entries.iter().map(String::as_str).collect()
     }
 
-    /// Takes what happened at a node since it was last asked.
-    fn events(&mut self, id: u64) -> Vec<NodeEffect> {
-        std::mem::take(&mut self.hosts.get_mut(&id).unwrap().events)
+    /// Returns and clears the effects that node `id` has emitted.
+    fn take_effects(&mut self, id: u64) -> Vec<NodeEffect> {
+        std::mem::take(&mut self.hosts.get_mut(&id).unwrap().effects)
     }
 
     fn leaders(&self) -> Vec<u64> {
@@ -189,16 +194,16 @@ impl Fleet {
     }
 }
 
-fn encode(state: &[String]) -> Vec<u8> {
+fn encode_state(state: &[String]) -> Vec<u8> {
     state.join("\n").into_bytes()
 }
 
-fn decode(data: &[u8]) -> Vec<String> {
+fn decode_state(data: &[u8]) -> Vec<String> {
     let text = String::from_utf8(data.to_vec()).unwrap();
     text.lines().map(str::to_owned).collect()
 }
 
-fn ids(ids: &[u64]) -> BTreeSet<NodeId> {
+fn node_ids(ids: &[u64]) -> BTreeSet<NodeId> {
     ids.iter().copied().map(NodeId).collect()
 }
 
@@ -212,307 +217,312 @@ fn applied_requests(events: &[NodeEffect]) -> Vec<u64> {
 }
 
 #[test]
-fn a_campaign_elects_and_what_the_leader_proposes_is_applied_everywhere() {
-    let mut fleet = Fleet::voters(3);
+fn leader_proposals_are_applied_on_every_node() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(2);
     fleet.propose(2, 41, "a");
     fleet.propose(2, 42, "b");
-    fleet.settle();
+    fleet.deliver_all();
     for id in 1..=3 {
-        assert_eq!(fleet.state(id), ["a", "b"], "node {id}");
-        assert_eq!(fleet.view(id).leader, Some(NodeId(2)));
+        assert_eq!(fleet.applied_entries(id), ["a", "b"], "node {id}");
+        assert_eq!(fleet.status(id).leader, Some(NodeId(2)));
     }
-    assert_eq!(applied_requests(&fleet.events(2)), [41, 42]);
-    assert_eq!(applied_requests(&fleet.events(1)), NOBODY);
+    assert_eq!(applied_requests(&fleet.take_effects(2)), [41, 42]);
+    assert_eq!(applied_requests(&fleet.take_effects(1)), NONE);
 }
 
 #[test]
-fn nobody_campaigns_by_itself_however_long_no_leader_is_heard() {
-    let mut fleet = Fleet::voters(3);
-    fleet.pass_time(2_000);
-    assert_eq!(fleet.leaders(), NOBODY);
-    assert!(fleet.hosts.keys().all(|id| fleet.view(*id).term == FIRST_TERM));
+fn followers_never_campaign_on_an_election_timeout() {
+    let mut fleet = Fleet::with_voters(3);
+    fleet.advance_ticks(2_000);
+    assert_eq!(fleet.leaders(), NONE);
+    assert!(fleet.hosts.keys().all(|id| fleet.status(*id).term == FIRST_TERM));
     // The timer of raft-rs would fire after at most 1,000,001 ticks.
-    let lone = fleet.hosts.get_mut(&1).unwrap().node.as_mut().unwrap();
+    let follower = fleet.hosts.get_mut(&1).unwrap().node.as_mut().unwrap();
     let mut effects = Vec::new();
     for _ in 0..1_000_100 {
-        lone.feed(NodeInput::Tick, &mut effects);
+        follower.feed(NodeInput::Tick, &mut effects);
     }
-    lone.flush(&mut effects).unwrap();
+    follower.flush(&mut effects).unwrap();
     assert_eq!(effects, []);
 }
 
 #[test]
-fn a_single_voter_elects_itself_in_one_step_that_is_binding() {
-    let mut fleet = Fleet::voters(1);
+fn sole_voter_elects_itself_with_one_binding_gate_request() {
+    let mut fleet = Fleet::with_voters(1);
     fleet.auto_pass = false;
     fleet.step(1, NodeInput::Campaign);
-    assert_eq!(fleet.leaders(), NOBODY);
-    let gated = fleet.hosts[&1].gated.clone();
+    assert_eq!(fleet.leaders(), NONE);
+    let gated = fleet.hosts[&1].gate_requests.clone();
     let expected =
         GateRequest { ticket: 1, candidate: NodeId(1), term: FIRST_TERM + 1, binding: true };
     assert_eq!(gated, [expected]);
     fleet.step(1, NodeInput::Pass(1));
-    assert!(fleet.view(1).settled);
-    assert_eq!(fleet.view(1).term, FIRST_TERM + 1);
+    assert!(fleet.status(1).settled);
+    assert_eq!(fleet.status(1).term, FIRST_TERM + 1);
 }
 
 #[test]
-fn no_vote_is_given_and_none_is_counted_before_the_lease_allows_it() {
-    let mut fleet = Fleet::voters(3);
+fn pre_vote_candidacy_and_vote_each_wait_for_the_vote_gate() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.auto_pass = false;
-    fleet.cut.insert(3);
-    let take = |fleet: &mut Fleet, id: u64| {
-        fleet.settle();
-        let gated = &mut fleet.hosts.get_mut(&id).unwrap().gated;
+    fleet.partitioned.insert(3);
+    let take_gate_request = |fleet: &mut Fleet, id: u64| {
+        fleet.deliver_all();
+        let gated = &mut fleet.hosts.get_mut(&id).unwrap().gate_requests;
         assert_eq!(gated.len(), 1, "node {id} asked for {gated:?}");
         gated.remove(0)
     };
 
     fleet.step(1, NodeInput::Campaign);
-    let pre_vote = take(&mut fleet, 2);
+    let pre_vote = take_gate_request(&mut fleet, 2);
     assert_eq!((pre_vote.candidate, pre_vote.term, pre_vote.binding), (NodeId(1), 2, false));
-    assert!(fleet.wire.is_empty(), "an answer went out before the lease allowed it");
+    assert!(fleet.in_flight.is_empty(), "an answer went out before the lease allowed it");
 
     fleet.step(2, NodeInput::Pass(pre_vote.ticket));
-    let candidacy = take(&mut fleet, 1);
+    let candidacy = take_gate_request(&mut fleet, 1);
     assert_eq!((candidacy.candidate, candidacy.term, candidacy.binding), (NodeId(1), 2, true));
-    assert_eq!(fleet.view(1).term, 1, "it became a candidate before the lease allowed it");
+    assert_eq!(fleet.status(1).term, 1, "it became a candidate before the lease allowed it");
 
     fleet.step(1, NodeInput::Pass(candidacy.ticket));
-    let vote = take(&mut fleet, 2);
+    let vote = take_gate_request(&mut fleet, 2);
     assert_eq!((vote.candidate, vote.term, vote.binding), (NodeId(1), 2, true));
-    assert_eq!(fleet.view(2).term, 1, "its term moved before the lease allowed it");
+    assert_eq!(fleet.status(2).term, 1, "its term moved before the lease allowed it");
 
     fleet.step(2, NodeInput::Pass(vote.ticket));
-    fleet.settle();
+    fleet.deliver_all();
     assert_eq!(fleet.leaders(), [1]);
 }
 
 #[test]
-fn a_dropped_step_is_never_taken() {
-    let mut fleet = Fleet::voters(3);
+fn dropped_gate_ticket_cannot_be_passed() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.auto_pass = false;
     fleet.step(1, NodeInput::Campaign);
-    fleet.settle();
-    let ticket = fleet.hosts[&2].gated[0].ticket;
+    fleet.deliver_all();
+    let ticket = fleet.hosts[&2].gate_requests[0].ticket;
     fleet.step(2, NodeInput::Drop(ticket));
     fleet.step(2, NodeInput::Pass(ticket));
-    assert!(fleet.wire.is_empty());
+    assert!(fleet.in_flight.is_empty());
 }
 
 #[test]
-fn permission_for_one_term_is_none_for_another() {
-    let mut fleet = Fleet::voters(3);
+fn gate_ticket_from_an_earlier_term_is_ignored() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.auto_pass = false;
     fleet.step(1, NodeInput::Campaign);
-    fleet.settle();
+    fleet.deliver_all();
     for id in [2, 3] {
-        let ticket = fleet.hosts[&id].gated[0].ticket;
+        let ticket = fleet.hosts[&id].gate_requests[0].ticket;
         fleet.step(id, NodeInput::Pass(ticket));
     }
-    fleet.settle();
-    // Two answers complete a majority each; the first is allowed too late, when the term has moved on and node 1 asks around again.
-    let stale = fleet.hosts[&1].gated[0];
+    fleet.deliver_all();
+    // Either pre-vote response completes a majority. The first passes the gate only after the term has advanced and
+    // node 1 has started another pre-vote.
+    let stale = fleet.hosts[&1].gate_requests[0];
     assert_eq!(stale.term, 2);
     let newer = Message { from: 3, to: 1, term: 2, ..Message::default() };
     let mut heartbeat = newer;
     heartbeat.set_msg_type(MessageType::MsgHeartbeat);
     fleet.step(1, NodeInput::Message(Box::new(heartbeat)));
     fleet.step(1, NodeInput::Campaign);
-    assert_eq!(fleet.view(1).term, 2);
+    assert_eq!(fleet.status(1).term, 2);
     fleet.step(1, NodeInput::Pass(stale.ticket));
-    assert_eq!(fleet.view(1).term, 2, "it became a candidate in a term that was not allowed");
+    assert_eq!(fleet.status(1).term, 2, "it became a candidate in a term that was not allowed");
 }
 
 #[test]
-fn an_order_to_campaign_at_once_waits_for_the_lease_too() {
-    let mut fleet = Fleet::voters(3);
+fn timeout_now_waits_for_the_vote_gate() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
     fleet.auto_pass = false;
     fleet.hand_over(1, 2);
-    fleet.settle();
-    let gated = fleet.hosts[&2].gated.clone();
+    fleet.deliver_all();
+    let gated = fleet.hosts[&2].gate_requests.clone();
     assert_eq!(gated.len(), 1);
     assert_eq!((gated[0].candidate, gated[0].term, gated[0].binding), (NodeId(2), 3, true));
     assert_eq!(fleet.leaders(), [1]);
     fleet.auto_pass = true;
     fleet.step(2, NodeInput::Pass(gated[0].ticket));
-    fleet.settle();
+    fleet.deliver_all();
     assert_eq!(fleet.leaders(), [2]);
 }
 
 #[test]
-fn an_order_to_campaign_beats_the_old_leaders_priority_and_everybody_elses() {
-    let mut fleet = Fleet::voters(5);
+fn leadership_transfer_overrides_all_voter_priorities() {
+    let mut fleet = Fleet::with_voters(5);
     for id in 1..=5 {
         fleet.step(id, NodeInput::SetPriority(100 - i64::try_from(id).unwrap()));
     }
     fleet.elect(1);
     fleet.step(5, NodeInput::Campaign);
-    fleet.settle();
+    fleet.deliver_all();
     assert_eq!(fleet.leaders(), [1], "unasked, the least preferred is refused");
     fleet.hand_over(1, 5);
-    fleet.settle();
+    fleet.deliver_all();
     assert_eq!(fleet.leaders(), [5]);
 }
 
 #[test]
-fn an_order_to_campaign_is_followed_by_a_node_that_asks_around_already() {
-    let mut fleet = Fleet::voters(3);
+fn pre_candidate_obeys_timeout_now() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
     fleet.hand_over(1, 2);
-    fleet.cut.insert(2);
+    fleet.partitioned.insert(2);
     fleet.step(2, NodeInput::Campaign);
-    fleet.cut.clear();
-    fleet.settle();
+    fleet.partitioned.clear();
+    fleet.deliver_all();
     assert_eq!(fleet.leaders(), [2]);
-    assert_eq!(fleet.view(2).term, 3);
+    assert_eq!(fleet.status(2).term, 3);
 }
 
 #[test]
-fn an_order_that_comes_too_late_is_not_asked_about() {
-    let mut fleet = Fleet::voters(3);
+fn stale_timeout_now_does_not_reach_the_vote_gate() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
-    let mut order = Message { from: 1, to: 2, term: 2, ..Message::default() };
-    order.set_msg_type(MessageType::MsgTimeoutNow);
-    // It has become a candidate of the next term on its own, and then its leader.
+    let mut timeout_now = Message { from: 1, to: 2, term: 2, ..Message::default() };
+    timeout_now.set_msg_type(MessageType::MsgTimeoutNow);
+    // Node 2 independently becomes candidate, and then leader, of the next term.
     fleet.auto_pass = false;
     fleet.step(2, NodeInput::Campaign);
     for id in [1, 3, 2] {
-        fleet.settle();
-        let ticket = fleet.hosts[&id].gated.last().unwrap().ticket;
+        fleet.deliver_all();
+        let ticket = fleet.hosts[&id].gate_requests.last().unwrap().ticket;
         fleet.step(id, NodeInput::Pass(ticket));
     }
-    fleet.hosts.get_mut(&2).unwrap().gated.clear();
-    fleet.step(2, NodeInput::Message(Box::new(order.clone())));
-    assert_eq!(fleet.hosts[&2].gated, [], "a candidate of term 3 asked for a term beyond it");
+    fleet.hosts.get_mut(&2).unwrap().gate_requests.clear();
+    fleet.step(2, NodeInput::Message(Box::new(timeout_now.clone())));
+    assert_eq!(
+        fleet.hosts[&2].gate_requests,
+        [],
+        "a candidate of term 3 asked for a term beyond it"
+    );
     fleet.auto_pass = true;
     for id in [1, 3] {
-        fleet.settle();
-        let ticket = fleet.hosts[&id].gated.last().unwrap().ticket;
+        fleet.deliver_all();
+        let ticket = fleet.hosts[&id].gate_requests.last().unwrap().ticket;
         fleet.step(id, NodeInput::Pass(ticket));
     }
-    fleet.settle();
-    assert_eq!((fleet.leaders(), fleet.view(2).term), (vec![2], 3));
+    fleet.deliver_all();
+    assert_eq!((fleet.leaders(), fleet.status(2).term), (vec![2], 3));
     fleet.auto_pass = false;
-    fleet.step(2, NodeInput::Message(Box::new(order)));
-    assert_eq!(fleet.hosts[&2].gated, [], "a leader asked for a term beyond its own");
+    fleet.step(2, NodeInput::Message(Box::new(timeout_now)));
+    assert_eq!(fleet.hosts[&2].gate_requests, [], "a leader asked for a term beyond its own");
     assert_eq!(fleet.leaders(), [2]);
 }
 
 #[test]
-fn a_hand_over_that_comes_to_nothing_ends_in_stepping_down() {
-    let mut fleet = Fleet::voters(3);
+fn leader_steps_down_when_transfer_fails() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
-    fleet.cut.insert(2);
+    fleet.partitioned.insert(2);
     fleet.hand_over(1, 2);
     fleet.propose(1, 1, "refused");
     assert!(
-        fleet.events(1).contains(&NodeEffect::Refused { request: 1, why: Refusal::Busy }),
+        fleet.take_effects(1).contains(&NodeEffect::Refused { request: 1, why: Refusal::Busy }),
         "a proposal was taken during a hand-over"
     );
-    fleet.pass_time(29);
+    fleet.advance_ticks(29);
     assert_eq!(fleet.leaders(), [1]);
-    fleet.pass_time(2);
-    assert_eq!(fleet.leaders(), NOBODY);
+    fleet.advance_ticks(2);
+    assert_eq!(fleet.leaders(), NONE);
 
-    // In favour of a node that does not vote, and in a term that is over.
-    fleet.cut.clear();
+    // A transfer for a past term, then a transfer to a non-voter.
+    fleet.partitioned.clear();
     fleet.elect(3);
     fleet.step(3, NodeInput::HandOver { term: 2, to: NodeId(1) });
     assert_eq!(fleet.leaders(), [3]);
     fleet.hand_over(3, 9);
-    assert_eq!(fleet.leaders(), NOBODY);
+    assert_eq!(fleet.leaders(), NONE);
 }
 
 #[test]
-fn a_restarted_node_has_its_state_before_it_hears_from_anyone() {
-    let mut fleet = Fleet::voters(3);
+fn restarted_node_restores_its_state_without_contacting_peers() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
     for request in 0..20 {
         fleet.propose(1, request, &format!("e{request}"));
     }
-    fleet.settle();
+    fleet.deliver_all();
     // Commit and applied index reach the disk a little later than the entries.
-    fleet.pass_time(COMMIT_TICKS + 1);
-    fleet.keep = 5;
-    fleet.snapshot(3);
+    fleet.advance_ticks(COMMIT_PERSIST_DELAY_TICKS + 1);
+    fleet.trailing_entries = 5;
+    fleet.take_snapshot(3);
     fleet.propose(1, 20, "e20");
-    fleet.settle();
-    fleet.pass_time(COMMIT_TICKS + 1);
-    let before: Vec<String> = fleet.hosts[&3].state.clone();
-    let (term, applied) = (fleet.view(3).term, fleet.view(3).applied);
+    fleet.deliver_all();
+    fleet.advance_ticks(COMMIT_PERSIST_DELAY_TICKS + 1);
+    let before: Vec<String> = fleet.hosts[&3].applied_entries.clone();
+    let (term, applied) = (fleet.status(3).term, fleet.status(3).applied);
     fleet.crash(3);
-    fleet.cut.insert(3);
+    fleet.partitioned.insert(3);
     fleet.start(3);
-    assert_eq!(fleet.hosts[&3].state, before);
+    assert_eq!(fleet.hosts[&3].applied_entries, before);
     assert_eq!(before.len(), 21);
-    assert_eq!((fleet.view(3).term, fleet.view(3).applied), (term, applied));
-    assert_eq!(fleet.view(3).voters, ids(&[1, 2, 3]));
+    assert_eq!((fleet.status(3).term, fleet.status(3).applied), (term, applied));
+    assert_eq!(fleet.status(3).voters, node_ids(&[1, 2, 3]));
 }
 
 #[test]
-fn a_restarted_node_recovers_its_commit_index_only_for_an_entry_of_its_log() {
-    let mut fleet = Fleet::voters(3);
+fn recovered_commit_index_is_ignored_unless_the_log_has_the_entry() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
     fleet.propose(1, 0, "unsaved");
-    fleet.settle();
-    let (index, term) = (fleet.view(1).applied, fleet.view(1).term);
+    fleet.deliver_all();
+    let (index, term) = (fleet.status(1).applied, fleet.status(1).term);
     fleet.crash(1);
-    fleet.cut.insert(1);
+    fleet.partitioned.insert(1);
     fleet.start(1);
     for (index, term) in [(index, term + 1), (index + 1, term), (index + 1, 0)] {
         fleet.step(1, NodeInput::Committed { index, term });
-        assert_eq!(fleet.state(1), Vec::<&str>::new());
+        assert_eq!(fleet.applied_entries(1), Vec::<&str>::new());
     }
     fleet.step(1, NodeInput::Committed { index, term });
-    assert_eq!(fleet.state(1), ["unsaved"]);
+    assert_eq!(fleet.applied_entries(1), ["unsaved"]);
 }
 
 #[test]
-fn a_whole_fleet_that_lost_power_goes_on_where_it_was() {
-    let mut fleet = Fleet::voters(3);
+fn committed_entries_survive_a_crash_of_all_nodes() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
     fleet.propose(1, 1, "a");
-    fleet.settle();
+    fleet.deliver_all();
     for id in 1..=3 {
         fleet.crash(id);
     }
-    fleet.wire.clear();
+    fleet.in_flight.clear();
     for id in 1..=3 {
         fleet.start(id);
     }
     fleet.elect(3);
     fleet.propose(3, 2, "b");
-    fleet.settle();
+    fleet.deliver_all();
     for id in 1..=3 {
-        assert_eq!(fleet.state(id), ["a", "b"], "node {id}");
+        assert_eq!(fleet.applied_entries(id), ["a", "b"], "node {id}");
     }
 }
 
 #[test]
 fn a_node_does_not_vote_twice_in_a_term_across_a_crash() {
-    let mut fleet = Fleet::voters(3);
-    fleet.cut.insert(3);
+    let mut fleet = Fleet::with_voters(3);
+    fleet.partitioned.insert(3);
     fleet.step(1, NodeInput::Campaign);
-    fleet.settle();
+    fleet.deliver_all();
     assert_eq!(fleet.leaders(), [1]);
     fleet.crash(2);
     fleet.start(2);
-    fleet.events(2);
+    fleet.take_effects(2);
     let mut request = Message {
         from: 3,
         to: 2,
-        term: fleet.view(1).term,
+        term: fleet.status(1).term,
         index: 100,
         log_term: 100,
         ..Message::default()
     };
     request.set_msg_type(MessageType::MsgRequestVote);
     fleet.step(2, NodeInput::Message(Box::new(request)));
-    let answers: Vec<bool> = fleet
-        .events(2)
+    let rejections: Vec<bool> = fleet
+        .take_effects(2)
         .iter()
         .filter_map(
             |event| if let NodeEffect::Send(message) = event { Some(message) } else { None },
@@ -520,18 +530,18 @@ fn a_node_does_not_vote_twice_in_a_term_across_a_crash() {
         .filter(|message| message.get_msg_type() == MessageType::MsgRequestVoteResponse)
         .map(|message| message.reject)
         .collect();
-    assert_eq!(answers, [true]);
+    assert_eq!(rejections, [true]);
 }
 
 #[test]
-fn a_promise_leaves_only_after_it_is_durable() {
+fn append_is_not_acknowledged_if_the_write_fails() {
     for fault in [Fault::BeforeWrite, Fault::AtSync] {
-        let mut fleet = Fleet::voters(3);
+        let mut fleet = Fleet::with_voters(3);
         fleet.elect(1);
-        fleet.events(2);
+        fleet.take_effects(2);
         fleet.propose(1, 1, "a");
-        let append = fleet.wire.iter().position(|message| message.to == 2).unwrap();
-        let append = fleet.wire.remove(append).unwrap();
+        let append = fleet.in_flight.iter().position(|message| message.to == 2).unwrap();
+        let append = fleet.in_flight.remove(append).unwrap();
         fleet.hosts[&2].disk.fail(fault);
         let node = fleet.hosts.get_mut(&2).unwrap().node.as_mut().unwrap();
         let mut effects = Vec::new();
@@ -546,13 +556,13 @@ fn a_promise_leaves_only_after_it_is_durable() {
     }
 }
 
-/// Node 1 is a candidate, node 3 is dead, and the returned request for node 2's vote is on its way.
-fn candidate() -> (Fleet, Message) {
-    let mut fleet = Fleet::voters(3);
-    fleet.cut.insert(3);
+/// Returns a fleet in which node 1 is a candidate and node 3 is dead, and the undelivered vote request to node 2.
+fn fleet_with_pending_vote_request() -> (Fleet, Message) {
+    let mut fleet = Fleet::with_voters(3);
+    fleet.partitioned.insert(3);
     fleet.step(1, NodeInput::Campaign);
     loop {
-        let message = fleet.wire.pop_front().unwrap();
+        let message = fleet.in_flight.pop_front().unwrap();
         if message.get_msg_type() == MessageType::MsgRequestVote {
             return (fleet, message);
         }
@@ -561,35 +571,35 @@ fn candidate() -> (Fleet, Message) {
 }
 
 #[test]
-fn a_vote_counts_however_often_the_candidate_is_told_to_campaign_meanwhile() {
-    let (mut fleet, request) = candidate();
-    fleet.wire.push_back(request);
+fn repeated_campaign_inputs_do_not_discard_a_slow_vote() {
+    let (mut fleet, request) = fleet_with_pending_vote_request();
+    fleet.in_flight.push_back(request);
     for _ in 0..10 {
         fleet.step(1, NodeInput::Campaign);
     }
-    fleet.settle();
-    assert_eq!((fleet.leaders(), fleet.view(1).term), (vec![1], FIRST_TERM + 1));
+    fleet.deliver_all();
+    assert_eq!((fleet.leaders(), fleet.status(1).term), (vec![1], FIRST_TERM + 1));
 }
 
 #[test]
-fn a_candidate_whose_request_was_lost_starts_over() {
-    let (mut fleet, _lost) = candidate();
+fn candidate_starts_a_new_election_if_its_vote_request_was_lost() {
+    let (mut fleet, _lost) = fleet_with_pending_vote_request();
     fleet.step(1, NodeInput::Campaign);
-    fleet.settle();
-    assert_eq!((fleet.leaders(), fleet.view(1).term), (vec![1], FIRST_TERM + 2));
+    fleet.deliver_all();
+    assert_eq!((fleet.leaders(), fleet.status(1).term), (vec![1], FIRST_TERM + 2));
 }
 
 #[test]
-fn a_node_whose_log_went_backwards_stops_without_a_panic() {
-    let mut fleet = Fleet::voters(3);
+fn node_with_regressed_log_stops_without_a_panic() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
     fleet.propose(1, 1, "a");
-    fleet.settle();
-    fleet.add(2, Some(&floor(&[1, 2, 3])));
+    fleet.deliver_all();
+    fleet.add_node(2, Some(&initial_snapshot(&[1, 2, 3])));
     for _ in 0..HEARTBEAT_TICKS {
         fleet.step(1, NodeInput::Tick);
     }
-    let heartbeat = fleet.wire.iter().find(|message| message.to == 2).unwrap().clone();
+    let heartbeat = fleet.in_flight.iter().find(|message| message.to == 2).unwrap().clone();
     let restored = fleet.hosts.get_mut(&2).unwrap().node.as_mut().unwrap();
     let error = restored.step(NodeInput::Message(Box::new(heartbeat))).unwrap_err();
     assert!(matches!(error, StoreError::Regressed { .. }), "{error}");
@@ -597,295 +607,296 @@ fn a_node_whose_log_went_backwards_stops_without_a_panic() {
 }
 
 #[test]
-fn a_joiner_learns_by_snapshot_and_votes_once_promoted() {
-    let mut fleet = Fleet::voters(1);
+fn joining_learner_catches_up_by_snapshot_and_votes_once_promoted() {
+    let mut fleet = Fleet::with_voters(1);
     fleet.elect(1);
     fleet.propose(1, 1, "a");
-    fleet.settle();
-    fleet.add(2, None);
-    assert_eq!(fleet.view(2).voters, ids(&[]));
-    fleet.change(1, 10, Change::AddLearner(NodeId(2)));
-    assert!(fleet.events(1).contains(&NodeEffect::Configured { request: 10 }));
-    fleet.pass_time(30);
-    assert_eq!(fleet.state(2), ["a"]);
-    assert_eq!(fleet.view(2).learners, ids(&[2]));
-    assert_eq!(fleet.view(1).matched[&NodeId(2)], fleet.view(1).commit);
+    fleet.deliver_all();
+    fleet.add_node(2, None);
+    assert_eq!(fleet.status(2).voters, node_ids(&[]));
+    fleet.change_membership(1, 10, Change::AddLearner(NodeId(2)));
+    assert!(fleet.take_effects(1).contains(&NodeEffect::Configured { request: 10 }));
+    fleet.advance_ticks(30);
+    assert_eq!(fleet.applied_entries(2), ["a"]);
+    assert_eq!(fleet.status(2).learners, node_ids(&[2]));
+    assert_eq!(fleet.status(1).matched[&NodeId(2)], fleet.status(1).commit);
 
     fleet.step(2, NodeInput::Campaign);
-    assert!(fleet.wire.is_empty(), "a learner campaigned");
+    assert!(fleet.in_flight.is_empty(), "a learner campaigned");
 
-    fleet.change(1, 11, Change::Promote(NodeId(2)));
-    fleet.pass_time(11);
-    assert_eq!(fleet.view(2).voters, ids(&[1, 2]));
+    fleet.change_membership(1, 11, Change::Promote(NodeId(2)));
+    fleet.advance_ticks(11);
+    assert_eq!(fleet.status(2).voters, node_ids(&[1, 2]));
     fleet.hand_over(1, 2);
-    fleet.settle();
+    fleet.deliver_all();
     assert_eq!(fleet.leaders(), [2]);
 }
 
 #[test]
-fn a_follower_that_lags_behind_the_log_gets_a_snapshot() {
-    let mut fleet = Fleet::voters(3);
+fn follower_behind_the_compacted_log_gets_a_snapshot() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
-    fleet.cut.insert(3);
+    fleet.partitioned.insert(3);
     for request in 0..10 {
         fleet.propose(1, request, &format!("e{request}"));
     }
-    fleet.settle();
-    fleet.snapshot(1);
+    fleet.deliver_all();
+    fleet.take_snapshot(1);
     fleet.propose(1, 10, "e10");
-    fleet.settle();
-    fleet.cut.clear();
-    fleet.pass_time(30);
-    assert_eq!(fleet.state(3), fleet.state(1));
-    assert_eq!(fleet.state(3).len(), 11);
-    let restored = |event: &NodeEffect| matches!(event, NodeEffect::Restore { .. });
-    assert!(fleet.events(3).iter().any(restored), "it did not need the snapshot");
+    fleet.deliver_all();
+    fleet.partitioned.clear();
+    fleet.advance_ticks(30);
+    assert_eq!(fleet.applied_entries(3), fleet.applied_entries(1));
+    assert_eq!(fleet.applied_entries(3).len(), 11);
+    let is_restore = |event: &NodeEffect| matches!(event, NodeEffect::Restore { .. });
+    assert!(fleet.take_effects(3).iter().any(is_restore), "it did not need the snapshot");
 }
 
 #[test]
 fn a_lost_snapshot_is_sent_again() {
-    let mut fleet = Fleet::voters(3);
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
-    fleet.cut.insert(3);
+    fleet.partitioned.insert(3);
     for request in 0..10 {
         fleet.propose(1, request, &format!("e{request}"));
     }
-    fleet.settle();
-    fleet.snapshot(1);
-    fleet.cut.clear();
+    fleet.deliver_all();
+    fleet.take_snapshot(1);
+    fleet.partitioned.clear();
     let is_snapshot = |message: &Message| message.get_msg_type() == MessageType::MsgSnapshot;
-    // Lose the first snapshot on the wire.
+    // Drop the first snapshot in flight.
     for _ in 0..100 {
         fleet.step(1, NodeInput::Tick);
-        if let Some(at) = fleet.wire.iter().position(is_snapshot) {
-            fleet.wire.remove(at);
+        if let Some(at) = fleet.in_flight.iter().position(is_snapshot) {
+            fleet.in_flight.remove(at);
             break;
         }
-        if let Some(message) = fleet.wire.pop_front() {
+        if let Some(message) = fleet.in_flight.pop_front() {
             fleet.step(message.to, NodeInput::Message(Box::new(message)));
         }
     }
-    fleet.settle();
-    assert_eq!(fleet.state(3).len(), 0);
-    fleet.pass_time(SNAPSHOT_TICKS + 30);
-    assert_eq!(fleet.state(3).len(), 10);
+    fleet.deliver_all();
+    assert_eq!(fleet.applied_entries(3).len(), 0);
+    fleet.advance_ticks(SNAPSHOT_TIMEOUT_TICKS + 30);
+    assert_eq!(fleet.applied_entries(3).len(), 10);
 }
 
 #[test]
-fn a_long_snapshot_on_a_slow_link_is_not_sent_twice() {
-    let mut fleet = Fleet::voters(3);
+fn large_snapshot_on_a_slow_link_is_not_sent_twice() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
-    fleet.cut.insert(3);
+    fleet.partitioned.insert(3);
     for request in 0..10 {
         fleet.propose(1, request, &"x".repeat(200_000));
     }
-    fleet.settle();
-    fleet.snapshot(1);
-    fleet.cut.clear();
+    fleet.deliver_all();
+    fleet.take_snapshot(1);
+    fleet.partitioned.clear();
     let is_snapshot = |message: &Message| message.get_msg_type() == MessageType::MsgSnapshot;
-    let mut slow = None;
+    let mut delayed_snapshot = None;
     for _ in 0..100 {
         fleet.step(1, NodeInput::Tick);
-        if let Some(at) = fleet.wire.iter().position(is_snapshot) {
-            slow = fleet.wire.remove(at);
+        if let Some(at) = fleet.in_flight.iter().position(is_snapshot) {
+            delayed_snapshot = fleet.in_flight.remove(at);
             break;
         }
-        if let Some(message) = fleet.wire.pop_front() {
+        if let Some(message) = fleet.in_flight.pop_front() {
             fleet.step(message.to, NodeInput::Message(Box::new(message)));
         }
     }
-    fleet.settle();
-    fleet.events(1);
-    fleet.pass_time(SNAPSHOT_TICKS + 30);
-    let again =
+    fleet.deliver_all();
+    fleet.take_effects(1);
+    fleet.advance_ticks(SNAPSHOT_TIMEOUT_TICKS + 30);
+    let is_resend =
         |effect: &NodeEffect| matches!(effect, NodeEffect::Send(message) if is_snapshot(message));
-    assert!(!fleet.events(1).iter().any(again), "the first one is still under way");
-    fleet.step(3, NodeInput::Message(Box::new(slow.unwrap())));
-    fleet.settle();
-    assert_eq!(fleet.state(3).len(), 10);
+    assert!(!fleet.take_effects(1).iter().any(is_resend), "the first one is still under way");
+    fleet.step(3, NodeInput::Message(Box::new(delayed_snapshot.unwrap())));
+    fleet.deliver_all();
+    assert_eq!(fleet.applied_entries(3).len(), 10);
 }
 
 #[test]
-fn a_proposal_that_another_leaders_entry_replaced_is_lost() {
-    let mut fleet = Fleet::voters(3);
+fn proposal_overwritten_by_a_new_leader_is_reported_lost() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
-    fleet.cut.insert(1);
+    fleet.partitioned.insert(1);
     fleet.propose(1, 7, "never");
     fleet.elect(2);
     fleet.propose(2, 8, "instead");
-    fleet.settle();
-    fleet.events(1);
-    fleet.cut.clear();
-    fleet.pass_time(30);
-    assert!(fleet.events(1).contains(&NodeEffect::Lost { request: 7 }));
-    assert_eq!(fleet.state(1), ["instead"]);
+    fleet.deliver_all();
+    fleet.take_effects(1);
+    fleet.partitioned.clear();
+    fleet.advance_ticks(30);
+    assert!(fleet.take_effects(1).contains(&NodeEffect::Lost { request: 7 }));
+    assert_eq!(fleet.applied_entries(1), ["instead"]);
 }
 
 #[test]
-fn a_proposal_that_the_next_leader_commits_is_answered_with_its_outcome() {
-    let mut fleet = Fleet::voters(3);
+fn proposal_committed_by_the_next_leader_returns_its_outcome() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
     fleet.propose(1, 7, "late");
-    // The entry reaches node 2, but its answer is lost with the leader's link.
-    let append = fleet.wire.pop_front().unwrap();
+    // The entry reaches node 2, but the leader is partitioned before the response arrives.
+    let append = fleet.in_flight.pop_front().unwrap();
     assert_eq!(append.to, 2);
     fleet.step(2, NodeInput::Message(Box::new(append)));
-    fleet.cut.insert(1);
-    fleet.settle();
+    fleet.partitioned.insert(1);
+    fleet.deliver_all();
     fleet.elect(2);
-    fleet.cut.clear();
-    fleet.pass_time(30);
-    let events = fleet.events(1);
+    fleet.partitioned.clear();
+    fleet.advance_ticks(30);
+    let events = fleet.take_effects(1);
     assert_eq!(applied_requests(&events), [7]);
-    assert_eq!(fleet.state(1), ["late"]);
+    assert_eq!(fleet.applied_entries(1), ["late"]);
 }
 
 #[test]
-fn only_the_leader_takes_proposals() {
-    let mut fleet = Fleet::voters(3);
+fn only_the_leader_accepts_proposals() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
     fleet.propose(2, 1, "a");
     let refused = |leader| NodeEffect::Refused { request: 1, why: Refusal::NotLeader(leader) };
-    assert!(fleet.events(2).contains(&refused(Some(NodeId(1)))));
-    let term = fleet.view(1).term;
+    assert!(fleet.take_effects(2).contains(&refused(Some(NodeId(1)))));
+    let term = fleet.status(1).term;
     fleet.step(1, NodeInput::StepDown { term: term - 1 });
     assert_eq!(fleet.leaders(), [1]);
     fleet.step(1, NodeInput::StepDown { term });
-    assert_eq!(fleet.leaders(), NOBODY);
+    assert_eq!(fleet.leaders(), NONE);
     fleet.propose(1, 1, "a");
-    assert!(fleet.events(1).contains(&refused(None)));
+    assert!(fleet.take_effects(1).contains(&refused(None)));
 }
 
 #[test]
-fn a_leader_knows_that_its_majority_fell_silent_and_that_it_is_back() {
-    let mut fleet = Fleet::voters(3);
+fn leader_detects_loss_and_recovery_of_quorum() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
-    assert!(fleet.view(1).backed, "elected by a majority just now");
-    fleet.cut.insert(2);
-    fleet.pass_time(3 * BACKED_TICKS);
-    assert!(fleet.view(1).backed, "one of the two others is enough");
-    fleet.cut.insert(3);
-    fleet.pass_time(BACKED_TICKS / 2);
-    assert!(fleet.view(1).backed, "a lost heartbeat is no lost majority");
-    fleet.pass_time(BACKED_TICKS);
-    let view = fleet.view(1);
+    assert!(fleet.status(1).backed, "elected by a majority just now");
+    fleet.partitioned.insert(2);
+    fleet.advance_ticks(3 * PEER_ACTIVE_TICKS);
+    assert!(fleet.status(1).backed, "one of the two others is enough");
+    fleet.partitioned.insert(3);
+    fleet.advance_ticks(PEER_ACTIVE_TICKS / 2);
+    assert!(fleet.status(1).backed, "a lost heartbeat is no lost majority");
+    fleet.advance_ticks(PEER_ACTIVE_TICKS);
+    let view = fleet.status(1);
     assert!((view.leading, view.settled, view.backed) == (true, true, false), "{view:?}");
-    fleet.cut.remove(&3);
-    fleet.pass_time(2 * HEARTBEAT_TICKS as u64);
-    assert!(fleet.view(1).backed);
-    assert!(!fleet.view(3).backed, "only a leader is");
+    fleet.partitioned.remove(&3);
+    fleet.advance_ticks(2 * HEARTBEAT_TICKS as u64);
+    assert!(fleet.status(1).backed);
+    assert!(!fleet.status(3).backed, "only a leader is");
 }
 
 #[test]
-fn a_second_change_at_once_and_the_leaders_own_removal_are_refused() {
-    let mut fleet = Fleet::voters(3);
+fn concurrent_conf_change_and_leader_self_removal_are_refused() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
     fleet.step(1, NodeInput::Change { request: 1, change: Change::AddLearner(NodeId(8)) });
     fleet.step(1, NodeInput::Change { request: 2, change: Change::AddLearner(NodeId(9)) });
-    fleet.settle();
-    fleet.change(1, 3, Change::Remove(NodeId(1)));
-    fleet.change(1, 4, Change::Demote(NodeId(1)));
-    let events = fleet.events(1);
+    fleet.deliver_all();
+    fleet.change_membership(1, 3, Change::Remove(NodeId(1)));
+    fleet.change_membership(1, 4, Change::Demote(NodeId(1)));
+    let events = fleet.take_effects(1);
     assert!(events.contains(&NodeEffect::Configured { request: 1 }));
     for request in [2, 3, 4] {
         let refused = NodeEffect::Refused { request, why: Refusal::Configuration };
         assert!(events.contains(&refused), "request {request}");
     }
-    assert_eq!(fleet.view(1).learners, ids(&[8]));
-    assert_eq!(fleet.view(2).learners, ids(&[8]));
+    assert_eq!(fleet.status(1).learners, node_ids(&[8]));
+    assert_eq!(fleet.status(2).learners, node_ids(&[8]));
 }
 
 #[test]
-fn a_removed_voter_no_longer_counts() {
-    let mut fleet = Fleet::voters(3);
+fn removed_or_demoted_voter_is_not_needed_for_quorum() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
-    fleet.cut.insert(3);
-    fleet.change(1, 1, Change::Remove(NodeId(3)));
-    assert_eq!(fleet.view(1).voters, ids(&[1, 2]));
-    fleet.change(1, 2, Change::Demote(NodeId(2)));
-    assert_eq!(fleet.view(1).voters, ids(&[1]));
-    assert_eq!(fleet.view(2).learners, ids(&[2]));
-    fleet.cut.insert(2);
+    fleet.partitioned.insert(3);
+    fleet.change_membership(1, 1, Change::Remove(NodeId(3)));
+    assert_eq!(fleet.status(1).voters, node_ids(&[1, 2]));
+    fleet.change_membership(1, 2, Change::Demote(NodeId(2)));
+    assert_eq!(fleet.status(1).voters, node_ids(&[1]));
+    assert_eq!(fleet.status(2).learners, node_ids(&[2]));
+    fleet.partitioned.insert(2);
     fleet.propose(1, 3, "alone");
-    assert_eq!(fleet.state(1), ["alone"]);
+    assert_eq!(fleet.applied_entries(1), ["alone"]);
 }
 
 #[test]
-fn a_change_of_configuration_survives_a_crash_and_is_not_applied_again() {
-    let mut fleet = Fleet::voters(3);
+fn conf_change_survives_a_crash_and_is_not_applied_twice() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
-    fleet.change(1, 1, Change::AddLearner(NodeId(4)));
-    fleet.change(1, 2, Change::Promote(NodeId(4)));
-    fleet.change(1, 3, Change::Remove(NodeId(3)));
+    fleet.change_membership(1, 1, Change::AddLearner(NodeId(4)));
+    fleet.change_membership(1, 2, Change::Promote(NodeId(4)));
+    fleet.change_membership(1, 3, Change::Remove(NodeId(3)));
     fleet.crash(2);
-    fleet.cut.insert(2);
+    fleet.partitioned.insert(2);
     fleet.start(2);
-    assert_eq!(fleet.view(2).voters, ids(&[1, 2, 4]));
-    assert_eq!(fleet.view(2).learners, ids(&[]));
+    assert_eq!(fleet.status(2).voters, node_ids(&[1, 2, 4]));
+    assert_eq!(fleet.status(2).learners, node_ids(&[]));
 }
 
 #[test]
-fn whoever_has_the_newer_log_campaigns_when_it_refuses_a_pre_vote() {
-    // 1 and 3 commit an entry that 2 misses; then 1 dies. Only 3 can lead, and 2 is the one that asks.
-    let mut fleet = Fleet::voters(3);
+fn node_with_newer_log_campaigns_after_rejecting_a_pre_vote() {
+    // Nodes 1 and 3 commit an entry that 2 misses, then 1 dies. Only 3 can win, but 2 campaigns.
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
-    fleet.cut.insert(2);
+    fleet.partitioned.insert(2);
     fleet.propose(1, 1, "a");
-    fleet.settle();
-    fleet.pass_time(11);
+    fleet.deliver_all();
+    fleet.advance_ticks(11);
     fleet.crash(1);
-    fleet.cut = BTreeSet::from([1]);
+    fleet.partitioned = BTreeSet::from([1]);
     fleet.step(2, NodeInput::SetPriority(100));
     fleet.step(3, NodeInput::SetPriority(-10));
-    fleet.pass_time(LEADER_SILENT_TICKS);
+    fleet.advance_ticks(LEADER_SILENT_TICKS);
     fleet.step(2, NodeInput::Campaign);
-    fleet.settle();
+    fleet.deliver_all();
     assert_eq!(fleet.leaders(), [3]);
-    assert_eq!(fleet.state(2), ["a"]);
+    assert_eq!(fleet.applied_entries(2), ["a"]);
 }
 
 #[test]
-fn a_node_that_lags_makes_nobody_campaign_while_a_leader_is_heard() {
-    let mut fleet = Fleet::voters(3);
+fn lagging_pre_candidate_triggers_no_election_while_leader_is_alive() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
-    fleet.cut.insert(2);
+    fleet.partitioned.insert(2);
     fleet.propose(1, 1, "a");
-    fleet.settle();
-    fleet.pass_time(50);
-    let term = fleet.view(1).term;
-    fleet.cut.clear();
+    fleet.deliver_all();
+    fleet.advance_ticks(50);
+    let term = fleet.status(1).term;
+    fleet.partitioned.clear();
     fleet.step(2, NodeInput::Campaign);
-    fleet.settle();
+    fleet.deliver_all();
     assert_eq!(fleet.leaders(), [1]);
-    assert_eq!(fleet.view(3).term, term);
+    assert_eq!(fleet.status(3).term, term);
 }
 
 #[test]
-fn a_longer_log_of_an_older_term_does_not_outvote_a_newer_one_by_priority() {
-    // 2 has many entries of term 2 that nobody else has; 3 has fewer, but of a newer term. Node 1, which could break the tie, is dead.
-    let mut fleet = Fleet::voters(3);
+fn newer_last_term_overrides_priority_of_voter_with_longer_log() {
+    // Node 2 has many unreplicated entries of term 2. Node 3 has fewer, but of a newer term. Node 1, which could break
+    // the tie, is dead.
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(2);
-    fleet.cut.insert(2);
+    fleet.partitioned.insert(2);
     for request in 0..5 {
         fleet.propose(2, request, "lost");
     }
     fleet.elect(3);
     fleet.crash(1);
-    fleet.cut = BTreeSet::from([1]);
+    fleet.partitioned = BTreeSet::from([1]);
     fleet.step(2, NodeInput::StepDown { term: 2 });
-    let term = fleet.view(3).term;
+    let term = fleet.status(3).term;
     fleet.step(3, NodeInput::StepDown { term });
-    fleet.wire.clear();
+    fleet.in_flight.clear();
     fleet.step(2, NodeInput::SetPriority(100));
     fleet.step(3, NodeInput::SetPriority(-10));
     fleet.elect(3);
 }
 
 #[test]
-fn messages_for_others_and_of_local_or_unknown_kinds_are_ignored() {
-    let mut fleet = Fleet::voters(3);
+fn misaddressed_local_and_unknown_message_types_are_ignored() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
-    fleet.events(1);
+    fleet.take_effects(1);
     let kinds = [MessageType::MsgHup, MessageType::MsgPropose, MessageType::MsgTransferLeader];
     for kind in kinds.map(i32::from).into_iter().chain([1000]) {
         let message = Message {
@@ -900,40 +911,40 @@ fn messages_for_others_and_of_local_or_unknown_kinds_are_ignored() {
     let mut stray = Message { from: 2, to: 3, term: 99, ..Message::default() };
     stray.set_msg_type(MessageType::MsgHeartbeat);
     fleet.step(1, NodeInput::Message(Box::new(stray)));
-    assert_eq!(fleet.events(1), []);
+    assert_eq!(fleet.take_effects(1), []);
     assert_eq!(fleet.leaders(), [1]);
 }
 
 #[test]
-fn a_follower_says_when_it_hears_from_the_leader() {
-    let mut fleet = Fleet::voters(3);
+fn follower_reports_contact_with_the_leader() {
+    let mut fleet = Fleet::with_voters(3);
     fleet.elect(1);
-    fleet.events(2);
-    fleet.pass_time(10);
-    assert!(fleet.events(2).contains(&NodeEffect::LeaderHeard));
-    assert!(!fleet.events(1).contains(&NodeEffect::LeaderHeard));
+    fleet.take_effects(2);
+    fleet.advance_ticks(10);
+    assert!(fleet.take_effects(2).contains(&NodeEffect::LeaderHeard));
+    assert!(!fleet.take_effects(1).contains(&NodeEffect::LeaderHeard));
 }
 
 #[test]
-fn heartbeats_to_many_learners_are_thinned_and_to_voters_never() {
-    let mut fleet = Fleet::voters(2);
+fn heartbeats_are_throttled_for_many_learners_but_never_for_voters() {
+    let mut fleet = Fleet::with_voters(2);
     fleet.elect(1);
-    for id in 10..10 + FEW_LEARNERS as u64 + 1 {
-        fleet.change(1, id, Change::AddLearner(NodeId(id)));
+    for id in 10..10 + LEARNER_THROTTLE_THRESHOLD as u64 + 1 {
+        fleet.change_membership(1, id, Change::AddLearner(NodeId(id)));
     }
-    fleet.events(1);
+    fleet.take_effects(1);
     for _ in 0..100 {
         fleet.step(1, NodeInput::Tick);
     }
-    let mut beats: BTreeMap<u64, u64> = BTreeMap::new();
-    for event in fleet.events(1) {
+    let mut heartbeats: BTreeMap<u64, u64> = BTreeMap::new();
+    for event in fleet.take_effects(1) {
         if let NodeEffect::Send(message) = event
             && message.get_msg_type() == MessageType::MsgHeartbeat
         {
-            *beats.entry(message.to).or_default() += 1;
+            *heartbeats.entry(message.to).or_default() += 1;
         }
     }
-    assert_eq!(beats.remove(&2), Some(10));
-    assert_eq!(beats.len(), FEW_LEARNERS + 1);
-    assert!(beats.values().all(|count| *count == 1), "{beats:?}");
+    assert_eq!(heartbeats.remove(&2), Some(10));
+    assert_eq!(heartbeats.len(), LEARNER_THROTTLE_THRESHOLD + 1);
+    assert!(heartbeats.values().all(|count| *count == 1), "{heartbeats:?}");
 }

@@ -9,46 +9,50 @@ use crate::raft::status::RaftStatus;
 use crate::raft::storage::LogStore;
 
 impl<S: LogStore> Node<S> {
-    pub(super) fn publish(&mut self, effects: &mut Vec<NodeEffect>) {
+    pub(super) fn publish_status(&mut self, effects: &mut Vec<NodeEffect>) {
         let raft = &self.raw.raft;
-        let seen = Some((
+        let status_key = Some((
             raft.state,
             raft.term,
             raft.leader_id,
             raft.raft_log.committed,
             raft.raft_log.applied(),
-            self.configurations,
+            self.conf_change_count,
         ));
-        if self.seen == seen {
+        if self.status_key == status_key {
             return;
         }
-        self.seen = seen;
-        let view = self.current_view();
-        if view != self.view {
-            self.view = view.clone();
-            effects.push(NodeEffect::View(view));
+        self.status_key = status_key;
+        let status = self.current_status();
+        if status != self.status {
+            self.status = status.clone();
+            effects.push(NodeEffect::View(status));
         }
     }
 
-    fn current_view(&self) -> RaftStatus {
+    fn current_status(&self) -> RaftStatus {
         let raft = &self.raw.raft;
-        let leading = self.leads();
+        let leading = self.is_leader();
         let prs = raft.prs();
-        let nodes = |ids: Vec<u64>| -> BTreeSet<NodeId> { ids.into_iter().map(NodeId).collect() };
+        let to_node_ids =
+            |ids: Vec<u64>| -> BTreeSet<NodeId> { ids.into_iter().map(NodeId).collect() };
         let conf = prs.conf().to_conf_state();
-        let voters = nodes([conf.voters, conf.voters_outgoing].concat());
-        let learners = nodes(conf.learners);
-        let heard: BTreeSet<NodeId> =
-            voters.union(&learners).copied().filter(|id| leading && self.is_heard(*id)).collect();
-        let backing = voters.intersection(&heard).count();
+        let voters = to_node_ids([conf.voters, conf.voters_outgoing].concat());
+        let learners = to_node_ids(conf.learners);
+        let active: BTreeSet<NodeId> = voters
+            .union(&learners)
+            .copied()
+            .filter(|id| leading && self.is_recently_active(*id))
+            .collect();
+        let active_voters = voters.intersection(&active).count();
         RaftStatus {
             id: self.id,
             term: raft.term,
             leader: self.leader(),
             leading,
             settled: leading && raft.commit_to_current_term(),
-            backed: leading && backing > voters.len() / 2,
-            heard,
+            backed: leading && active_voters > voters.len() / 2,
+            heard: active,
             voters,
             learners,
             commit: raft.raft_log.committed,
@@ -56,7 +60,7 @@ impl<S: LogStore> Node<S> {
             fault: None,
             awaited: self.awaited_directors(),
             ahead: self
-                .ahead
+                .followers_ahead
                 .iter()
                 .filter(|(_, term)| leading && **term == raft.term)
                 .map(|(id, _)| *id)

@@ -1,4 +1,4 @@
-//! Steps that could elect a leader wait here until the lease permits them.
+//! The Raft side of the vote gate: parks steps that could elect a leader until the lease thread passes them.
 
 use std::collections::BTreeMap;
 
@@ -9,30 +9,31 @@ use raft::{RawNode, StateRole};
 
 use crate::raft::storage::LogStore;
 
-/// The lease machine keeps one request of each candidate and drops the rest, so only a flood of forged ones gets here.
-const MOST_PARKED: usize = 64;
+/// Maximum number of parked steps. The lease thread keeps one request for each candidate and drops the rest, so only a
+/// flood of forged requests reaches this limit.
+const MAX_PARKED_STEPS: usize = 64;
 
-/// A step that waits.
+/// A Raft step that is parked at the vote gate.
 #[derive(Clone, Debug)]
-pub(super) enum Step {
-    /// A message that is not handed to raft-rs yet.
+pub(super) enum GatedStep {
+    /// A message that has not been passed to raft-rs yet.
     Message(Box<Message>),
-    /// A campaign of this node.
+    /// A campaign by this node.
     Campaign,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Gate {
-    /// With the term that the lease was asked about.
-    parked: BTreeMap<u64, (Step, u64)>,
+pub(super) struct VoteGate {
+    /// Parked steps by ticket, each with the term of its gate request.
+    parked: BTreeMap<u64, (GatedStep, u64)>,
     last_ticket: u64,
 }
 
-impl Gate {
-    /// Parks a step, and says what to ask the lease for.
+impl VoteGate {
+    /// Parks a step, and returns the request for the lease thread.
     pub(super) fn park(
         &mut self,
-        step: Step,
+        step: GatedStep,
         candidate: NodeId,
         term: u64,
         binding: bool,
@@ -40,51 +41,52 @@ impl Gate {
         self.last_ticket += 1;
         let ticket = self.last_ticket;
         self.parked.insert(ticket, (step, term));
-        if self.parked.len() > MOST_PARKED {
+        if self.parked.len() > MAX_PARKED_STEPS {
             self.parked.pop_first();
         }
         GateRequest { ticket, candidate, term, binding }
     }
 
-    pub(super) fn drop(&mut self, ticket: u64) {
+    pub(super) fn discard(&mut self, ticket: u64) {
         self.parked.remove(&ticket);
     }
 
-    /// Takes a step out that the lease has permitted. `None` if it would elect a leader in another term by now: the permission is for one term.
-    pub(super) fn take(&mut self, ticket: u64, own_term: u64) -> Option<Step> {
+    /// Removes and returns a passed step. Returns `None` if the step would now elect a leader in another term, because
+    /// permission is valid for one term only.
+    pub(super) fn take(&mut self, ticket: u64, current_term: u64) -> Option<GatedStep> {
         let (step, term) = self.parked.remove(&ticket)?;
-        let moved_on = match &step {
-            Step::Campaign => own_term + 1 != term,
-            Step::Message(message) => {
+        let is_stale = match &step {
+            GatedStep::Campaign => current_term + 1 != term,
+            GatedStep::Message(message) => {
                 let kind = message.get_msg_type();
-                (kind == MessageType::MsgTimeoutNow && candidacy(own_term, message) != term)
-                    || (kind == MessageType::MsgRequestPreVoteResponse && own_term + 1 != term)
+                (kind == MessageType::MsgTimeoutNow && campaign_term(current_term, message) != term)
+                    || (kind == MessageType::MsgRequestPreVoteResponse && current_term + 1 != term)
             }
         };
-        (!moved_on).then_some(step)
+        (!is_stale).then_some(step)
     }
 }
 
-/// Whether a message could elect a leader: who, in which term, and whether the step is binding.
+/// If `message` could elect a leader, returns the candidate, the term, and whether the step is binding.
 #[allow(
     clippy::wildcard_enum_match_arm,
     reason = "raft-rs's list; the node has refused what peers may not send"
 )]
-pub(super) fn asks_for<S: LogStore>(
+pub(super) fn required_permission<S: LogStore>(
     raw: &RawNode<S>,
     message: &Message,
 ) -> Option<(NodeId, u64, bool)> {
     let raft = &raw.raft;
-    let own = NodeId(raft.id);
+    let local_id = NodeId(raft.id);
     match message.get_msg_type() {
-        // Requests of older terms are refused or ignored whatever the lease says.
+        // raft-rs rejects or ignores requests from older terms anyway.
         MessageType::MsgRequestPreVote if message.term >= raft.term => {
             Some((NodeId(message.from), message.term, false))
         }
         MessageType::MsgRequestVote if message.term >= raft.term => {
             Some((NodeId(message.from), message.term, true))
         }
-        // Only the answer that could complete the majority turns this node into a candidate.
+        // Only the response that could complete the majority makes this node a candidate.
         MessageType::MsgRequestPreVoteResponse
             if !message.reject && raft.state == StateRole::PreCandidate =>
         {
@@ -92,23 +94,24 @@ pub(super) fn asks_for<S: LogStore>(
             let majority = conf.voters.len() / 2 + 1;
             let joint = !conf.voters_outgoing.is_empty();
             let (granted, _, _) = raft.prs().tally_votes();
-            (joint || granted + 1 >= majority).then_some((own, message.term, true))
+            (joint || granted + 1 >= majority).then_some((local_id, message.term, true))
         }
-        // An order that raft-rs would not follow must not be asked for: the lease counts the step as taken, in a term beyond the one that this
-        // node may be about to win, and would never hold there.
-        MessageType::MsgTimeoutNow if may_be_followed(raft, message) => {
-            Some((own, candidacy(raft.term, message), true))
+        // Do not gate a TimeoutNow that raft-rs would ignore. The lease thread would record a vote in a term beyond the
+        // one that this node may be about to win, and the node could then never hold in the term that it won.
+        MessageType::MsgTimeoutNow if would_obey_timeout_now(raft, message) => {
+            Some((local_id, campaign_term(raft.term, message), true))
         }
         _ => None,
     }
 }
 
-/// Whether an order to campaign comes from the leader that this node follows, or could follow.
-fn may_be_followed<S: LogStore>(raft: &raft::Raft<S>, order: &Message) -> bool {
-    order.term > raft.term || (order.term == raft.term && raft.state != StateRole::Leader)
+/// Returns whether a TimeoutNow comes from a leader that this node follows or could follow.
+fn would_obey_timeout_now<S: LogStore>(raft: &raft::Raft<S>, timeout_now: &Message) -> bool {
+    timeout_now.term > raft.term
+        || (timeout_now.term == raft.term && raft.state != StateRole::Leader)
 }
 
-/// The term in which this node would campaign if it took a message now.
-fn candidacy(term: u64, message: &Message) -> u64 {
+/// Returns the term in which this node would campaign if it processed `message` now.
+fn campaign_term(term: u64, message: &Message) -> u64 {
     term.max(message.term) + 1
 }

@@ -1,5 +1,5 @@
-//! A file that redb cannot shrink. Truncating would free the preallocated space, and whatever fills the disk would
-//! take it. At the next start redb finds a longer file than it left, as after a crash, and uses the rest as free pages.
+//! A file that redb cannot shrink. Truncation would free the preallocated space, and another writer could take it. At
+//! the next start redb finds a longer file than it left, as after a crash, and uses the excess as free pages.
 
 use std::io;
 use std::ops::Bound;
@@ -16,13 +16,13 @@ pub(super) struct GrowOnlyFile {
     /// The length that redb has set.
     pub(super) length: Arc<AtomicU64>,
     /// Everything from this offset on is zero.
-    written: AtomicU64,
+    written_end: AtomicU64,
 }
 
 impl GrowOnlyFile {
     pub(super) fn new(file: FileBackend) -> io::Result<Self> {
         let length = file.len()?;
-        Ok(Self { file, length: Arc::new(length.into()), written: length.into() })
+        Ok(Self { file, length: Arc::new(length.into()), written_end: length.into() })
     }
 }
 
@@ -47,15 +47,15 @@ impl StorageBackend for GrowOnlyFile {
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        let (before, written) = (self.len()?, self.written.load(SeqCst));
+        let (old_length, written_end) = (self.len()?, self.written_end.load(SeqCst));
         // redb expects new space to be zero.
-        let (zeros, end) = (vec![0; 1 << 16], written.min(length));
-        for offset in (before..end).step_by(zeros.len()) {
+        let (zeros, end) = (vec![0; 1 << 16], written_end.min(length));
+        for offset in (old_length..end).step_by(zeros.len()) {
             let count = usize::try_from(end - offset).unwrap_or(usize::MAX).min(zeros.len());
             self.file.write(offset, &zeros[..count])?;
         }
-        if length >= written {
-            self.written.fetch_min(before, SeqCst);
+        if length >= written_end {
+            self.written_end.fetch_min(old_length, SeqCst);
         }
         if length > self.file.len()? {
             self.file.set_len(length)?;
@@ -69,7 +69,7 @@ impl StorageBackend for GrowOnlyFile {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.written.fetch_max(offset + data.len() as u64, SeqCst);
+        self.written_end.fetch_max(offset + data.len() as u64, SeqCst);
         self.file.write(offset, data)
     }
 
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn space_that_is_added_again_reads_as_zero() {
+    fn regrown_space_reads_as_zero() {
         let file =
             GrowOnlyFile::new(FileBackend::new(tempfile::tempfile().unwrap()).unwrap()).unwrap();
         let mut bytes = [7; 6];

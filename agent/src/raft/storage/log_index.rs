@@ -1,4 +1,4 @@
-//! What a store keeps in memory about its log: everything but the bytes. Answers most of Raft's questions without a read.
+//! In-memory metadata of a stored log, which serves most of raft-rs's queries without a disk read.
 
 use std::collections::VecDeque;
 
@@ -8,41 +8,41 @@ use raft::{RaftState, StorageError};
 
 use super::Batch;
 
-/// Shape of a log. Follows every write, and says whether a log that was read is whole.
+/// A log's metadata: everything except entry and snapshot data. Updated on each write and validated on open.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Outline {
-    /// Whose log it is.
+pub struct LogMetadata {
+    /// The node that owns the log.
     pub id: Option<NodeId>,
     /// Term, vote and commit index.
     pub hard_state: HardState,
     /// The configuration as of `applied`.
     pub conf_state: ConfState,
-    /// Newest applied entry.
+    /// Index of the last applied entry.
     pub applied: u64,
     /// Index and term of the entry before the first one; `(0, 0)` in an empty log.
     pub truncated: (u64, u64),
     /// Index of the stored snapshot; 0 if there is none. At least `truncated.0`.
     pub snapshot_index: u64,
-    /// Every node in the stored snapshot's configuration: Raft ignores a snapshot that does not know its receiver.
+    /// All nodes in the stored snapshot's configuration. raft-rs ignores a snapshot that does not list its recipient.
     pub snapshot_nodes: Vec<u64>,
     /// Terms of the entries after `truncated`, without a gap.
     pub terms: VecDeque<u64>,
 }
 
-impl Outline {
-    /// Index of the first entry that can be read, if the log has any.
+impl LogMetadata {
+    /// Returns the index of the first readable entry, if the log has any.
     #[must_use]
     pub fn first_index(&self) -> u64 {
         self.truncated.0 + 1
     }
 
-    /// Index of the last entry; that of the snapshot if there is none after it.
+    /// Returns the index of the last entry, or of the snapshot if no entry follows it.
     #[must_use]
     pub fn last_index(&self) -> u64 {
         self.truncated.0 + self.terms.len() as u64
     }
 
-    /// Term of an entry, or of the one before the first.
+    /// Returns the term at `index`, which may also be the index just before the first entry.
     ///
     /// # Errors
     ///
@@ -60,15 +60,15 @@ impl Outline {
             .ok_or(raft::Error::Store(StorageError::Unavailable))
     }
 
-    /// Checks a range that Raft asks for.
+    /// Checks that the entries `low..high` are available.
     ///
     /// # Errors
     ///
-    /// `Compacted` if it begins below the log.
+    /// `Compacted` if the range starts before the first entry.
     ///
     /// # Panics
     ///
-    /// If it ends above the log, which the contract of [`raft::Storage::entries`] excludes.
+    /// If the range ends beyond the log, which the contract of [`raft::Storage::entries`] forbids.
     pub fn check_range(&self, low: u64, high: u64) -> raft::Result<()> {
         if low < self.first_index() {
             return Err(raft::Error::Store(StorageError::Compacted));
@@ -81,23 +81,23 @@ impl Outline {
         Ok(())
     }
 
-    /// What Raft starts from.
+    /// Returns the initial state for raft-rs.
     #[must_use]
     pub fn raft_state(&self) -> RaftState {
         RaftState::new(self.hard_state.clone(), self.conf_state.clone())
     }
 
-    /// Whether the stored snapshot serves node `to`, which asked for one at `request_index` or later.
+    /// Returns whether the stored snapshot can be sent to node `to`, which needs index `request_index` or later.
     #[must_use]
     pub fn snapshot_serves(&self, request_index: u64, to: u64) -> bool {
         self.snapshot_index >= request_index.max(1) && self.snapshot_nodes.contains(&to)
     }
 
-    /// Follows a write.
+    /// Updates the metadata for a written batch.
     ///
     /// # Panics
     ///
-    /// If the batch does not follow the log.
+    /// If the batch is inconsistent with the log.
     pub fn record(&mut self, batch: &Batch) {
         if let Some(snapshot) = &batch.snapshot {
             self.replace(snapshot);
@@ -117,9 +117,9 @@ impl Outline {
         }
     }
 
-    /// A copy without the terms, which may be many.
+    /// Returns a cheap copy without `terms` and `snapshot_nodes`.
     #[must_use]
-    pub fn clone_singles(&self) -> Self {
+    pub fn clone_without_lists(&self) -> Self {
         Self {
             id: self.id,
             hard_state: self.hard_state.clone(),
@@ -132,7 +132,7 @@ impl Outline {
         }
     }
 
-    /// Starts over from a snapshot.
+    /// Resets the log to `snapshot`.
     pub fn replace(&mut self, snapshot: &Snapshot) {
         let meta = snapshot.get_metadata();
         self.truncated = (meta.index, meta.term);
@@ -144,11 +144,11 @@ impl Outline {
         self.note_snapshot(snapshot);
     }
 
-    /// Follows a compaction; returns the index up to which entries go.
+    /// Updates the metadata for a compaction. Returns the index of the last entry to delete.
     ///
     /// # Panics
     ///
-    /// If the log does not reach the snapshot.
+    /// If the snapshot is beyond the applied index.
     pub fn compact(&mut self, snapshot: &Snapshot, keep: u64) -> u64 {
         let index = snapshot.get_metadata().index;
         assert!(
@@ -156,18 +156,19 @@ impl Outline {
             "a snapshot at {index} is ahead of the applied index {}",
             self.applied
         );
-        let upto = index.saturating_sub(keep).max(self.truncated.0);
-        let term =
-            self.term(upto).expect("it lies between the start of the log and its applied index");
-        for _ in self.truncated.0..upto {
+        let last_deleted = index.saturating_sub(keep).max(self.truncated.0);
+        let term = self
+            .term(last_deleted)
+            .expect("it lies between the start of the log and its applied index");
+        for _ in self.truncated.0..last_deleted {
             self.terms.pop_front();
         }
-        self.truncated = (upto, term);
+        self.truncated = (last_deleted, term);
         self.note_snapshot(snapshot);
-        upto
+        last_deleted
     }
 
-    /// Remembers what the stored snapshot is.
+    /// Records the index and nodes of the stored snapshot.
     pub fn note_snapshot(&mut self, snapshot: &Snapshot) {
         let meta = snapshot.get_metadata();
         let conf = meta.get_conf_state();
@@ -181,11 +182,11 @@ impl Outline {
             .collect();
     }
 
-    /// Whether this can be the shape of a log.
+    /// Validates the order of the snapshot, applied, commit and last indexes.
     ///
     /// # Errors
     ///
-    /// What cannot be, in one line.
+    /// A one-line description of the inconsistency.
     pub fn check(&self) -> Result<(), String> {
         let last = self.last_index();
         if self.hard_state.commit > last {
@@ -215,24 +216,25 @@ impl Outline {
         Ok(())
     }
 
-    /// Whether the terms rise, and not above the current one. Looks at every entry: for a log that was just read.
+    /// Validates that terms never decrease or exceed the current term. Scans every entry, so it is meant for opening a
+    /// log.
     ///
     /// # Errors
     ///
-    /// What cannot be, in one line.
+    /// A one-line description of the inconsistency.
     pub fn check_terms(&self) -> Result<(), String> {
-        let mut before = self.truncated.1;
+        let mut previous_term = self.truncated.1;
         for (term, index) in self.terms.iter().zip(self.first_index()..) {
-            if *term < before {
+            if *term < previous_term {
                 return Err(format!(
-                    "entry {index} has term {term}, but the previous entry has term {before}"
+                    "entry {index} has term {term}, but the previous entry has term {previous_term}"
                 ));
             }
-            before = *term;
+            previous_term = *term;
         }
-        if before > self.hard_state.term {
+        if previous_term > self.hard_state.term {
             return Err(format!(
-                "the last entry has term {before}, but the current term is {}",
+                "the last entry has term {previous_term}, but the current term is {}",
                 self.hard_state.term
             ));
         }

@@ -1,4 +1,4 @@
-//! A log in memory whose device can fail and forget: for the simulator and for tests.
+//! An in-memory log store with fault injection, for the simulator and tests.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,60 +9,60 @@ use lvsmesh_core::model::NodeId;
 use raft::eraftpb::{Entry, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
-use super::{Batch, LogStore, Outline, StoreError};
+use super::{Batch, LogMetadata, LogStore, StoreError};
 
-/// Stands for a file in messages.
+/// Placeholder path for error messages.
 const PATH: &str = "(memory)";
 
-/// How the next write goes wrong.
+/// A fault to inject into the next write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Nothing of it is written.
+    /// The write fails without writing anything.
     BeforeWrite,
-    /// It is written, but not safe: [`Disk::crash`] forgets it.
+    /// The data is written but the sync fails, so [`Disk::crash`] discards it.
     AtSync,
 }
 
-/// The device below a [`MemoryStore`]: clones are the same device, and it outlives the store.
+/// The simulated disk of a [`MemoryStore`]. Clones share the same disk, which outlives the store.
 #[derive(Clone, Debug, Default)]
 pub struct Disk(Arc<Mutex<Device>>);
 
 #[derive(Debug, Default)]
 struct Device {
-    /// What a reader sees.
+    /// The contents that reads return.
     written: Image,
-    /// What is there after a crash.
+    /// The contents that survive a crash.
     synced: Image,
-    /// What `written` is ahead of `synced`, in order.
-    unsynced: Vec<Change>,
-    writes: u64,
-    hold_syncs: bool,
+    /// Operations applied to `written` but not yet to `synced`, in order.
+    unsynced: Vec<DiskOp>,
+    write_count: u64,
+    skip_syncs: bool,
     fault: Option<Fault>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Image {
-    outline: Outline,
+    metadata: LogMetadata,
     entries: BTreeMap<u64, Entry>,
     snapshot: Option<Snapshot>,
 }
 
 #[derive(Clone, Debug)]
-enum Change {
+enum DiskOp {
     Install(NodeId, Option<Box<Snapshot>>),
     Write(Box<Batch>),
     Compact(Box<Snapshot>, u64),
 }
 
 impl Disk {
-    /// Another device with a copy of what is synced, as a cold snapshot of a virtual machine.
+    /// Returns an independent disk with a copy of the synced data, like a cold snapshot of a virtual machine.
     #[must_use]
     pub fn image(&self) -> Self {
         let synced = self.device().synced.clone();
         Self(Arc::new(Mutex::new(Device { written: synced.clone(), synced, ..Device::default() })))
     }
 
-    /// Loses whatever was not synced. The store on it must be opened again.
+    /// Discards all unsynced data. The store must then be opened again.
     pub fn crash(&self) {
         let mut device = self.device();
         device.written = device.synced.clone();
@@ -70,10 +70,10 @@ impl Disk {
         device.fault = None;
     }
 
-    /// How many writes were begun.
+    /// Returns the number of attempted writes.
     #[must_use]
     pub fn writes(&self) -> u64 {
-        self.device().writes
+        self.device().write_count
     }
 
     /// Makes the next write fail.
@@ -81,53 +81,53 @@ impl Disk {
         self.device().fault = Some(fault);
     }
 
-    /// While on, the device lies: writes succeed and a crash forgets them. Raft does not promise anything on such a disk; tests show that they
-    /// would notice.
-    pub fn hold_syncs(&self, on: bool) {
+    /// While enabled, writes succeed without being synced, so a crash loses them. Raft guarantees nothing on such a
+    /// disk; tests use it to prove that they would detect the loss.
+    pub fn hold_syncs(&self, enabled: bool) {
         let mut device = self.device();
-        device.hold_syncs = on;
-        if !on {
+        device.skip_syncs = enabled;
+        if !enabled {
             device.sync();
         }
     }
 
-    /// Forgets the last entry, as a store would that opened a damaged log as far as it could be read.
+    /// Drops the last entry, like a store that opened only the readable part of a damaged log.
     pub fn forget_last_entry(&self) {
-        self.tamper(|image| {
-            if image.entries.pop_last().is_none() || image.outline.terms.pop_back().is_none() {
+        self.modify_both_images(|image| {
+            if image.entries.pop_last().is_none() || image.metadata.terms.pop_back().is_none() {
                 return;
             }
-            let last = image.outline.last_index();
-            let hard_state = &mut image.outline.hard_state;
+            let last = image.metadata.last_index();
+            let hard_state = &mut image.metadata.hard_state;
             hard_state.commit = hard_state.commit.min(last);
-            image.outline.applied = image.outline.applied.min(last);
+            image.metadata.applied = image.metadata.applied.min(last);
         });
     }
 
-    fn tamper(&self, change: impl Fn(&mut Image)) {
+    fn modify_both_images(&self, change: impl Fn(&mut Image)) {
         let mut device = self.device();
         change(&mut device.written);
         change(&mut device.synced);
     }
 
     fn device(&self) -> MutexGuard<'_, Device> {
-        // A panic within a change is the test's failure already.
+        // Poisoning is ignored, because the panic has already failed the test.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change(&self, change: Change) -> Result<(), StoreError> {
+    fn execute(&self, change: DiskOp) -> Result<(), StoreError> {
         let mut device = self.device();
-        device.writes += 1;
+        device.write_count += 1;
         let fault = device.fault.take();
         if fault == Some(Fault::BeforeWrite) {
-            return Err(broken("write"));
+            return Err(injected_error("write"));
         }
-        device.written.change(&change);
+        device.written.apply(&change);
         device.unsynced.push(change);
         if fault == Some(Fault::AtSync) {
-            return Err(broken("sync"));
+            return Err(injected_error("sync"));
         }
-        if !device.hold_syncs {
+        if !device.skip_syncs {
             device.sync();
         }
         Ok(())
@@ -137,23 +137,23 @@ impl Disk {
 impl Device {
     fn sync(&mut self) {
         for change in self.unsynced.drain(..) {
-            self.synced.change(&change);
+            self.synced.apply(&change);
         }
     }
 }
 
 impl Image {
-    fn change(&mut self, change: &Change) {
+    fn apply(&mut self, change: &DiskOp) {
         match change {
-            Change::Install(id, floor) => {
-                self.outline.id = Some(*id);
-                if let Some(floor) = floor {
-                    self.outline.replace(floor);
-                    self.snapshot = Some((**floor).clone());
+            DiskOp::Install(id, initial_snapshot) => {
+                self.metadata.id = Some(*id);
+                if let Some(initial_snapshot) = initial_snapshot {
+                    self.metadata.replace(initial_snapshot);
+                    self.snapshot = Some((**initial_snapshot).clone());
                 }
             }
-            Change::Write(batch) => {
-                self.outline.record(batch);
+            DiskOp::Write(batch) => {
+                self.metadata.record(batch);
                 if let Some(snapshot) = &batch.snapshot {
                     self.entries.clear();
                     self.snapshot = Some(snapshot.clone());
@@ -163,9 +163,9 @@ impl Image {
                 }
                 self.entries.extend(batch.entries.iter().map(|entry| (entry.index, entry.clone())));
             }
-            Change::Compact(snapshot, keep) => {
-                let upto = self.outline.compact(snapshot, *keep);
-                self.entries = self.entries.split_off(&(upto + 1));
+            DiskOp::Compact(snapshot, keep) => {
+                let last_deleted = self.metadata.compact(snapshot, *keep);
+                self.entries = self.entries.split_off(&(last_deleted + 1));
                 self.snapshot = Some((**snapshot).clone());
             }
         }
@@ -176,14 +176,14 @@ impl Image {
 #[derive(Debug)]
 pub struct MemoryStore {
     disk: Disk,
-    wanted: RefCell<BTreeSet<u64>>,
+    snapshot_requests: RefCell<BTreeSet<u64>>,
 }
 
 impl MemoryStore {
-    /// Opens what is on a disk.
+    /// Opens the log on `disk`.
     #[must_use]
     pub fn open(disk: &Disk) -> Self {
-        Self { disk: disk.clone(), wanted: RefCell::default() }
+        Self { disk: disk.clone(), snapshot_requests: RefCell::default() }
     }
 }
 
@@ -193,22 +193,26 @@ impl LogStore for MemoryStore {
     }
 
     fn id(&self) -> Option<NodeId> {
-        self.disk.device().written.outline.id
+        self.disk.device().written.metadata.id
     }
 
     fn applied(&self) -> u64 {
-        self.disk.device().written.outline.applied
+        self.disk.device().written.metadata.applied
     }
 
-    fn install(&mut self, id: NodeId, floor: Option<&Snapshot>) -> Result<(), StoreError> {
+    fn install(
+        &mut self,
+        id: NodeId,
+        initial_snapshot: Option<&Snapshot>,
+    ) -> Result<(), StoreError> {
         if let Some(id) = self.id() {
             return Err(StoreError::Occupied { path: PATH.into(), id });
         }
-        self.disk.change(Change::Install(id, floor.cloned().map(Box::new)))
+        self.disk.execute(DiskOp::Install(id, initial_snapshot.cloned().map(Box::new)))
     }
 
     fn write(&mut self, batch: &Batch) -> Result<(), StoreError> {
-        self.disk.change(Change::Write(Box::new(batch.clone())))
+        self.disk.execute(DiskOp::Write(Box::new(batch.clone())))
     }
 
     fn reopen(&mut self) -> Result<(), StoreError> {
@@ -217,7 +221,7 @@ impl LogStore for MemoryStore {
     }
 
     fn compact(&mut self, snapshot: &Snapshot, keep: u64) -> Result<(), StoreError> {
-        self.disk.change(Change::Compact(Box::new(snapshot.clone()), keep))
+        self.disk.execute(DiskOp::Compact(Box::new(snapshot.clone()), keep))
     }
 
     fn stored_snapshot(&self) -> Result<Option<Snapshot>, StoreError> {
@@ -225,13 +229,13 @@ impl LogStore for MemoryStore {
     }
 
     fn take_wanted(&mut self) -> BTreeSet<u64> {
-        self.wanted.take()
+        self.snapshot_requests.take()
     }
 }
 
 impl Storage for MemoryStore {
     fn initial_state(&self) -> raft::Result<RaftState> {
-        Ok(self.disk.device().written.outline.raft_state())
+        Ok(self.disk.device().written.metadata.raft_state())
     }
 
     fn entries(
@@ -242,7 +246,7 @@ impl Storage for MemoryStore {
         _context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
         let device = self.disk.device();
-        device.written.outline.check_range(low, high)?;
+        device.written.metadata.check_range(low, high)?;
         let mut entries: Vec<Entry> =
             device.written.entries.range(low..high).map(|(_, entry)| entry.clone()).collect();
         raft::util::limit_size(&mut entries, max_size.into());
@@ -250,31 +254,31 @@ impl Storage for MemoryStore {
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        self.disk.device().written.outline.term(index)
+        self.disk.device().written.metadata.term(index)
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.disk.device().written.outline.first_index())
+        Ok(self.disk.device().written.metadata.first_index())
     }
 
     fn last_index(&self) -> raft::Result<u64> {
-        Ok(self.disk.device().written.outline.last_index())
+        Ok(self.disk.device().written.metadata.last_index())
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
         let device = self.disk.device();
         match &device.written.snapshot {
-            Some(snapshot) if device.written.outline.snapshot_serves(request_index, to) => {
+            Some(snapshot) if device.written.metadata.snapshot_serves(request_index, to) => {
                 Ok(snapshot.clone())
             }
             Some(_) | None => {
-                self.wanted.borrow_mut().insert(to);
+                self.snapshot_requests.borrow_mut().insert(to);
                 Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable))
             }
         }
     }
 }
 
-fn broken(action: &'static str) -> StoreError {
+fn injected_error(action: &'static str) -> StoreError {
     StoreError::Io { action, path: PATH.into(), source: "the test broke this disk".into() }
 }

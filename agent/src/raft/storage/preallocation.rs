@@ -1,7 +1,8 @@
-//! Disk space that is allocated to the log before it is needed, so that a full disk does not stop votes and health check results.
+//! Preallocates disk space for the log, so that a full disk does not block votes and health check results.
 //!
-//! The space is allocated behind the end of the log's own file. A separate file would have to be deleted first, and whatever fills the disk could
-//! take its blocks. Copy-on-write file systems give no such guarantee; there, writes are retried until space is freed.
+//! The space is allocated past the end of the log file itself. A separate file would have to be deleted first, and
+//! another writer could then take its blocks. Copy-on-write file systems do not guarantee preallocation; there, writes
+//! are retried until space is freed.
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
@@ -12,31 +13,30 @@ use std::time::{Duration, Instant};
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::sys::statvfs::fstatvfs;
 
-/// More than the 10,000 ordinary entries after which the log is compacted.
-const BYTES: u64 = 8 << 20;
+/// Space to preallocate. Exceeds the 10,000 typical entries after which the log is compacted.
+const PREALLOCATED_BYTES: u64 = 8 << 20;
 
-/// Enough for the few writes of an election.
+/// Space needed for the few writes of an election.
 const ELECTION_BYTES: u64 = 256 << 10;
 
-/// After a failed allocation.
-const RETRY: Duration = Duration::from_secs(5);
+const ALLOCATION_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Keeps [`BYTES`] allocated behind the end of a file.
+/// Keeps [`PREALLOCATED_BYTES`] allocated past the end of a file.
 #[derive(Debug)]
-pub(super) struct Reserve {
+pub(super) struct Preallocation {
     file: File,
-    /// How much of the file the database uses.
-    used: Arc<AtomicU64>,
-    /// `used` at the last allocation.
-    length: Option<u64>,
-    failed: Option<Instant>,
+    /// Length of the part of the file that the database uses.
+    used_len: Arc<AtomicU64>,
+    /// The value of `used_len` at the last successful allocation.
+    allocated_for_len: Option<u64>,
+    failed_at: Option<Instant>,
 }
 
-impl Reserve {
-    pub(super) fn of(file: File, used: Arc<AtomicU64>) -> Self {
-        let mut reserve = Self { file, used, length: None, failed: None };
-        reserve.top_up();
-        reserve
+impl Preallocation {
+    pub(super) fn new(file: File, used_len: Arc<AtomicU64>) -> Self {
+        let mut preallocation = Self { file, used_len, allocated_for_len: None, failed_at: None };
+        preallocation.top_up();
+        preallocation
     }
 
     /// Whether [`ELECTION_BYTES`] are preallocated or free. Also `true` on a file system that does not report its size.
@@ -44,23 +44,25 @@ impl Reserve {
         let (Ok(file), Ok(disk)) = (self.file.metadata(), fstatvfs(&self.file)) else {
             return true;
         };
-        let preallocated = (file.blocks() * 512).saturating_sub(self.used.load(Ordering::SeqCst));
+        let preallocated =
+            (file.blocks() * 512).saturating_sub(self.used_len.load(Ordering::SeqCst));
         let free = disk.blocks_available().saturating_mul(disk.fragment_size());
         disk.blocks() == 0 || preallocated.max(free) >= ELECTION_BYTES
     }
 
-    /// Allocates what is missing.
+    /// Preallocates any missing space.
     pub(super) fn top_up(&mut self) {
         let Ok(metadata) = self.file.metadata() else { return };
-        let length = self.used.load(Ordering::SeqCst);
-        let wanted = length + BYTES;
-        let allocated = self.length >= Some(length) && metadata.blocks() * 512 >= wanted;
-        if allocated || self.failed.is_some_and(|at| at.elapsed() < RETRY) {
+        let used_len = self.used_len.load(Ordering::SeqCst);
+        let target_len = used_len + PREALLOCATED_BYTES;
+        let allocated =
+            self.allocated_for_len >= Some(used_len) && metadata.blocks() * 512 >= target_len;
+        if allocated || self.failed_at.is_some_and(|at| at.elapsed() < ALLOCATION_RETRY_DELAY) {
             return;
         }
-        let wanted = i64::try_from(wanted).unwrap_or(i64::MAX);
-        let result = fallocate(&self.file, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, wanted);
-        self.length = result.is_ok().then_some(length);
-        self.failed = result.is_err().then(Instant::now);
+        let target_len = i64::try_from(target_len).unwrap_or(i64::MAX);
+        let result = fallocate(&self.file, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, target_len);
+        self.allocated_for_len = result.is_ok().then_some(used_len);
+        self.failed_at = result.is_err().then(Instant::now);
     }
 }

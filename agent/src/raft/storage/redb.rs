@@ -1,4 +1,4 @@
-//! The log in a redb file: one transaction a write, made durable before it returns.
+//! A log store in a redb file. Each write is one durable transaction.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -20,63 +20,64 @@ use redb::{
 };
 
 use super::grow_only_file::GrowOnlyFile;
-use super::preallocation::Reserve;
-use super::{Batch, LogStore, Outline, StoreError};
+use super::preallocation::Preallocation;
+use super::{Batch, LogMetadata, LogStore, StoreError};
 
-/// Entries by index. Plain integers and bytes only: their form does not change between redb's versions.
-const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
-/// The snapshot, by its name below. In one table with small values it would be written again with each of them.
-const LARGE: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("large");
-/// Everything else that there is one of, by the names below.
-const SINGLES: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("singles");
+/// Log entries by index. Tables use only plain integers and bytes, whose encoding is stable across redb versions.
+const ENTRIES_TABLE: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
+/// Holds the snapshot. In a table shared with small values, it would be rewritten with each of them.
+const SNAPSHOT_TABLE: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("large");
+/// All other values, under the keys below.
+const META_TABLE: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("singles");
 
-const FORMAT: &[u8] = b"format";
-const ID: &[u8] = b"id";
-const HARD_STATE: &[u8] = b"hard_state";
-const CONF_STATE: &[u8] = b"conf_state";
-const APPLIED: &[u8] = b"applied";
-const TRUNCATED: &[u8] = b"truncated";
-const SNAPSHOT: &[u8] = b"snapshot";
+const FORMAT_KEY: &[u8] = b"format";
+const ID_KEY: &[u8] = b"id";
+const HARD_STATE_KEY: &[u8] = b"hard_state";
+const CONF_STATE_KEY: &[u8] = b"conf_state";
+const APPLIED_KEY: &[u8] = b"applied";
+const TRUNCATED_KEY: &[u8] = b"truncated";
+const SNAPSHOT_KEY: &[u8] = b"snapshot";
 
-/// The snapshot is among the singles.
-const FIRST_FORMAT: u64 = 1;
-/// It has a table of its own. Earlier versions cannot read that, so the file changes only with the first snapshot that they could not read either.
-const FORMAT_VERSION: u64 = 2;
+/// File format in which the snapshot is in [`META_TABLE`].
+const FORMAT_V1: u64 = 1;
+/// File format in which the snapshot is in [`SNAPSHOT_TABLE`]. Older agents cannot read it, so a file is upgraded only
+/// with the first snapshot that they could not read anyway.
+const FORMAT_V2: u64 = 2;
 
-/// Pages that redb may keep in memory. A log of ten thousand ordinary entries fits.
+/// Size of redb's page cache. Fits a log of 10,000 typical entries.
 const CACHE_BYTES: usize = 16 << 20;
 
-/// Tells the states of one log apart: id, hard state, and first, last and applied index.
-type Position = (Option<NodeId>, HardState, [u64; 3]);
+/// Identifies a state of the log: node ID, hard state, and first, last and applied index.
+type Fingerprint = (Option<NodeId>, HardState, [u64; 3]);
 
-fn position(outline: &Outline) -> Position {
-    let indexes = [outline.first_index(), outline.last_index(), outline.applied];
-    (outline.id, outline.hard_state.clone(), indexes)
+fn fingerprint(metadata: &LogMetadata) -> Fingerprint {
+    let indexes = [metadata.first_index(), metadata.last_index(), metadata.applied];
+    (metadata.id, metadata.hard_state.clone(), indexes)
 }
 
-/// A log in one file.
+/// A [`LogStore`] in one redb file.
 #[derive(Debug)]
 pub struct RedbStore {
     /// `None` after a failed [`LogStore::reopen`].
     db: Option<Database>,
-    reserve: Option<Reserve>,
+    preallocation: Option<Preallocation>,
     path: PathBuf,
-    outline: Outline,
-    /// Of the last write that succeeded.
-    durable: Position,
-    wanted: RefCell<BTreeSet<u64>>,
-    given_up: bool,
-    /// The database is a copy in memory of a file that cannot be written.
+    metadata: LogMetadata,
+    /// The log's state after the last successful write.
+    durable_fingerprint: Fingerprint,
+    snapshot_requests: RefCell<BTreeSet<u64>>,
+    write_failed: bool,
+    /// Whether the database is an in-memory copy of a file on a read-only file system.
     read_only: bool,
 }
 
 impl RedbStore {
-    /// Opens a log, or makes an empty one that only its user can read. Reads and checks all of it.
+    /// Opens and validates the whole log, or creates an empty one with mode 0600.
     ///
     /// # Errors
     ///
-    /// [`StoreError::Damaged`] if it is not whole, [`StoreError::InUse`] if another process has it, [`StoreError::Io`] if it cannot be read
-    /// or made.
+    /// [`StoreError::Damaged`] if the log is corrupt, [`StoreError::InUse`] if another process has it open, or
+    /// [`StoreError::Io`] if it cannot be read or created.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
         let file = File::options()
             .read(true)
@@ -85,50 +86,57 @@ impl RedbStore {
             .truncate(false)
             .mode(0o600)
             .open(path)
-            .map_err(|error| io("open", path, error))?;
-        let backend = FileBackend::new(file).map_err(|error| opening(path, error))?;
-        let backend = GrowOnlyFile::new(backend).map_err(|error| io("open", path, error))?;
-        let used = backend.length.clone();
-        let mut store = Self::on(backend, path)?;
-        store.reserve =
-            File::options().write(true).open(path).ok().map(|file| Reserve::of(file, used));
+            .map_err(|error| io_error("open", path, error))?;
+        let backend = FileBackend::new(file).map_err(|error| open_error(path, error))?;
+        let backend = GrowOnlyFile::new(backend).map_err(|error| io_error("open", path, error))?;
+        let used_len = backend.length.clone();
+        let mut store = Self::with_backend(backend, path)?;
+        store.preallocation = File::options()
+            .write(true)
+            .open(path)
+            .ok()
+            .map(|file| Preallocation::new(file, used_len));
         Ok(store)
     }
 
-    /// As [`RedbStore::open`]. On a read-only file system the log can be read, and writes fail until [`LogStore::reopen`] succeeds.
-    pub(crate) fn open_to_serve(path: &Path) -> Result<Self, StoreError> {
+    /// Like [`RedbStore::open`], but also opens a log on a read-only file system. Writes then fail until
+    /// [`LogStore::reopen`] succeeds.
+    pub(crate) fn open_allowing_read_only(path: &Path) -> Result<Self, StoreError> {
         let read_only = |error: std::io::Error| error.kind() == ErrorKind::ReadOnlyFilesystem;
         if !File::options().write(true).open(path).is_err_and(read_only) {
             return Self::open(path);
         }
-        // redb writes to a file in order to check it.
+        // Use an in-memory copy, because redb's integrity check writes to the file.
         let copy = InMemoryBackend::new();
         let copied = std::fs::read(path).and_then(|bytes| {
             copy.set_len(bytes.len() as u64)?;
             copy.write(0, &bytes)
         });
-        copied.map_err(|error| io("read", path, error))?;
-        let mut store = Self::on(copy, path)?;
+        copied.map_err(|error| io_error("read", path, error))?;
+        let mut store = Self::with_backend(copy, path)?;
         store.read_only = true;
         Ok(store)
     }
 
-    /// As [`RedbStore::open`], on any device; `path` is for messages.
-    pub(super) fn on(backend: impl StorageBackend, path: &Path) -> Result<Self, StoreError> {
+    /// Like [`RedbStore::open`], on any backend. `path` is only for error messages.
+    pub(super) fn with_backend(
+        backend: impl StorageBackend,
+        path: &Path,
+    ) -> Result<Self, StoreError> {
         let db = Database::builder()
             .set_cache_size(CACHE_BYTES)
             .set_check_integrity_on_open(true)
             .create_with_backend(backend)
-            .map_err(|error| opening(path, error))?;
-        let outline = read_outline(&db, path)?;
+            .map_err(|error| open_error(path, error))?;
+        let metadata = read_metadata(&db, path)?;
         Ok(Self {
             db: Some(db),
-            reserve: None,
+            preallocation: None,
             path: path.to_owned(),
-            durable: position(&outline),
-            outline,
-            wanted: RefCell::default(),
-            given_up: false,
+            durable_fingerprint: fingerprint(&metadata),
+            metadata,
+            snapshot_requests: RefCell::default(),
+            write_failed: false,
             read_only: false,
         })
     }
@@ -137,17 +145,21 @@ impl RedbStore {
         self.db.as_ref().ok_or_else(|| StoreError::GivenUp { path: self.path.clone() })
     }
 
-    /// Runs `change` in a transaction that is durable when this returns. After a failure the store takes no further writes.
+    /// Runs `change` in a durable transaction. After a failure the store rejects further writes.
     fn commit(
         &mut self,
         action: &'static str,
         change: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error>,
     ) -> Result<(), StoreError> {
-        if self.given_up {
+        if self.write_failed {
             return Err(StoreError::GivenUp { path: self.path.clone() });
         }
         if self.read_only {
-            return Err(io(action, &self.path, std::io::Error::from(nix::errno::Errno::EROFS)));
+            return Err(io_error(
+                action,
+                &self.path,
+                std::io::Error::from(nix::errno::Errno::EROFS),
+            ));
         }
         let db = self.db()?;
         let attempt = || -> Result<(), redb::Error> {
@@ -158,11 +170,11 @@ impl RedbStore {
             Ok(())
         };
         attempt().map_err(|error| {
-            self.given_up = true;
-            io(action, &self.path, error)
+            self.write_failed = true;
+            io_error(action, &self.path, error)
         })?;
-        self.durable = position(&self.outline);
-        self.reserve.iter_mut().for_each(Reserve::top_up);
+        self.durable_fingerprint = fingerprint(&self.metadata);
+        self.preallocation.iter_mut().for_each(Preallocation::top_up);
         Ok(())
     }
 }
@@ -173,66 +185,72 @@ impl LogStore for RedbStore {
     }
 
     fn id(&self) -> Option<NodeId> {
-        self.outline.id
+        self.metadata.id
     }
 
     fn applied(&self) -> u64 {
-        self.outline.applied
+        self.metadata.applied
     }
 
-    fn install(&mut self, id: NodeId, floor: Option<&Snapshot>) -> Result<(), StoreError> {
-        if let Some(id) = self.outline.id {
+    fn install(
+        &mut self,
+        id: NodeId,
+        initial_snapshot: Option<&Snapshot>,
+    ) -> Result<(), StoreError> {
+        if let Some(id) = self.metadata.id {
             return Err(StoreError::Occupied { path: self.path.clone(), id });
         }
-        let mut outline = self.outline.clone();
-        outline.id = Some(id);
-        if let Some(floor) = floor {
-            outline.replace(floor);
+        let mut metadata = self.metadata.clone();
+        metadata.id = Some(id);
+        if let Some(initial_snapshot) = initial_snapshot {
+            metadata.replace(initial_snapshot);
         }
         self.commit("write", |transaction| {
-            transaction.open_table(ENTRIES)?;
-            let mut singles = transaction.open_table(SINGLES)?;
-            singles.insert(FORMAT, FIRST_FORMAT.to_be_bytes().as_slice())?;
-            singles.insert(ID, id.0.to_be_bytes().as_slice())?;
-            if let Some(floor) = floor {
-                write_snapshot(transaction, &mut singles, floor)?;
+            transaction.open_table(ENTRIES_TABLE)?;
+            let mut meta_table = transaction.open_table(META_TABLE)?;
+            meta_table.insert(FORMAT_KEY, FORMAT_V1.to_be_bytes().as_slice())?;
+            meta_table.insert(ID_KEY, id.0.to_be_bytes().as_slice())?;
+            if let Some(initial_snapshot) = initial_snapshot {
+                write_snapshot(transaction, &mut meta_table, initial_snapshot)?;
             }
-            write_outline(&mut singles, &outline)
+            write_metadata(&mut meta_table, &metadata)
         })?;
-        self.durable = position(&outline);
-        self.outline = outline;
+        self.durable_fingerprint = fingerprint(&metadata);
+        self.metadata = metadata;
         Ok(())
     }
 
     fn reopen(&mut self) -> Result<(), StoreError> {
-        (self.db, self.given_up) = (None, true);
-        self.reserve = None;
+        (self.db, self.write_failed) = (None, true);
+        self.preallocation = None;
         // After a failed fsync the page cache may hold data that the device lacks.
-        let file = File::open(&self.path).map_err(|error| io("open", &self.path, error))?;
+        let file = File::open(&self.path).map_err(|error| io_error("open", &self.path, error))?;
         posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)
-            .map_err(|error| io("open", &self.path, error))?;
-        let again = Self::open(&self.path)?;
-        if again.durable != self.durable && again.durable != position(&self.outline) {
+            .map_err(|error| io_error("open", &self.path, error))?;
+        let reopened = Self::open(&self.path)?;
+        if reopened.durable_fingerprint != self.durable_fingerprint
+            && reopened.durable_fingerprint != fingerprint(&self.metadata)
+        {
             let fault = "data that was already written to disk is missing".to_owned();
             return Err(StoreError::Damaged { path: self.path.clone(), fault });
         }
-        *self = again;
+        *self = reopened;
         Ok(())
     }
 
     fn write(&mut self, batch: &Batch) -> Result<(), StoreError> {
-        let last_before = self.outline.last_index();
-        let first_before = self.outline.first_index();
-        self.outline.record(batch);
-        let outline = self.outline.clone_singles();
+        let last_before = self.metadata.last_index();
+        let first_before = self.metadata.first_index();
+        self.metadata.record(batch);
+        let metadata = self.metadata.clone_without_lists();
         self.commit("write", |transaction| {
-            let mut entries = transaction.open_table(ENTRIES)?;
-            let mut singles = transaction.open_table(SINGLES)?;
+            let mut entries = transaction.open_table(ENTRIES_TABLE)?;
+            let mut meta_table = transaction.open_table(META_TABLE)?;
             if let Some(snapshot) = &batch.snapshot {
                 for index in first_before..=last_before {
                     entries.remove(index)?;
                 }
-                write_snapshot(transaction, &mut singles, snapshot)?;
+                write_snapshot(transaction, &mut meta_table, snapshot)?;
             } else if let Some(first) = batch.entries.first() {
                 for index in first.index..=last_before {
                     entries.remove(index)?;
@@ -241,44 +259,44 @@ impl LogStore for RedbStore {
             for entry in &batch.entries {
                 entries.insert(entry.index, entry.encode_to_vec().as_slice())?;
             }
-            write_outline(&mut singles, &outline)
+            write_metadata(&mut meta_table, &metadata)
         })
     }
 
     fn compact(&mut self, snapshot: &Snapshot, keep: u64) -> Result<(), StoreError> {
-        let first_before = self.outline.first_index();
-        let upto = self.outline.compact(snapshot, keep);
-        let outline = self.outline.clone_singles();
+        let first_before = self.metadata.first_index();
+        let last_deleted = self.metadata.compact(snapshot, keep);
+        let metadata = self.metadata.clone_without_lists();
         self.commit("compact", |transaction| {
-            let mut entries = transaction.open_table(ENTRIES)?;
-            for index in first_before..=upto {
+            let mut entries = transaction.open_table(ENTRIES_TABLE)?;
+            for index in first_before..=last_deleted {
                 entries.remove(index)?;
             }
-            let mut singles = transaction.open_table(SINGLES)?;
-            write_snapshot(transaction, &mut singles, snapshot)?;
-            write_outline(&mut singles, &outline)
+            let mut meta_table = transaction.open_table(META_TABLE)?;
+            write_snapshot(transaction, &mut meta_table, snapshot)?;
+            write_metadata(&mut meta_table, &metadata)
         })
     }
 
     fn has_room(&self) -> bool {
-        self.reserve.as_ref().is_none_or(Reserve::has_room)
+        self.preallocation.as_ref().is_none_or(Preallocation::has_room)
     }
 
     fn stored_snapshot(&self) -> Result<Option<Snapshot>, StoreError> {
         read_snapshot(self.db()?)
-            .map_err(|error| io("read", &self.path, error))?
+            .map_err(|error| io_error("read", &self.path, error))?
             .map(|bytes| decode(&self.path, "snapshot", &bytes))
             .transpose()
     }
 
     fn take_wanted(&mut self) -> BTreeSet<u64> {
-        self.wanted.take()
+        self.snapshot_requests.take()
     }
 }
 
 impl Storage for RedbStore {
     fn initial_state(&self) -> raft::Result<RaftState> {
-        Ok(self.outline.raft_state())
+        Ok(self.metadata.raft_state())
     }
 
     fn entries(
@@ -288,44 +306,45 @@ impl Storage for RedbStore {
         max_size: impl Into<Option<u64>>,
         _context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        self.outline.check_range(low, high)?;
+        self.metadata.check_range(low, high)?;
         let max_size = max_size.into().unwrap_or(u64::MAX);
-        self.read_entries(low, high, max_size).map_err(other)
+        self.read_entries(low, high, max_size).map_err(into_raft_error)
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
-        self.outline.term(index)
+        self.metadata.term(index)
     }
 
     fn first_index(&self) -> raft::Result<u64> {
-        Ok(self.outline.first_index())
+        Ok(self.metadata.first_index())
     }
 
     fn last_index(&self) -> raft::Result<u64> {
-        Ok(self.outline.last_index())
+        Ok(self.metadata.last_index())
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        if !self.outline.snapshot_serves(request_index, to) {
-            self.wanted.borrow_mut().insert(to);
+        if !self.metadata.snapshot_serves(request_index, to) {
+            self.snapshot_requests.borrow_mut().insert(to);
             return Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
         self.stored_snapshot()
-            .map_err(other)?
+            .map_err(into_raft_error)?
             .ok_or(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable))
     }
 }
 
 impl RedbStore {
-    /// The entries of `[low, high)`, as many as fit into `max_size` bytes but at least one.
+    /// Reads the entries of `low..high` up to `max_size` bytes, but at least one.
     fn read_entries(&self, low: u64, high: u64, max_size: u64) -> Result<Vec<Entry>, StoreError> {
-        let unreadable = |error: redb::Error| io("read", &self.path, error);
-        let transaction = self.db()?.begin_read().map_err(|error| unreadable(error.into()))?;
-        let table = transaction.open_table(ENTRIES).map_err(|error| unreadable(error.into()))?;
+        let read_error = |error: redb::Error| io_error("read", &self.path, error);
+        let transaction = self.db()?.begin_read().map_err(|error| read_error(error.into()))?;
+        let table =
+            transaction.open_table(ENTRIES_TABLE).map_err(|error| read_error(error.into()))?;
         let mut entries = Vec::new();
         let mut size = 0u64;
-        for row in table.range(low..high).map_err(|error| unreadable(error.into()))? {
-            let (_, bytes) = row.map_err(|error| unreadable(error.into()))?;
+        for row in table.range(low..high).map_err(|error| read_error(error.into()))? {
+            let (_, bytes) = row.map_err(|error| read_error(error.into()))?;
             size = size.saturating_add(bytes.value().len() as u64);
             if size > max_size && !entries.is_empty() {
                 break;
@@ -336,53 +355,57 @@ impl RedbStore {
     }
 }
 
-/// Reads everything but the entries' bytes, and checks that it is the shape of a log.
-fn read_outline(db: &Database, path: &Path) -> Result<Outline, StoreError> {
-    let unreadable = |error: redb::Error| io("read", path, error);
+/// Reads and validates the log's metadata.
+fn read_metadata(db: &Database, path: &Path) -> Result<LogMetadata, StoreError> {
+    let read_error = |error: redb::Error| io_error("read", path, error);
     let damaged = |fault: String| StoreError::Damaged { path: path.to_owned(), fault };
-    let single = |name| read_value(db, SINGLES, name).map_err(unreadable);
-    let number = |name: &'static [u8], bytes: &[u8]| -> Result<u64, StoreError> {
+    let read_meta_value = |name| read_value(db, META_TABLE, name).map_err(read_error);
+    let parse_u64 = |name: &'static [u8], bytes: &[u8]| -> Result<u64, StoreError> {
         bytes.try_into().map(u64::from_be_bytes).map_err(|_| {
             damaged(format!("`{}` has {} bytes instead of 8", name.escape_ascii(), bytes.len()))
         })
     };
     let missing = |name: &'static [u8]| damaged(format!("`{}` is missing", name.escape_ascii()));
 
-    let Some(id) = single(ID)? else { return Ok(Outline::default()) };
-    let format = number(FORMAT, &single(FORMAT)?.ok_or_else(|| missing(FORMAT))?)?;
-    if !(FIRST_FORMAT..=FORMAT_VERSION).contains(&format) {
+    let Some(id) = read_meta_value(ID_KEY)? else { return Ok(LogMetadata::default()) };
+    let format =
+        parse_u64(FORMAT_KEY, &read_meta_value(FORMAT_KEY)?.ok_or_else(|| missing(FORMAT_KEY))?)?;
+    if !(FORMAT_V1..=FORMAT_V2).contains(&format) {
         return Err(damaged(format!(
-            "it has format version {format}; this agent supports up to {FORMAT_VERSION}"
+            "it has format version {format}; this agent supports up to {FORMAT_V2}"
         )));
     }
-    let truncated = single(TRUNCATED)?.ok_or_else(|| missing(TRUNCATED))?;
-    let (index, term) = truncated.split_at_checked(8).ok_or_else(|| missing(TRUNCATED))?;
-    let mut outline = Outline {
-        id: Some(NodeId(number(ID, &id)?)),
+    let truncated = read_meta_value(TRUNCATED_KEY)?.ok_or_else(|| missing(TRUNCATED_KEY))?;
+    let (index, term) = truncated.split_at_checked(8).ok_or_else(|| missing(TRUNCATED_KEY))?;
+    let mut metadata = LogMetadata {
+        id: Some(NodeId(parse_u64(ID_KEY, &id)?)),
         hard_state: decode::<HardState>(
             path,
             "hard_state",
-            &single(HARD_STATE)?.ok_or_else(|| missing(HARD_STATE))?,
+            &read_meta_value(HARD_STATE_KEY)?.ok_or_else(|| missing(HARD_STATE_KEY))?,
         )?,
         conf_state: decode::<ConfState>(
             path,
             "conf_state",
-            &single(CONF_STATE)?.ok_or_else(|| missing(CONF_STATE))?,
+            &read_meta_value(CONF_STATE_KEY)?.ok_or_else(|| missing(CONF_STATE_KEY))?,
         )?,
-        applied: number(APPLIED, &single(APPLIED)?.ok_or_else(|| missing(APPLIED))?)?,
-        truncated: (number(TRUNCATED, index)?, number(TRUNCATED, term)?),
-        ..Outline::default()
+        applied: parse_u64(
+            APPLIED_KEY,
+            &read_meta_value(APPLIED_KEY)?.ok_or_else(|| missing(APPLIED_KEY))?,
+        )?,
+        truncated: (parse_u64(TRUNCATED_KEY, index)?, parse_u64(TRUNCATED_KEY, term)?),
+        ..LogMetadata::default()
     };
-    if let Some(bytes) = read_snapshot(db).map_err(unreadable)? {
-        outline.note_snapshot(&decode::<Snapshot>(path, "snapshot", &bytes)?);
+    if let Some(bytes) = read_snapshot(db).map_err(read_error)? {
+        metadata.note_snapshot(&decode::<Snapshot>(path, "snapshot", &bytes)?);
     }
 
-    let transaction = db.begin_read().map_err(|error| unreadable(error.into()))?;
-    let table = transaction.open_table(ENTRIES).map_err(|error| unreadable(error.into()))?;
-    for row in table.iter().map_err(|error| unreadable(error.into()))? {
-        let (index, bytes) = row.map_err(|error| unreadable(error.into()))?;
+    let transaction = db.begin_read().map_err(|error| read_error(error.into()))?;
+    let table = transaction.open_table(ENTRIES_TABLE).map_err(|error| read_error(error.into()))?;
+    for row in table.iter().map_err(|error| read_error(error.into()))? {
+        let (index, bytes) = row.map_err(|error| read_error(error.into()))?;
         let entry: Entry = decode(path, "an entry", bytes.value())?;
-        let expected = outline.last_index() + 1;
+        let expected = metadata.last_index() + 1;
         if index.value() != expected || entry.index != expected {
             return Err(damaged(format!(
                 "found an entry with key {} and index {} where entry {expected} was expected",
@@ -390,27 +413,27 @@ fn read_outline(db: &Database, path: &Path) -> Result<Outline, StoreError> {
                 entry.index
             )));
         }
-        outline.terms.push_back(entry.term);
+        metadata.terms.push_back(entry.term);
     }
-    outline.check().and_then(|()| outline.check_terms()).map_err(damaged)?;
-    Ok(outline)
+    metadata.check().and_then(|()| metadata.check_terms()).map_err(damaged)?;
+    Ok(metadata)
 }
 
 fn read_snapshot(db: &Database) -> Result<Option<Vec<u8>>, redb::Error> {
-    match read_value(db, LARGE, SNAPSHOT)? {
+    match read_value(db, SNAPSHOT_TABLE, SNAPSHOT_KEY)? {
         Some(bytes) => Ok(Some(bytes)),
-        None => read_value(db, SINGLES, SNAPSHOT),
+        None => read_value(db, META_TABLE, SNAPSHOT_KEY),
     }
 }
 
 fn read_value(
     db: &Database,
     table: TableDefinition<'_, &[u8], &[u8]>,
-    name: &[u8],
+    key: &[u8],
 ) -> Result<Option<Vec<u8>>, redb::Error> {
     let transaction = db.begin_read()?;
     match transaction.open_table(table) {
-        Ok(table) => Ok(table.get(name)?.map(|bytes| bytes.value().to_vec())),
+        Ok(table) => Ok(table.get(key)?.map(|bytes| bytes.value().to_vec())),
         Err(redb::TableError::TableDoesNotExist(_)) => Ok(None),
         Err(error) => Err(error.into()),
     }
@@ -418,34 +441,34 @@ fn read_value(
 
 fn write_snapshot(
     transaction: &WriteTransaction,
-    singles: &mut redb::Table<'_, &[u8], &[u8]>,
+    meta_table: &mut redb::Table<'_, &[u8], &[u8]>,
     snapshot: &Snapshot,
 ) -> Result<(), redb::Error> {
-    let mut large = transaction.open_table(LARGE)?;
+    let mut snapshot_table = transaction.open_table(SNAPSHOT_TABLE)?;
     let bytes = snapshot.encode_to_vec();
     let format = if convert::is_amended(&snapshot.data) {
-        singles.remove(SNAPSHOT)?;
-        large.insert(SNAPSHOT, bytes.as_slice())?;
-        FORMAT_VERSION
+        meta_table.remove(SNAPSHOT_KEY)?;
+        snapshot_table.insert(SNAPSHOT_KEY, bytes.as_slice())?;
+        FORMAT_V2
     } else {
-        large.remove(SNAPSHOT)?;
-        singles.insert(SNAPSHOT, bytes.as_slice())?;
-        FIRST_FORMAT
+        snapshot_table.remove(SNAPSHOT_KEY)?;
+        meta_table.insert(SNAPSHOT_KEY, bytes.as_slice())?;
+        FORMAT_V1
     };
-    singles.insert(FORMAT, format.to_be_bytes().as_slice())?;
+    meta_table.insert(FORMAT_KEY, format.to_be_bytes().as_slice())?;
     Ok(())
 }
 
-fn write_outline(
-    singles: &mut redb::Table<'_, &[u8], &[u8]>,
-    outline: &Outline,
+fn write_metadata(
+    meta_table: &mut redb::Table<'_, &[u8], &[u8]>,
+    metadata: &LogMetadata,
 ) -> Result<(), redb::Error> {
-    let (index, term) = outline.truncated;
+    let (index, term) = metadata.truncated;
     let truncated = [index.to_be_bytes(), term.to_be_bytes()].concat();
-    singles.insert(HARD_STATE, outline.hard_state.encode_to_vec().as_slice())?;
-    singles.insert(CONF_STATE, outline.conf_state.encode_to_vec().as_slice())?;
-    singles.insert(APPLIED, outline.applied.to_be_bytes().as_slice())?;
-    singles.insert(TRUNCATED, truncated.as_slice())?;
+    meta_table.insert(HARD_STATE_KEY, metadata.hard_state.encode_to_vec().as_slice())?;
+    meta_table.insert(CONF_STATE_KEY, metadata.conf_state.encode_to_vec().as_slice())?;
+    meta_table.insert(APPLIED_KEY, metadata.applied.to_be_bytes().as_slice())?;
+    meta_table.insert(TRUNCATED_KEY, truncated.as_slice())?;
     Ok(())
 }
 
@@ -461,7 +484,7 @@ fn decode<T: prost::Message + Default>(
 }
 
 #[allow(clippy::wildcard_enum_match_arm, reason = "redb's list may grow; the rest is the system's")]
-fn opening(path: &Path, error: DatabaseError) -> StoreError {
+fn open_error(path: &Path, error: DatabaseError) -> StoreError {
     match error {
         DatabaseError::DatabaseAlreadyOpen | DatabaseError::LockProtocolMismatch => {
             StoreError::InUse { path: path.to_owned() }
@@ -479,11 +502,11 @@ fn opening(path: &Path, error: DatabaseError) -> StoreError {
             path: path.to_owned(),
             fault: format!("it has the unsupported redb file format {version}"),
         },
-        error => io("open", path, error),
+        error => io_error("open", path, error),
     }
 }
 
-fn io(
+fn io_error(
     action: &'static str,
     path: &Path,
     source: impl std::error::Error + Send + Sync + 'static,
@@ -491,6 +514,6 @@ fn io(
     StoreError::Io { action, path: path.to_owned(), source: Box::new(source) }
 }
 
-fn other(error: StoreError) -> raft::Error {
+fn into_raft_error(error: StoreError) -> raft::Error {
     raft::Error::Store(StorageError::Other(Box::new(error)))
 }

@@ -1,4 +1,4 @@
-//! Streams over loopback, against a server that does no more than the agent's own.
+//! Tests of Raft streams over loopback, against a minimal peer server.
 
 use std::collections::BTreeSet;
 
@@ -21,18 +21,17 @@ use super::*;
 use crate::fixtures::TestFleet;
 use crate::raft::initial_log;
 
-/// Nothing here takes this long.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Hands batches to a node's raft thread, and notes who sent them.
+/// A peer service that delivers batches to a Raft thread, and records the fleet, sender and recipient of each.
 #[derive(Clone)]
-struct Sink {
+struct RecordingPeerService {
     raft: RaftHandle,
     batches: mpsc::UnboundedSender<(String, u64, u64)>,
 }
 
 #[tonic::async_trait]
-impl Peer for Sink {
+impl Peer for RecordingPeerService {
     async fn raft(
         &self,
         request: Request<Streaming<RaftBatch>>,
@@ -40,7 +39,7 @@ impl Peer for Sink {
         let mut batches = request.into_inner();
         while let Some(batch) = batches.message().await? {
             let sent = (batch.fleet, batch.from, batch.to);
-            self.raft.introduce(NodeId(batch.from), &batch.address);
+            self.raft.record_peer_address(NodeId(batch.from), &batch.address);
             self.raft
                 .deliver(NodeId(batch.from), &batch.messages)
                 .map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -241,15 +240,15 @@ impl Peer for Sink {
     }
 }
 
-fn origin(own: NodeId, address: SocketAddr) -> Origin {
-    Origin { own, fleet: "test".to_owned(), incarnation: own.0, epoch: 0, address }
+fn sample_origin(id: NodeId, address: SocketAddr) -> Origin {
+    Origin { own: id, fleet: "test".to_owned(), incarnation: id.0, epoch: 0, address }
 }
 
-/// One agent's Raft: thread, streams and server.
+/// One node's Raft thread, outgoing streams and server.
 struct Host {
     raft: RaftHandle,
     outbox: Outbox,
-    sink: Sink,
+    service: RecordingPeerService,
     batches: mpsc::UnboundedReceiver<(String, u64, u64)>,
     address: SocketAddr,
     server: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
@@ -258,15 +257,15 @@ struct Host {
 }
 
 impl Host {
-    /// The first node of a fleet.
-    fn found(listener: TcpListener) -> Self {
+    /// Starts the first node of a fleet.
+    fn bootstrap(listener: TcpListener) -> Self {
         let mut store = MemoryStore::open(&Disk::default());
         let first = candidate("n1", listener.local_addr().unwrap());
-        initial_log::found_in(&mut store, "test", first).unwrap();
+        initial_log::bootstrap_in(&mut store, "test", first).unwrap();
         Self::start(store, NodeId(1), listener)
     }
 
-    /// A further one, which knows those members.
+    /// Starts a joining node whose initial state has `members`.
     fn join(id: NodeId, listener: TcpListener, members: Vec<Member>) -> Self {
         let mut store = MemoryStore::open(&Disk::default());
         let seed = initial_log::seed("test", members).unwrap();
@@ -274,39 +273,40 @@ impl Host {
         Self::start(store, id, listener)
     }
 
-    /// Whom it knows.
     fn members(&self) -> Vec<Member> {
         self.raft.state.borrow().state.members().cloned().collect()
     }
 
-    fn start(store: MemoryStore, own: NodeId, listener: TcpListener) -> Self {
+    fn start(store: MemoryStore, id: NodeId, listener: TcpListener) -> Self {
         let address = listener.local_addr().unwrap();
-        let (outbox, transport) = transport(origin(own, address), Connector::new(None));
-        let (tell, inputs) = std::sync::mpsc::channel();
-        let tell = Box::new(move |input| drop(tell.send(input)));
+        let (outbox, transport) = transport(sample_origin(id, address), Connector::new(None));
+        let (notify_lease, inputs) = std::sync::mpsc::channel();
+        let notify_lease = Box::new(move |input| drop(notify_lease.send(input)));
         let (raft, _thread) =
-            driver::spawn(store, None, 0, Compaction::default(), tell, outbox.clone()).unwrap();
+            driver::spawn(store, None, 0, Compaction::default(), notify_lease, outbox.clone())
+                .unwrap();
         let lease = raft.clone();
         std::thread::spawn(move || {
             while let Ok(input) = inputs.recv() {
                 if let Input::Gate(request) = input {
-                    lease.direct(Directive::Pass(request.ticket));
+                    lease.send_directive(Directive::Pass(request.ticket));
                 }
             }
         });
         let (sender, batches) = mpsc::unbounded_channel();
-        let sink = Sink { raft: raft.clone(), batches: sender };
+        let service = RecordingPeerService { raft: raft.clone(), batches: sender };
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         let transport = tokio::spawn(transport.run(raft.clone(), stopped));
-        let mut host = Self { raft, outbox, sink, batches, address, server: None, stop, transport };
+        let mut host =
+            Self { raft, outbox, service, batches, address, server: None, stop, transport };
         host.serve(listener);
         host
     }
 
     fn serve(&mut self, listener: TcpListener) {
         let (stop, stopped) = oneshot::channel();
-        let service = PeerServer::new(self.sink.clone());
+        let service = PeerServer::new(self.service.clone());
         let served = tonic::transport::Server::builder()
             .add_service(service)
             .serve_with_incoming(TcpListenerStream::new(listener));
@@ -319,27 +319,27 @@ impl Host {
         self.server = Some((stop, task));
     }
 
-    /// Ends the server and every connection to it.
-    async fn unplug(&mut self) {
+    /// Stops the server and closes all its connections.
+    async fn stop_server(&mut self) {
         let (stop, task) = self.server.take().unwrap();
         stop.send(()).unwrap();
         task.await.unwrap();
     }
 
-    async fn batch(&mut self) -> (String, u64, u64) {
-        tokio::time::timeout(PATIENCE, self.batches.recv()).await.unwrap().unwrap()
+    async fn recv_batch(&mut self) -> (String, u64, u64) {
+        tokio::time::timeout(TEST_TIMEOUT, self.batches.recv()).await.unwrap().unwrap()
     }
 
-    async fn until(&self, what: &str, holds: impl FnMut(&RaftStatus) -> bool) {
+    async fn wait_for_status(&self, description: &str, predicate: impl FnMut(&RaftStatus) -> bool) {
         let mut status = self.raft.status.clone();
-        let found = tokio::time::timeout(PATIENCE, status.wait_for(holds)).await;
-        assert!(matches!(found, Ok(Ok(_))), "{what}: {:?}", self.raft.status.borrow());
+        let result = tokio::time::timeout(TEST_TIMEOUT, status.wait_for(predicate)).await;
+        assert!(matches!(result, Ok(Ok(_))), "{description}: {:?}", self.raft.status.borrow());
     }
 
-    async fn end(self) {
+    async fn shutdown(self) {
         self.stop.cancel();
         self.transport.await.unwrap();
-        assert!(self.outbox.shared.queues().open.is_empty());
+        assert!(self.outbox.shared.lock_queues().open.is_empty());
         self.raft.shutdown();
     }
 }
@@ -359,92 +359,103 @@ async fn listen(address: &str) -> TcpListener {
 }
 
 #[tokio::test]
-async fn nodes_replicate_over_streams_that_come_back_after_an_outage() {
-    let (one_listens, two_listens) = (listen("127.0.0.1:0").await, listen("127.0.0.1:0").await);
-    let mut one = Host::found(one_listens);
-    one.raft.direct(Directive::Campaign);
-    one.until("elected", |status| status.settled).await;
-    let two_address = two_listens.local_addr().unwrap();
-    one.raft.propose(Command::Admit(candidate("n2", two_address))).await.unwrap();
-    let mut two = Host::join(NodeId(2), two_listens, one.members());
-    one.raft.change(Change::AddLearner(NodeId(2))).await.unwrap();
-    one.until("caught up", |status| status.matched.get(&NodeId(2)) == Some(&status.commit)).await;
-    assert_eq!(two.batch().await, ("test".to_owned(), 1, 2));
-    assert_eq!(one.batch().await, ("test".to_owned(), 2, 1));
-
-    two.unplug().await;
-    while two.batches.try_recv().is_ok() {}
-    one.raft.propose(Command::Remove { name: "n9".into(), vacates: true }).await.unwrap();
-    let again = listen(&two.address.to_string()).await;
-    two.serve(again);
-    one.until("caught up again", |status| status.matched.get(&NodeId(2)) == Some(&status.commit))
+async fn replication_resumes_after_a_peer_outage() {
+    let (listener1, listener2) = (listen("127.0.0.1:0").await, listen("127.0.0.1:0").await);
+    let mut node1 = Host::bootstrap(listener1);
+    node1.raft.send_directive(Directive::Campaign);
+    node1.wait_for_status("elected", |status| status.settled).await;
+    let address2 = listener2.local_addr().unwrap();
+    node1.raft.propose(Command::Admit(candidate("n2", address2))).await.unwrap();
+    let mut node2 = Host::join(NodeId(2), listener2, node1.members());
+    node1.raft.change(Change::AddLearner(NodeId(2))).await.unwrap();
+    node1
+        .wait_for_status("caught up", |status| {
+            status.matched.get(&NodeId(2)) == Some(&status.commit)
+        })
         .await;
-    assert_eq!(two.batch().await, ("test".to_owned(), 1, 2));
-    one.end().await;
-    two.end().await;
+    assert_eq!(node2.recv_batch().await, ("test".to_owned(), 1, 2));
+    assert_eq!(node1.recv_batch().await, ("test".to_owned(), 2, 1));
+
+    node2.stop_server().await;
+    while node2.batches.try_recv().is_ok() {}
+    node1.raft.propose(Command::Remove { name: "n9".into(), vacates: true }).await.unwrap();
+    let new_listener = listen(&node2.address.to_string()).await;
+    node2.serve(new_listener);
+    node1
+        .wait_for_status("caught up again", |status| {
+            status.matched.get(&NodeId(2)) == Some(&status.commit)
+        })
+        .await;
+    assert_eq!(node2.recv_batch().await, ("test".to_owned(), 1, 2));
+    node1.shutdown().await;
+    node2.shutdown().await;
 }
 
 #[tokio::test]
-async fn a_node_gets_the_log_from_a_leader_that_it_has_never_heard_of() {
-    let one = Host::found(listen("127.0.0.1:0").await);
-    one.raft.direct(Directive::Campaign);
-    one.until("elected", |status| status.settled).await;
-    let (two_listens, three_listens) = (listen("127.0.0.1:0").await, listen("127.0.0.1:0").await);
+async fn joining_node_replicates_from_a_leader_missing_from_its_member_list() {
+    let node1 = Host::bootstrap(listen("127.0.0.1:0").await);
+    node1.raft.send_directive(Directive::Campaign);
+    node1.wait_for_status("elected", |status| status.settled).await;
+    let (listener2, listener3) = (listen("127.0.0.1:0").await, listen("127.0.0.1:0").await);
     let admit = async |name, listener: &TcpListener| {
         let candidate = candidate(name, listener.local_addr().unwrap());
-        one.raft.propose(Command::Admit(candidate)).await.unwrap();
+        node1.raft.propose(Command::Admit(candidate)).await.unwrap();
     };
-    admit("n2", &two_listens).await;
-    let early = one.members();
-    admit("n3", &three_listens).await;
-    let three = Host::join(NodeId(3), three_listens, one.members());
-    one.raft.change(Change::AddLearner(NodeId(3))).await.unwrap();
-    one.raft.change(Change::Promote(NodeId(3))).await.unwrap();
-    one.raft.change(Change::AddLearner(NodeId(2))).await.unwrap();
-    one.raft.change(Change::HandOver(NodeId(3))).await.unwrap();
-    three.until("the newest leads", |status| status.settled).await;
+    admit("n2", &listener2).await;
+    let early_members = node1.members();
+    admit("n3", &listener3).await;
+    let node3 = Host::join(NodeId(3), listener3, node1.members());
+    node1.raft.change(Change::AddLearner(NodeId(3))).await.unwrap();
+    node1.raft.change(Change::Promote(NodeId(3))).await.unwrap();
+    node1.raft.change(Change::AddLearner(NodeId(2))).await.unwrap();
+    node1.raft.change(Change::HandOver(NodeId(3))).await.unwrap();
+    node3.wait_for_status("the newest leads", |status| status.settled).await;
 
-    // It was let in before the leader was, and starts only now.
-    let two = Host::join(NodeId(2), two_listens, early);
-    three.until("caught up", |status| status.matched.get(&NodeId(2)) == Some(&status.commit)).await;
-    two.until("it knows who leads", |status| status.leader == Some(NodeId(3))).await;
-    for host in [one, two, three] {
-        host.end().await;
+    // Node 2 was admitted before the current leader, but starts only now.
+    let node2 = Host::join(NodeId(2), listener2, early_members);
+    node3
+        .wait_for_status("caught up", |status| {
+            status.matched.get(&NodeId(2)) == Some(&status.commit)
+        })
+        .await;
+    node2.wait_for_status("it knows who leads", |status| status.leader == Some(NodeId(3))).await;
+    for host in [node1, node2, node3] {
+        host.shutdown().await;
     }
 }
 
 #[tokio::test]
-async fn a_peer_that_does_not_answer_costs_a_bounded_queue_and_no_time() {
-    // It accepts no connection beyond the kernel's backlog, and never speaks HTTP/2.
+async fn unresponsive_peer_fills_a_bounded_queue_without_blocking() {
+    // This listener never accepts a connection or starts HTTP/2.
     let silent = listen("127.0.0.1:0").await;
     let address = silent.local_addr().unwrap();
-    let mut one = Host::found(listen("127.0.0.1:0").await);
-    one.raft.direct(Directive::Campaign);
-    one.until("elected", |status| status.settled).await;
-    one.raft.propose(Command::Admit(candidate("n2", address))).await.unwrap();
+    let mut node1 = Host::bootstrap(listen("127.0.0.1:0").await);
+    node1.raft.send_directive(Directive::Campaign);
+    node1.wait_for_status("elected", |status| status.settled).await;
+    node1.raft.propose(Command::Admit(candidate("n2", address))).await.unwrap();
     let mut attempts = 0;
-    while one.outbox.shared.queues().open.is_empty() {
-        // The streams follow the state that was published before the proposal was answered.
+    while node1.outbox.shared.lock_queues().open.is_empty() {
+        // Wait for the transport to process the state that was published before the proposal returned.
         tokio::task::yield_now().await;
         attempts += 1;
         assert!(attempts < 100_000, "no stream for the new member");
     }
     let message = || Message { to: 2, from: 1, ..Message::default() };
-    one.outbox.send((0..3 * QUEUE).map(|_| message()).collect());
-    let left = one.outbox.shared.queues().open[&NodeId(2)].capacity();
-    assert_eq!(left, 0);
-    one.end().await;
+    node1.outbox.send((0..3 * PEER_QUEUE_CAPACITY).map(|_| message()).collect());
+    let free_capacity = node1.outbox.shared.lock_queues().open[&NodeId(2)].capacity();
+    assert_eq!(free_capacity, 0);
+    node1.shutdown().await;
 }
 
 #[tokio::test]
-async fn what_waits_together_travels_together_up_to_a_limit() {
-    let (sender, mut queue) = mpsc::channel(QUEUE);
-    for _ in 0..BATCH_MESSAGES + 1 {
+async fn queued_messages_are_batched_up_to_count_and_size_limits() {
+    let (sender, mut queue) = mpsc::channel(PEER_QUEUE_CAPACITY);
+    for _ in 0..MAX_BATCH_MESSAGES + 1 {
         sender.try_send(vec![1]).unwrap();
     }
-    sender.try_send(vec![0; BATCH_BYTES]).unwrap();
+    sender.try_send(vec![0; TARGET_BATCH_BYTES]).unwrap();
     sender.try_send(vec![2]).unwrap();
-    assert_eq!(next_batch(&mut queue).await.unwrap().len(), BATCH_MESSAGES);
+    assert_eq!(next_batch(&mut queue).await.unwrap().len(), MAX_BATCH_MESSAGES);
     assert_eq!(next_batch(&mut queue).await.unwrap().len(), 2);
     assert_eq!(next_batch(&mut queue).await.unwrap(), [vec![2]]);
     drop(sender);
@@ -452,7 +463,7 @@ async fn what_waits_together_travels_together_up_to_a_limit() {
 }
 
 #[test]
-fn only_the_leader_keeps_streams_to_those_who_do_not_vote() {
+fn only_the_leader_keeps_streams_to_non_voters() {
     let mut fleet = TestFleet::new();
     for number in 4..=6_u8 {
         let address = SocketAddr::from(([192, 168, 3, number], 7400));
@@ -465,39 +476,42 @@ fn only_the_leader_keeps_streams_to_those_who_do_not_vote() {
         leading,
         ..RaftStatus::default()
     };
-    let led = |own| RaftStatus { id: NodeId(own), leader: Some(NodeId(2)), ..status(false) };
-    let reached = |own: u64, status: &RaftStatus, writes_to: Option<u64>| {
+    let follower_status =
+        |own| RaftStatus { id: NodeId(own), leader: Some(NodeId(2)), ..status(false) };
+    let peers_of = |own: u64, status: &RaftStatus, writes_to: Option<u64>| {
         let address = SocketAddr::from(([192, 168, 3, 1], 7400));
-        let (mut outbox, transport) = transport(origin(NodeId(own), address), Connector::new(None));
+        let (mut outbox, transport) =
+            transport(sample_origin(NodeId(own), address), Connector::new(None));
         outbox.send(writes_to.map(|to| Message { to, ..Message::default() }).into_iter().collect());
-        let reached = transport.reached(&fleet.state, status, &BTreeMap::new());
-        reached.into_keys().map(|id| id.0).collect::<Vec<_>>()
+        let peers_of = transport.desired_peers(&fleet.state, status, &BTreeMap::new());
+        peers_of.into_keys().map(|id| id.0).collect::<Vec<_>>()
     };
     #[rustfmt::skip]
     let cases = [
-        ("a voter",                 reached(1, &status(false), None),           vec![2]),
-        ("the leader",              reached(1, &status(true), None),            vec![2, 3, 4, 5, 6]),
-        ("a learner",               reached(3, &status(false), None),           vec![1, 2]),
-        ("a learner with a leader", reached(3, &led(3), None),                  vec![2]),
-        ("a voter with a leader",   reached(1, &led(1), None),                  vec![2]),
-        ("a voter with a message",  reached(1, &status(false), Some(3)),        vec![2, 3]),
-        ("one that has just joined", reached(6, &RaftStatus::default(), None),  vec![1, 2, 4, 5]),
+        ("a voter",                 peers_of(1, &status(false), None),           vec![2]),
+        ("the leader",              peers_of(1, &status(true), None),            vec![2, 3, 4, 5, 6]),
+        ("a learner",               peers_of(3, &status(false), None),           vec![1, 2]),
+        ("a learner with a leader", peers_of(3, &follower_status(3), None),                  vec![2]),
+        ("a voter with a leader",   peers_of(1, &follower_status(1), None),                  vec![2]),
+        ("a voter with a message",  peers_of(1, &status(false), Some(3)),        vec![2, 3]),
+        ("one that has just joined", peers_of(6, &RaftStatus::default(), None),  vec![1, 2, 4, 5]),
     ];
-    for (who, found, expected) in cases {
-        assert_eq!(found, expected, "{who}");
+    for (description, found, expected) in cases {
+        assert_eq!(found, expected, "{description}");
     }
 }
 
 #[tokio::test]
 async fn the_message_that_opens_a_stream_is_delivered() {
-    let mut peer = Host::found(listen("127.0.0.1:0").await);
+    let mut peer = Host::bootstrap(listen("127.0.0.1:0").await);
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
-    let (mut outbox, transport) = transport(origin(NodeId(2), address), Connector::new(None));
+    let (mut outbox, transport) =
+        transport(sample_origin(NodeId(2), address), Connector::new(None));
     outbox.send(vec![Message { to: 1, from: 2, ..Message::default() }]);
     let mut links = BTreeMap::new();
-    transport.follow(&[(NodeId(1), peer.address)].into(), &mut links, &peer.raft);
-    assert_eq!(outbox.shared.queues().open[&NodeId(1)].capacity(), QUEUE - 1);
-    assert_eq!(peer.batch().await, ("test".to_owned(), 2, 1));
-    transport.follow(&BTreeMap::new(), &mut links, &peer.raft);
-    peer.end().await;
+    transport.reconcile_streams(&[(NodeId(1), peer.address)].into(), &mut links, &peer.raft);
+    assert_eq!(outbox.shared.lock_queues().open[&NodeId(1)].capacity(), PEER_QUEUE_CAPACITY - 1);
+    assert_eq!(peer.recv_batch().await, ("test".to_owned(), 2, 1));
+    transport.reconcile_streams(&BTreeMap::new(), &mut links, &peer.raft);
+    peer.shutdown().await;
 }

@@ -1,55 +1,54 @@
-//! A device below redb that forgets, tears and fills up where a test says so.
+//! A redb storage backend that injects power cuts, torn writes and a full disk.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use redb::StorageBackend;
 
-/// One change of the device.
+/// One write or resize of the device.
 #[derive(Clone, Debug)]
-pub(super) enum Change {
-    Bytes { at: usize, data: Vec<u8> },
-    Length(usize),
+pub(super) enum DeviceOp {
+    Write { offset: usize, data: Vec<u8> },
+    SetLength(usize),
 }
 
-impl Change {
+impl DeviceOp {
     fn apply(&self, image: &mut Vec<u8>) {
         match self {
-            Self::Bytes { at, data } => {
-                if image.len() < at + data.len() {
-                    image.resize(at + data.len(), 0);
+            Self::Write { offset, data } => {
+                if image.len() < offset + data.len() {
+                    image.resize(offset + data.len(), 0);
                 }
-                image[*at..at + data.len()].copy_from_slice(data);
+                image[*offset..offset + data.len()].copy_from_slice(data);
             }
-            Self::Length(length) => image.resize(*length, 0),
+            Self::SetLength(length) => image.resize(*length, 0),
         }
     }
 }
 
-/// How the device goes wrong.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Trouble {
+pub(super) enum DeviceFault {
     #[default]
     None,
-    /// The operation of this number, counted from 0 among writes, changes of length and syncs, fails, and all after it.
-    From(usize),
-    /// The next sync fails, and nothing after it does.
-    Sync,
-    /// It cannot grow.
+    /// All operations fail from this number on, counting writes, resizes and syncs from 0.
+    FailFrom(usize),
+    /// Only the next sync fails.
+    FailNextSync,
+    /// The device cannot grow.
     Full,
 }
 
 #[derive(Debug, Default)]
 struct State {
     synced: Vec<u8>,
-    now: Vec<u8>,
-    trouble: Trouble,
-    operations: usize,
-    /// Changes of each span between two syncs since [`Device::record`].
-    spans: Vec<Vec<Change>>,
+    current: Vec<u8>,
+    fault: DeviceFault,
+    operation_count: usize,
+    /// Operations since [`Device::start_recording`], grouped by the interval between two syncs.
+    sync_intervals: Vec<Vec<DeviceOp>>,
 }
 
-/// Clones are the same device.
+/// An in-memory block device. Clones share the same contents.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Device(Arc<Mutex<State>>);
 
@@ -58,144 +57,156 @@ impl Device {
         self.0.lock().unwrap()
     }
 
-    /// One that holds this.
-    pub(super) fn holding(image: Vec<u8>) -> Self {
-        let state = State { synced: image.clone(), now: image, ..State::default() };
+    pub(super) fn from_image(image: Vec<u8>) -> Self {
+        let state = State { synced: image.clone(), current: image, ..State::default() };
         Self(Arc::new(Mutex::new(state)))
     }
 
-    /// What survives a power cut for certain.
-    pub(super) fn synced(&self) -> Vec<u8> {
+    /// Returns the contents that are guaranteed to survive a power cut.
+    pub(super) fn synced_image(&self) -> Vec<u8> {
         self.state().synced.clone()
     }
 
-    /// What a reader sees.
-    pub(super) fn now(&self) -> Vec<u8> {
-        self.state().now.clone()
+    /// Returns the contents that reads see.
+    pub(super) fn current_image(&self) -> Vec<u8> {
+        self.state().current.clone()
     }
 
-    pub(super) fn trouble(&self, trouble: Trouble) {
+    pub(super) fn set_fault(&self, trouble: DeviceFault) {
         let mut state = self.state();
-        state.trouble = trouble;
-        state.operations = 0;
+        state.fault = trouble;
+        state.operation_count = 0;
     }
 
-    /// Makes a change, and keeps it.
-    pub(super) fn put(&self, change: &Change) {
+    pub(super) fn apply_and_sync(&self, change: &DeviceOp) {
         let mut state = self.state();
-        change.apply(&mut state.now);
-        state.synced = state.now.clone();
+        change.apply(&mut state.current);
+        state.synced = state.current.clone();
     }
 
-    /// Forgets what was recorded, and records from here on.
-    pub(super) fn record(&self) {
-        self.state().spans = vec![Vec::new()];
+    /// Discards any earlier recording and starts a new one.
+    pub(super) fn start_recording(&self) {
+        self.state().sync_intervals = vec![Vec::new()];
     }
 
-    /// What was changed since [`Device::record`], a list for each span between two syncs; what was never synced is the last.
-    pub(super) fn recorded(&self) -> Vec<Vec<Change>> {
-        self.state().spans.clone()
+    /// Returns the recorded operations, one list for each interval between syncs. The last list was never synced.
+    pub(super) fn recorded_ops(&self) -> Vec<Vec<DeviceOp>> {
+        self.state().sync_intervals.clone()
     }
 
-    fn operate(&self, sync: bool, grows: bool) -> Result<MutexGuard<'_, State>, io::Error> {
+    fn begin_operation(
+        &self,
+        is_sync: bool,
+        grows: bool,
+    ) -> Result<MutexGuard<'_, State>, io::Error> {
         let mut state = self.state();
-        let number = state.operations;
-        state.operations += 1;
-        let fails = match state.trouble {
-            Trouble::None => false,
-            Trouble::From(first) => number >= first,
-            Trouble::Sync => sync,
-            Trouble::Full => grows,
+        let number = state.operation_count;
+        state.operation_count += 1;
+        let fails = match state.fault {
+            DeviceFault::None => false,
+            DeviceFault::FailFrom(first) => number >= first,
+            DeviceFault::FailNextSync => is_sync,
+            DeviceFault::Full => grows,
         };
         if fails {
-            if state.trouble == Trouble::Sync {
-                state.trouble = Trouble::None;
+            if state.fault == DeviceFault::FailNextSync {
+                state.fault = DeviceFault::None;
             }
             // ENOSPC, or for a sync EIO.
-            return Err(io::Error::from_raw_os_error(if sync { 5 } else { 28 }));
+            return Err(io::Error::from_raw_os_error(if is_sync { 5 } else { 28 }));
         }
         Ok(state)
     }
 
-    fn change(&self, change: Change, grows: bool) -> Result<(), io::Error> {
-        let mut state = self.operate(false, grows)?;
-        change.apply(&mut state.now);
-        if let Some(span) = state.spans.last_mut() {
-            span.push(change);
+    fn execute(&self, change: DeviceOp, grows: bool) -> Result<(), io::Error> {
+        let mut state = self.begin_operation(false, grows)?;
+        change.apply(&mut state.current);
+        if let Some(interval) = state.sync_intervals.last_mut() {
+            interval.push(change);
         }
         Ok(())
     }
 }
 
-/// Shows every image that a power cut can leave within one span: all changes before one, and that one up to every byte if it is short (as the header
-/// is, which decides what counts), and to every `step`th of a page.
-pub(super) fn torn(base: &[u8], span: &[Change], step: usize, mut show: impl FnMut(&[u8])) {
+/// Visits each image that a power cut can leave during `ops`: all earlier operations, plus a partial write. A short
+/// write, such as the header that commits a transaction, is cut at every byte, and a page at every `step`th byte.
+pub(super) fn for_each_torn_image(
+    base: &[u8],
+    ops: &[DeviceOp],
+    step: usize,
+    mut visit: impl FnMut(&[u8]),
+) {
     let mut image = base.to_vec();
-    show(&image);
-    for change in span {
-        if let Change::Bytes { at, data } = change {
+    visit(&image);
+    for change in ops {
+        if let DeviceOp::Write { offset: start, data } = change {
             for (offset, byte) in data.iter().enumerate() {
-                let place = at + offset;
-                if image.len() <= place {
-                    image.resize(place + 1, 0);
+                let index = start + offset;
+                if image.len() <= index {
+                    image.resize(index + 1, 0);
                 }
-                // A byte that was there already makes no new image.
-                let new = image[place] != *byte;
-                image[place] = *byte;
-                if new && (data.len() <= 512 || offset % step == 0) {
-                    show(&image);
+                // An unchanged byte does not produce a new image.
+                let is_new = image[index] != *byte;
+                image[index] = *byte;
+                if is_new && (data.len() <= 512 || offset % step == 0) {
+                    visit(&image);
                 }
             }
         }
         change.apply(&mut image);
-        show(&image);
+        visit(&image);
     }
 }
 
-/// Shows every image in which the device wrote all of a span but one change, as it may where nothing orders them.
-pub(super) fn one_lost(base: &[u8], span: &[Change], mut show: impl FnMut(&[u8])) {
-    for lost in 0..span.len() {
+/// Visits each image in which exactly one of `ops` is lost, which is possible because writes between syncs are
+/// unordered.
+pub(super) fn for_each_image_with_lost_op(
+    base: &[u8],
+    ops: &[DeviceOp],
+    mut visit: impl FnMut(&[u8]),
+) {
+    for lost in 0..ops.len() {
         let mut image = base.to_vec();
-        let kept = span.iter().enumerate().filter(|(number, _)| *number != lost);
+        let kept = ops.iter().enumerate().filter(|(number, _)| *number != lost);
         kept.for_each(|(_, change)| change.apply(&mut image));
-        show(&image);
+        visit(&image);
     }
 }
 
-fn position(offset: u64) -> usize {
+fn to_usize(offset: u64) -> usize {
     usize::try_from(offset).expect("a test's device fits into memory")
 }
 
 impl StorageBackend for Device {
     fn len(&self) -> Result<u64, io::Error> {
-        Ok(self.state().now.len() as u64)
+        Ok(self.state().current.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
         let state = self.state();
-        let at = position(offset);
-        let found = state.now.get(at..at + out.len());
+        let at = to_usize(offset);
+        let found = state.current.get(at..at + out.len());
         out.copy_from_slice(found.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 
     fn set_len(&self, len: u64) -> Result<(), io::Error> {
-        let length = position(len);
-        let grows = length > self.state().now.len();
-        self.change(Change::Length(length), grows)
+        let length = to_usize(len);
+        let grows = length > self.state().current.len();
+        self.execute(DeviceOp::SetLength(length), grows)
     }
 
     fn sync_data(&self) -> Result<(), io::Error> {
-        let mut state = self.operate(true, false)?;
-        state.synced = state.now.clone();
-        if !state.spans.is_empty() {
-            state.spans.push(Vec::new());
+        let mut state = self.begin_operation(true, false)?;
+        state.synced = state.current.clone();
+        if !state.sync_intervals.is_empty() {
+            state.sync_intervals.push(Vec::new());
         }
         Ok(())
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), io::Error> {
-        let at = position(offset);
-        self.change(Change::Bytes { at, data: data.to_vec() }, false)
+        let offset = to_usize(offset);
+        self.execute(DeviceOp::Write { offset, data: data.to_vec() }, false)
     }
 }

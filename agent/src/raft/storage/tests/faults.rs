@@ -1,27 +1,28 @@
-//! What the redb store has after its device has failed it: power cuts at any byte, a disk that is full at any write, syncs that fail.
+//! Tests of the redb store under device faults: a power cut at any byte, a full disk at any write, and failed syncs.
 
 use raft::eraftpb::HardState;
 
-use super::device::{Change, Device, Trouble, one_lost, torn};
+use super::device::{
+    Device, DeviceFault, DeviceOp, for_each_image_with_lost_op, for_each_torn_image,
+};
 use super::*;
 
-/// One write to a store.
-type Writes = fn(&mut RedbStore) -> Result<(), StoreError>;
-/// What a reader sees.
-type Seen = (Vec<(u64, u64, String)>, HardState, u64, ConfState);
+type WriteFn = fn(&mut RedbStore) -> Result<(), StoreError>;
+/// Entries, hard state, applied index and configuration.
+type StoreContents = (Vec<(u64, u64, String)>, HardState, u64, ConfState);
 
-fn seen(store: &RedbStore) -> Seen {
+fn store_contents(store: &RedbStore) -> StoreContents {
     let state = store.initial_state().unwrap();
-    (read(store), state.hard_state, store.applied(), state.conf_state)
+    (read_all_entries(store), state.hard_state, store.applied(), state.conf_state)
 }
 
-fn open(device: &Device) -> Result<RedbStore, StoreError> {
-    RedbStore::on(device.clone(), Path::new("(device)"))
+fn open_on_device(device: &Device) -> Result<RedbStore, StoreError> {
+    RedbStore::with_backend(device.clone(), Path::new("(device)"))
 }
 
-struct DeviceBench(Device);
+struct DeviceFixture(Device);
 
-impl Bench for DeviceBench {
+impl StoreFixture for DeviceFixture {
     type Store = RedbStore;
 
     fn new() -> Self {
@@ -29,139 +30,164 @@ impl Bench for DeviceBench {
     }
 
     fn open(&self) -> RedbStore {
-        open(&self.0).unwrap()
+        open_on_device(&self.0).unwrap()
     }
 }
 
-/// The writes that a node makes: entries with a vote, a commit index with a configuration, an overwritten tail, a compaction.
-fn writes() -> Vec<(&'static str, Writes)> {
+/// Returns the kinds of write that a node makes: entries with a vote, a commit index with a configuration, an
+/// overwritten tail, and a compaction.
+fn sample_writes() -> Vec<(&'static str, WriteFn)> {
     vec![
         ("entries and a vote", |store| {
-            let entries = vec![entry(7, 3, &"x".repeat(300)), entry(8, 3, "e8")];
-            store.write(&Batch { entries, hard_state: hard(3, 2, 6), ..Batch::default() })
+            let entries = vec![sample_entry(7, 3, &"x".repeat(300)), sample_entry(8, 3, "e8")];
+            store.write(&Batch {
+                entries,
+                hard_state: some_hard_state(3, 2, 6),
+                ..Batch::default()
+            })
         }),
         ("a configuration", |store| {
-            let conf_state = Some(conf(&[1, 2], &[3]));
+            let conf_state = Some(sample_conf_state(&[1, 2], &[3]));
             store.write(&Batch {
-                hard_state: hard(2, 1, 6),
+                hard_state: some_hard_state(2, 1, 6),
                 applied: Some(6),
                 conf_state,
                 ..Batch::default()
             })
         }),
         ("another leader's entry", |store| {
-            let entries = vec![entry(6, 3, "other")];
-            store.write(&Batch { entries, hard_state: hard(3, 0, 5), ..Batch::default() })
+            let entries = vec![sample_entry(6, 3, "other")];
+            store.write(&Batch {
+                entries,
+                hard_state: some_hard_state(3, 0, 5),
+                ..Batch::default()
+            })
         }),
-        ("a compaction", |store| store.compact(&snapshot(4, 2, conf(&[1], &[]), "four"), 1)),
+        ("a compaction", |store| {
+            store.compact(&sample_snapshot(4, 2, sample_conf_state(&[1], &[]), "four"), 1)
+        }),
     ]
 }
 
-/// The device before a write, the write's changes by span, and what a reader sees before and after it.
-fn recorded(write: Writes) -> (Vec<u8>, Vec<Vec<Change>>, Seen, Seen) {
-    let bench = DeviceBench::new();
-    drop(founded(&bench));
-    let mut store = bench.open();
-    let (base, before) = (bench.0.synced(), seen(&store));
-    assert_eq!(base, bench.0.now(), "what was written before is synced");
-    bench.0.record();
+/// Runs `write`. Returns the initial device image, the operations by sync interval, and the store's contents before and
+/// after.
+fn record_write(write: WriteFn) -> (Vec<u8>, Vec<Vec<DeviceOp>>, StoreContents, StoreContents) {
+    let fixture = DeviceFixture::new();
+    drop(populated_store(&fixture));
+    let mut store = fixture.open();
+    let (base, before) = (fixture.0.synced_image(), store_contents(&store));
+    assert_eq!(base, fixture.0.current_image(), "what was written before is synced");
+    fixture.0.start_recording();
     write(&mut store).unwrap();
-    let (spans, after) = (bench.0.recorded(), seen(&store));
-    // What follows without a sync belongs to the close, and is lost with the power.
+    let (sync_intervals, after) = (fixture.0.recorded_ops(), store_contents(&store));
+    // Skip the writes that closing would make, as a power cut does.
     std::mem::forget(store);
-    (base, spans, before, after)
+    (base, sync_intervals, before, after)
 }
 
 #[test]
-fn a_power_cut_at_any_byte_of_a_write_leaves_all_of_it_or_nothing() {
-    for (number, (what, write)) in writes().into_iter().enumerate() {
-        // More of the first, which is the commonest. All of them take minutes: LVSMESH_EVERY_BYTE=1.
+fn write_is_atomic_under_a_power_cut_at_any_byte() {
+    for (number, (description, write)) in sample_writes().into_iter().enumerate() {
+        // Sample the first, most common write more densely. LVSMESH_EVERY_BYTE=1 tries every byte, which takes minutes.
         let step = match std::env::var_os("LVSMESH_EVERY_BYTE") {
             Some(_) => 1,
             None if number == 0 => 2,
             None => 4,
         };
-        let (mut base, spans, before, after) = recorded(write);
+        let (mut base, sync_intervals, before, after) = record_write(write);
         let (mut acknowledged, mut images) = (false, 0);
-        for span in &spans {
+        for ops in &sync_intervals {
             let mut check = |image: &[u8]| {
                 images += 1;
-                let store = open(&Device::holding(image.to_vec()))
-                    .unwrap_or_else(|error| panic!("{what}, image {images}: {error}"));
-                let found = seen(&store);
+                let store = open_on_device(&Device::from_image(image.to_vec()))
+                    .unwrap_or_else(|error| panic!("{description}, image {images}: {error}"));
+                let found = store_contents(&store);
                 assert!(
                     found == before || found == after,
-                    "{what}, image {images}: neither what was there nor what was written"
+                    "{description}, image {images}: neither what was there nor what was written"
                 );
-                assert!(!acknowledged || found == after, "{what}, image {images}: it is lost");
+                assert!(
+                    !acknowledged || found == after,
+                    "{description}, image {images}: it is lost"
+                );
             };
-            torn(&base, span, step, &mut check);
-            one_lost(&base, span, &mut check);
-            let device = Device::holding(base);
-            span.iter().for_each(|change| device.put(change));
-            base = device.now();
-            // A later span only adds to what is there by then.
-            acknowledged = seen(&open(&Device::holding(base.clone())).unwrap()) == after;
+            for_each_torn_image(&base, ops, step, &mut check);
+            for_each_image_with_lost_op(&base, ops, &mut check);
+            let device = Device::from_image(base);
+            ops.iter().for_each(|change| device.apply_and_sync(change));
+            base = device.current_image();
+            // Once the write is durable, later sync intervals must preserve it.
+            acknowledged =
+                store_contents(&open_on_device(&Device::from_image(base.clone())).unwrap())
+                    == after;
         }
-        assert!(acknowledged, "{what}: it is not there though it was acknowledged");
-        assert!(images > 100, "{what}: only {images} power cuts were tried");
+        assert!(acknowledged, "{description}: it is not there though it was acknowledged");
+        assert!(images > 100, "{description}: only {images} power cuts were tried");
     }
 }
 
 #[test]
-fn a_disk_that_is_full_at_any_write_loses_nothing_and_takes_no_more() {
-    for (what, write) in writes() {
+fn full_disk_at_any_operation_loses_nothing_and_blocks_further_writes() {
+    for (description, write) in sample_writes() {
         let mut failures = 0;
-        for first in 0.. {
-            let bench = DeviceBench::new();
-            drop(founded(&bench));
-            let mut store = bench.open();
-            let before = seen(&store);
-            bench.0.trouble(Trouble::From(first));
+        for failing_op in 0.. {
+            let fixture = DeviceFixture::new();
+            drop(populated_store(&fixture));
+            let mut store = fixture.open();
+            let before = store_contents(&store);
+            fixture.0.set_fault(DeviceFault::FailFrom(failing_op));
             let Err(error) = write(&mut store) else {
-                bench.0.trouble(Trouble::None);
+                fixture.0.set_fault(DeviceFault::None);
                 break;
             };
             failures += 1;
-            assert!(matches!(error, StoreError::Io { .. }), "{what}, operation {first}: {error}");
-            // The disk has room again; what it has of the failed write nobody knows, so nothing more is asked of it.
-            bench.0.trouble(Trouble::None);
+            assert!(
+                matches!(error, StoreError::Io { .. }),
+                "{description}, operation {failing_op}: {error}"
+            );
+            // The disk has space again, but the store must reject writes because the failed write's result is unknown.
+            fixture.0.set_fault(DeviceFault::None);
             let error = write(&mut store).unwrap_err();
-            assert!(matches!(error, StoreError::GivenUp { .. }), "{what}: {error}");
+            assert!(matches!(error, StoreError::GivenUp { .. }), "{description}: {error}");
             assert!(error.hint().unwrap().contains("check the disk"));
-            let lost = bench.0.synced();
+            let after_power_cut = fixture.0.synced_image();
             drop(store);
             let after = {
-                let (base, spans, ..) = recorded(write);
-                let device = Device::holding(base);
-                spans.iter().flatten().for_each(|change| device.put(change));
-                seen(&open(&device).unwrap())
+                let (base, sync_intervals, ..) = record_write(write);
+                let device = Device::from_image(base);
+                sync_intervals.iter().flatten().for_each(|change| device.apply_and_sync(change));
+                store_contents(&open_on_device(&device).unwrap())
             };
-            // The agent is started again, with and without a power cut.
-            for image in [bench.0.now(), lost] {
-                let device = Device::holding(image);
-                let mut store = open(&device)
-                    .unwrap_or_else(|error| panic!("{what}, operation {first}: {error}"));
-                let found = seen(&store);
-                assert!(found == before || found == after, "{what}, operation {first}");
+            // Restart the agent, with and without a power cut.
+            for image in [fixture.0.current_image(), after_power_cut] {
+                let device = Device::from_image(image);
+                let mut store = open_on_device(&device).unwrap_or_else(|error| {
+                    panic!("{description}, operation {failing_op}: {error}")
+                });
+                let found = store_contents(&store);
+                assert!(found == before || found == after, "{description}, operation {failing_op}");
                 if found == before {
                     write(&mut store).unwrap();
-                    assert_eq!(seen(&store), after, "{what}, operation {first}");
+                    assert_eq!(
+                        store_contents(&store),
+                        after,
+                        "{description}, operation {failing_op}"
+                    );
                 }
             }
         }
-        assert!(failures >= 3, "{what}: only {failures} operations could fail");
+        assert!(failures >= 3, "{description}: only {failures} operations could fail");
     }
 }
 
 #[test]
-fn a_disk_that_cannot_grow_takes_what_fits_and_then_refuses_once_and_for_all() {
-    let bench = DeviceBench::new();
-    let mut store = founded(&bench);
-    bench.0.trouble(Trouble::Full);
+fn disk_that_cannot_grow_fails_appends_but_allows_votes_after_restart() {
+    let fixture = DeviceFixture::new();
+    let mut store = populated_store(&fixture);
+    fixture.0.set_fault(DeviceFault::Full);
     let mut written = 6;
     let error = loop {
-        let next = entry(written + 1, 2, &"x".repeat(5000));
+        let next = sample_entry(written + 1, 2, &"x".repeat(5000));
         match store.write(&Batch { entries: vec![next], ..Batch::default() }) {
             Ok(()) => written += 1,
             Err(error) => break error,
@@ -174,30 +200,34 @@ fn a_disk_that_cannot_grow_takes_what_fits_and_then_refuses_once_and_for_all() {
         "{error:?}"
     );
     drop(store);
-    // Started with the disk still full: it votes and takes what fits.
-    let mut store = open(&bench.0).unwrap();
+    // After a restart with the disk still full, votes and other writes that fit succeed.
+    let mut store = open_on_device(&fixture.0).unwrap();
     assert_eq!(store.last_index().unwrap(), written, "what was acknowledged is there");
-    store.write(&Batch { hard_state: hard(9, 3, 6), ..Batch::default() }).unwrap();
+    store.write(&Batch { hard_state: some_hard_state(9, 3, 6), ..Batch::default() }).unwrap();
     assert_eq!(store.initial_state().unwrap().hard_state.vote, 3);
-    store.compact(&snapshot(4, 2, conf(&[1], &[]), "four"), 0).unwrap();
+    store.compact(&sample_snapshot(4, 2, sample_conf_state(&[1], &[]), "four"), 0).unwrap();
 }
 
 #[test]
-fn a_sync_that_fails_is_not_tried_again() {
-    for (what, write) in writes() {
-        let bench = DeviceBench::new();
-        drop(founded(&bench));
-        let mut store = bench.open();
-        let before = seen(&store);
-        bench.0.trouble(Trouble::Sync);
+fn failed_sync_is_not_retried() {
+    for (description, write) in sample_writes() {
+        let fixture = DeviceFixture::new();
+        drop(populated_store(&fixture));
+        let mut store = fixture.open();
+        let before = store_contents(&store);
+        fixture.0.set_fault(DeviceFault::FailNextSync);
         let error = write(&mut store).unwrap_err();
-        assert!(matches!(error, StoreError::Io { .. }), "{what}: {error}");
-        // A second sync would succeed, and say nothing about the pages that the first one lost.
+        assert!(matches!(error, StoreError::Io { .. }), "{description}: {error}");
+        // A second sync would succeed without restoring the pages that the first one lost.
         let error = write(&mut store).unwrap_err();
-        assert!(matches!(error, StoreError::GivenUp { .. }), "{what}: {error}");
-        let survived = bench.0.synced();
+        assert!(matches!(error, StoreError::GivenUp { .. }), "{description}: {error}");
+        let survived = fixture.0.synced_image();
         drop(store);
-        let store = open(&Device::holding(survived)).unwrap();
-        assert_eq!(seen(&store), before, "{what}: what was never synced is not there");
+        let store = open_on_device(&Device::from_image(survived)).unwrap();
+        assert_eq!(
+            store_contents(&store),
+            before,
+            "{description}: what was never synced is not there"
+        );
     }
 }

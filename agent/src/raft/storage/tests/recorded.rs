@@ -1,4 +1,5 @@
-//! Messages as raft-proto 0.7.0 of crates.io encodes them. Logs on disk and agents of other versions hold such bytes, so none here ever changes.
+//! Golden encodings from raft-proto 0.7.0 on crates.io. They must never change, because logs on disk and agents of
+//! other versions use them.
 
 use std::fmt::Debug;
 
@@ -8,16 +9,19 @@ use raft::eraftpb::{
 };
 
 #[track_caller]
-fn is_recorded_as<M: prost::Message + Default + PartialEq + Debug>(message: &M, recorded: &str) {
-    let bytes: Vec<u8> = (0..recorded.len())
+fn assert_encoding<M: prost::Message + Default + PartialEq + Debug>(
+    message: &M,
+    expected_hex: &str,
+) {
+    let bytes: Vec<u8> = (0..expected_hex.len())
         .step_by(2)
-        .map(|at| u8::from_str_radix(&recorded[at..at + 2], 16).unwrap())
+        .map(|at| u8::from_str_radix(&expected_hex[at..at + 2], 16).unwrap())
         .collect();
     assert_eq!(M::decode(bytes.as_slice()).unwrap(), *message);
     assert_eq!(message.encode_to_vec(), bytes);
 }
 
-fn entry() -> Entry {
+fn sample_entry() -> Entry {
     Entry {
         entry_type: EntryType::EntryConfChangeV2.into(),
         term: 7,
@@ -28,7 +32,7 @@ fn entry() -> Entry {
     }
 }
 
-fn conf_state() -> ConfState {
+fn sample_conf_state() -> ConfState {
     ConfState {
         voters: vec![1, 2, 300],
         learners: vec![4],
@@ -38,34 +42,37 @@ fn conf_state() -> ConfState {
     }
 }
 
-fn snapshot() -> Snapshot {
-    let metadata = SnapshotMetadata { conf_state: Some(conf_state()), index: 299, term: 6 };
+fn sample_snapshot() -> Snapshot {
+    let metadata = SnapshotMetadata { conf_state: Some(sample_conf_state()), index: 299, term: 6 };
     Snapshot { data: b"state".to_vec(), metadata: Some(metadata) }
 }
 
 #[test]
-fn what_is_on_disk_is_read_as_it_was_written() {
-    is_recorded_as(&entry(), "0802100718ac0222046461746128013207636f6e74657874");
-    is_recorded_as(&conf_state(), "0a040102ac021201041a0c0102ffffffffffffffffff01220205062801");
-    is_recorded_as(
-        &snapshot(),
+fn persisted_types_match_golden_encoding() {
+    assert_encoding(&sample_entry(), "0802100718ac0222046461746128013207636f6e74657874");
+    assert_encoding(
+        &sample_conf_state(),
+        "0a040102ac021201041a0c0102ffffffffffffffffff01220205062801",
+    );
+    assert_encoding(
+        &sample_snapshot(),
         "0a05737461746512240a1d0a040102ac021201041a0c0102ffffffffffffffffff0122020506280110ab021806",
     );
-    is_recorded_as(
+    assert_encoding(
         &HardState { term: u64::MAX, vote: 2, commit: 300 },
         "08ffffffffffffffffff01100218ac02",
     );
 }
 
 #[test]
-fn changes_of_the_configuration_are_read_as_they_were_written() {
+fn conf_changes_match_golden_encoding() {
     let change = ConfChange {
         change_type: ConfChangeType::AddLearnerNode.into(),
         node_id: 4,
         context: b"context".to_vec(),
         id: 9,
     };
-    is_recorded_as(&change, "0809100218042207636f6e74657874");
+    assert_encoding(&change, "0809100218042207636f6e74657874");
     let changes = [
         (ConfChangeType::AddNode, 4),
         (ConfChangeType::RemoveNode, 300),
@@ -78,11 +85,11 @@ fn changes_of_the_configuration_are_read_as_they_were_written() {
             .to_vec(),
         context: b"context".to_vec(),
     };
-    is_recorded_as(&change, "0802120210041205080110ac021204080210051a07636f6e74657874");
+    assert_encoding(&change, "0802120210041205080110ac021204080210051a07636f6e74657874");
 }
 
 #[test]
-fn peers_of_other_versions_are_understood() {
+fn peer_message_matches_golden_encoding() {
     let message = Message {
         msg_type: MessageType::MsgRequestPreVoteResponse.into(),
         to: 1,
@@ -90,10 +97,10 @@ fn peers_of_other_versions_are_understood() {
         term: 3,
         log_term: 4,
         index: 5,
-        entries: vec![entry(), Entry::default()],
+        entries: vec![sample_entry(), Entry::default()],
         commit: 6,
         commit_term: 7,
-        snapshot: Some(snapshot()),
+        snapshot: Some(sample_snapshot()),
         request_snapshot: 8,
         reject: true,
         reject_hint: 9,
@@ -101,7 +108,7 @@ fn peers_of_other_versions_are_understood() {
         deprecated_priority: 10,
         priority: -1,
     };
-    is_recorded_as(
+    assert_encoding(
         &message,
         "0812100118022003280430053a180802100718ac0222046461746128013207636f6e746578743a0040064a2d0a0573746174\
          6512240a1d0a040102ac021201041a0c0102ffffffffffffffffff0122020506280110ab021806500158096207636f6e7465\
@@ -110,24 +117,24 @@ fn peers_of_other_versions_are_understood() {
 }
 
 #[test]
-fn defaults_take_no_room_and_unknown_kinds_are_kept() {
-    is_recorded_as(&Message::default(), "");
-    is_recorded_as(&Entry::default(), "");
-    is_recorded_as(&HardState::default(), "");
-    is_recorded_as(&ConfState::default(), "");
+fn defaults_encode_as_empty_and_unknown_enum_values_are_preserved() {
+    assert_encoding(&Message::default(), "");
+    assert_encoding(&Entry::default(), "");
+    assert_encoding(&HardState::default(), "");
+    assert_encoding(&ConfState::default(), "");
     let metadata =
         SnapshotMetadata { conf_state: Some(ConfState::default()), ..SnapshotMetadata::default() };
     let snapshot = Snapshot { metadata: Some(metadata), ..Snapshot::default() };
-    is_recorded_as(&Message { snapshot: Some(snapshot), ..Message::default() }, "4a0412020a00");
-    is_recorded_as(&Message { msg_type: 1000, to: 1, ..Message::default() }, "08e8071001");
-    is_recorded_as(
+    assert_encoding(&Message { snapshot: Some(snapshot), ..Message::default() }, "4a0412020a00");
+    assert_encoding(&Message { msg_type: 1000, to: 1, ..Message::default() }, "08e8071001");
+    assert_encoding(
         &Entry { entry_type: -1, index: 1, ..Entry::default() },
         "08ffffffffffffffffff011801",
     );
 }
 
 #[test]
-fn every_kind_has_its_number() {
+fn enum_discriminants_are_stable() {
     let messages = [
         MessageType::MsgHup,
         MessageType::MsgBeat,
